@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
 // defaultMemory is the soft memory limit unless GOMEMLIMIT is set.
@@ -58,18 +59,23 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 	return nil
 }
 
-func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
-	var f runFlags
-	fs := flag.NewFlagSet("muster-agent run", flag.ContinueOnError)
+// define defines the flags of the run command, which are also the keys of the configuration file.
+func (f *runFlags) define(fs *flag.FlagSet) {
 	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
-	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled")
+	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled (default: token beside the configuration file)")
 	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
 	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
-	if err := parse(fs, args, stderr); err != nil {
+}
+
+func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
+	var f runFlags
+	fs := flag.NewFlagSet("muster-agent run", flag.ContinueOnError)
+	f.define(fs)
+	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return err
 	}
 	if err := f.check(); err != nil {
@@ -82,10 +88,12 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	err := runAgent(ctx, f, log)
+	service, stopWatchdog := sdnotify.Start(log)
+	defer stopWatchdog()
+	err := runAgent(ctx, f, service, log)
 	for errors.Is(err, agent.ErrDeleted) {
 		log.Info("the host of this agent was forgotten; enrolling the machine again with the new token")
-		err = runAgent(ctx, f, log)
+		err = runAgent(ctx, f, service, log)
 	}
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return nil
@@ -95,7 +103,7 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 
 func (f *runFlags) check() error {
 	if len(f.urls) == 0 {
-		return usageError("--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671")
+		return usageError("--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " + defaultConfig)
 	}
 	// Agents with the same list would otherwise all use the first address.
 	rand.Shuffle(len(f.urls), func(i, j int) { f.urls[i], f.urls[j] = f.urls[j], f.urls[i] })
@@ -129,12 +137,13 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 }
 
 // runAgent enrols the machine if necessary and runs the agent until ctx ends.
-func runAgent(ctx context.Context, f runFlags, log *slog.Logger) error {
+func runAgent(ctx context.Context, f runFlags, service *sdnotify.Service, log *slog.Logger) error {
 	state, err := agent.OpenState(f.state)
 	if err != nil {
 		return err
 	}
 	defer state.Close()
+	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
 	if err := enrol(ctx, f, state, log); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func statusCommand(args []string, stdout, stderr io.Writer) error {
 	set := flag.NewFlagSet("muster-agent status", flag.ContinueOnError)
 	dir := set.String("state", "/var/lib/muster-agent", "`DIR` of the agent's state")
 	form := set.String("o", "table", "`FORMAT` of the output: table or json")
-	if err := parse(set, args, stderr); err != nil {
+	if err := parseWithConfig(set, args, stderr); err != nil {
 		return err
 	}
 	if *form != "table" && *form != "json" {

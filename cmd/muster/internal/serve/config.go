@@ -39,6 +39,7 @@ type config struct {
 
 	Drain             time.Duration
 	PublicURL         string
+	AgentPackages     string
 	HTTPCert, HTTPKey string
 	Origins           string
 	TrustedProxies    string
@@ -110,6 +111,7 @@ func (c *config) define(s *settings) {
 func (c *config) defineWeb(s *settings) {
 	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute, "how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
 	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, like https://muster.example.org/api, for one-time addresses of files (default: as the request says)")
+	s.StringVar(&c.AgentPackages, "agent-packages", "/usr/share/muster/agent", "`folder` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent")
 	s.StringVar(&c.HTTPCert, "http-cert", "", "`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")
 	s.StringVar(&c.HTTPKey, "http-key", "", "`file` with the key of --http-cert (PEM)")
 	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), like https://console.example.org, separated by commas (default: none)")

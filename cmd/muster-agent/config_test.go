@@ -1,0 +1,59 @@
+package main
+
+import (
+	"flag"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func writeConfig(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "agent.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestFlagsWinOverTheConfiguration(t *testing.T) {
+	path := writeConfig(t, "bus: [amqps://a, amqps://b]\nname: web1\nstate: /srv/agent\n")
+	for args, urls := range map[string]list{"": {"amqps://a", "amqps://b"}, "--bus amqps://c": {"amqps://c"}} {
+		var f runFlags
+		set := flag.NewFlagSet("", flag.ContinueOnError)
+		f.define(set)
+		err := parseWithConfig(set, append(strings.Fields(args), "--name", "web2", "--config", path), io.Discard)
+		if err != nil || !slices.Equal(f.urls, urls) || f.name != "web2" || f.state != "/srv/agent" || f.tokenFile != filepath.Join(filepath.Dir(path), "token") {
+			t.Errorf("%q: %+v, %v", args, f, err)
+		}
+	}
+}
+
+func TestWrongConfigurationIsExplained(t *testing.T) {
+	for text, want := range map[string]string{
+		"name: a\nbuss: x":   `line 2: there is no setting "buss"`,
+		"name: [a, b]":       "line 1: give one value for name",
+		"bus:":               "line 1: give one value for bus",
+		"step-timeout: soon": `"soon" is no value for step-timeout`,
+		"BUS=amqps://a":      "write lines like",
+	} {
+		if code, _, stderr := run(t, "run", "--config", writeConfig(t, text)); code != exitUsage || !strings.Contains(stderr, want) {
+			t.Errorf("%q: status %d, %s", text, code, stderr)
+		}
+	}
+	if code, _, stderr := run(t, "status", "--config", "/nowhere"); code != exitFailed || !strings.Contains(stderr, "/nowhere") {
+		t.Errorf("a missing file: status %d, %s", code, stderr)
+	}
+}
+
+func FuzzAgentConfig(f *testing.F) {
+	f.Add([]byte("bus: [amqps://a, amqps://b]\nname: &n web1\nstate: *n\n"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if values, _ := decodeConfig(data); len(values["state"]) > 1 {
+			t.Errorf("several state directories: %v", values)
+		}
+	})
+}
