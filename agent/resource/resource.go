@@ -10,6 +10,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"time"
 )
 
 // Collection manages one kind of resource. Its methods may be called concurrently for different ids, but the
@@ -38,6 +39,9 @@ type State map[string]any
 type Diff struct {
 	Expected State `json:"expected,omitempty"`
 	Observed State `json:"observed,omitempty"`
+	// Settle is set while the resource is in a transitional state, such as a service that starts. The difference
+	// counts as drift only when it has lasted this long.
+	Settle time.Duration `json:"-"`
 }
 
 // Empty reports whether nothing differs.
