@@ -70,7 +70,7 @@ func (n noun) edit(s *session) error {
 
 // send sends the text as the new document, and prints the answer.
 func (n noun) send(s *session, op client.Op, text []byte) error {
-	v, err := decodeYAML(text)
+	v, err := ordered.DecodeYAML(text)
 	if err != nil {
 		return usageError(err)
 	}

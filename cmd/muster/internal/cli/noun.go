@@ -188,7 +188,7 @@ func (s *session) readDocument() (map[string]any, error) {
 	if strings.HasPrefix(strings.TrimSpace(string(b)), "{") {
 		v, err = ordered.Decode(b)
 	} else {
-		v, err = decodeYAML(b)
+		v, err = ordered.DecodeYAML(b)
 	}
 	if err != nil {
 		return nil, usagef("%s is neither JSON nor YAML of one object: %s", path, err)

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // TestListPrinter checks that listPrinter prints the same as printDocument, each item at once.
@@ -52,7 +54,7 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 	if err := (printer{&out, "yaml"}).printDocument(doc); err != nil {
 		t.Fatal(err)
 	}
-	v, err := decodeYAML(out.Bytes())
+	v, err := ordered.DecodeYAML(out.Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}

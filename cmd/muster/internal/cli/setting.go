@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"regexp"
 	"strings"
 
 	"github.com/mattn/go-runewidth"
@@ -64,7 +63,7 @@ func setSetting(s *session, op *client.Op) (err error) {
 	if s.args[1], err = s.readValue(); err != nil {
 		return err
 	}
-	value := parseValue(s.args[1])
+	value := ordered.ParseValue(s.args[1])
 	switch {
 	case s.on("text") && s.on("json"):
 		return usagef("give --text or --json, not both")
@@ -149,34 +148,6 @@ func (s *session) shownSetting(bulk client.Op) string {
 		return map[bool]string{true: noSetting, false: "(hidden)"}[model.CodeOf(err) == model.NotFound]
 	}
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
-}
-
-// parseValue parses a value as JSON if templates print that with the same characters, else it is a text. null and quoted texts are texts.
-func parseValue(text string) any {
-	v, err := ordered.Decode([]byte(text))
-	if _, isText := v.(string); err != nil || v == nil || isText || strings.TrimSpace(text) != text {
-		return text
-	}
-	return withExactNumbers(v)
-}
-
-// withExactNumbers replaces numbers that templates print differently by texts: 3.10 would become 3.1, and 1e3 would become 1000.
-func withExactNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if same := regexp.MustCompile(`^(0|-?[1-9][0-9]*|-?(0|[1-9][0-9]*)\.[0-9]{0,15}[1-9])$`); !same.MatchString(v.String()) {
-			return v.String()
-		}
-	case []any:
-		for i := range v {
-			v[i] = withExactNumbers(v[i])
-		}
-	case *ordered.Object:
-		for _, key := range v.Keys() {
-			v.SetValueForKey(key, withExactNumbers(v.Get(key)))
-		}
-	}
-	return v
 }
 
 // explain prints the value of a setting, and all candidates for it.

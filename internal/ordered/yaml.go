@@ -1,4 +1,4 @@
-package cli
+package ordered
 
 import (
 	"bytes"
@@ -10,16 +10,14 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // maxYAMLNodes is the largest number of nodes in a document, since aliases can make a short text large.
 const maxYAMLNodes = 1_000_000
 
-// decodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It refuses
+// DecodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It refuses
 // duplicate keys and a second document. Errors name the line.
-func decodeYAML(text []byte) (any, error) {
+func DecodeYAML(text []byte) (any, error) {
 	in := yaml.NewDecoder(bytes.NewReader(text))
 	var doc yaml.Node
 	if err := in.Decode(&doc); errors.Is(err, io.EOF) {
@@ -73,7 +71,7 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 }
 
 func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
-	o := ordered.New()
+	o := New()
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
@@ -98,7 +96,7 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		from, ok := v.(*ordered.Object)
+		from, ok := v.(*Object)
 		if !ok {
 			return nil, fmt.Errorf("line %d: << must refer to an object", value.Line)
 		}

@@ -1,0 +1,73 @@
+package ordered
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+)
+
+// TestSecondDocumentIsRefused checks that a file with several documents is refused, since only the first would be used.
+func TestSecondDocumentIsRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		"name: a\n":                        "",
+		"---\nname: a\n---\n":              "",
+		"---\nname: a\n...\n# the end\n":   "",
+		"name: a\n---\nname: b\n":          "line 3: there is a second document",
+		"name: a\n---\n# none\n---\nb: {}": "line 5: there is a second document",
+		"name: a\n---\n}":                  "line 2",
+	} {
+		_, err := DecodeYAML([]byte(text))
+		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestDecodeYAML(t *testing.T) {
+	for text, want := range map[string]string{
+		"a: 9007199254740993\nb: 1.50\nc: 0x10\nd: 644\n":    `{"a":9007199254740993,"b":1.50,"c":16,"d":644}`,
+		"z: 1\na: [x, null, true, ~]\n":                      `{"z":1,"a":["x",null,true,null]}`,
+		"on: [a]\nyes: no\nmode: '0644'\nwhen: 2020-01-01\n": `{"on":["a"],"yes":"no","mode":"0644","when":"2020-01-01"}`,
+		"base: &b {x: 1, y: 2}\nd: {<<: *b, y: 3}\ne: *b\n":  `{"base":{"x":1,"y":2},"d":{"y":3,"x":1},"e":{"x":1,"y":2}}`,
+		"": `null`,
+	} {
+		v, err := DecodeYAML([]byte(text))
+		if err != nil {
+			t.Errorf("%q: %v", text, err)
+			continue
+		}
+		if b, err := json.Marshal(v); err != nil || string(b) != want {
+			t.Errorf("%q: %s, %v; want %s", text, b, err, want)
+		}
+	}
+	bomb := "a: &a [x,x,x,x,x,x,x,x,x,x]\n"
+	for c := 'b'; c < 'k'; c++ {
+		bomb += string(c) + ": &" + string(c) + " [" + strings.TrimSuffix(strings.Repeat("*"+string(c-1)+",", 10), ",") + "]\n"
+	}
+	for text, want := range map[string]string{
+		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
+		"a: [":         "line 1",
+		"? [x]\n: 1\n": "line 1: a key must be a text",
+		"a: .inf\n":    "line 1: .inf is not a JSON number",
+		bomb:           "too large",
+	} {
+		if _, err := DecodeYAML([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.30q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+func FuzzDecodeYAML(f *testing.F) {
+	for _, s := range []string{"a: 1", "a: &x [1]\nb: *x", "<<: {a: 1}", "- 1e5\n- .nan", "a: !!binary aGk=", "? {}\n: 1"} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		v, err := DecodeYAML(text)
+		if err != nil {
+			return
+		}
+		if _, err := json.Marshal(v); err != nil {
+			t.Errorf("%q became what is no JSON: %v", text, err)
+		}
+	})
+}
