@@ -18,9 +18,9 @@ var version string
 // The exit codes.
 const (
 	exitOK      = 0
-	exitFailed  = 1 // the reason is on stderr
-	exitUsage   = 2 // the command line is wrong
-	exitRefused = 1 // the organization refused the enrolment
+	exitFailed  = 1  // the reason is on stderr
+	exitUsage   = 64 // the command line is wrong
+	exitRefused = 1  // the organization refused the enrolment
 )
 
 const usage = `muster-agent keeps this machine as your Muster orchestrator describes it.
@@ -43,7 +43,7 @@ A first start, as root:
 A trial without root, confined to a folder:
   muster-agent run --bus amqps://127.0.0.1:5671 --token-file t --state ./s --root ./machine
 
-Exit status: 0 stopped as asked; 1 failed, with the reason on standard error; 2 wrong usage.
+Exit status: 0 stopped as asked; 1 failed, with the reason on standard error; 64 wrong usage.
 `
 
 func main() {

@@ -106,23 +106,23 @@ func TestCommandLine(t *testing.T) {
 		code int
 		text string // in what is printed
 	}{
-		"nothing":              {nil, 2, "A first start"},
+		"nothing":              {nil, 64, "A first start"},
 		"help":                 {[]string{"--help"}, 0, "--token-file"},
 		"help of run":          {[]string{"run", "--help"}, 0, "repeat it for more endpoints"},
 		"version":              {[]string{"--version"}, 0, "muster-agent "},
-		"an unknown command":   {[]string{"walk"}, 2, `unknown command "walk"`},
-		"an unknown flag":      {[]string{"run", "--fast"}, 2, "-fast"},
-		"a stray argument":     {[]string{"run", "now"}, 2, `takes no argument "now"`},
-		"no bus":               {[]string{"run", "--state", state}, 2, "--bus is missing"},
-		"no token":             {[]string{"run", "--bus", bus, "--state", state}, 2, "give an enrolment token with --token-file"},
+		"an unknown command":   {[]string{"walk"}, 64, `unknown command "walk"`},
+		"an unknown flag":      {[]string{"run", "--fast"}, 64, "-fast"},
+		"a stray argument":     {[]string{"run", "now"}, 64, `takes no argument "now"`},
+		"no bus":               {[]string{"run", "--state", state}, 64, "--bus is missing"},
+		"no token":             {[]string{"run", "--bus", bus, "--state", state}, 64, "give an enrolment token with --token-file"},
 		"no token file":        {[]string{"run", "--bus", bus, "--state", state, "--token-file", file + "x"}, 1, "no such file"},
 		"a bad token":          {[]string{"run", "--bus", bus, "--state", state, "--token-file", file}, 1, "--token-file " + file},
 		"no root":              {[]string{"run", "--bus", bus, "--state", state, "--root", file}, 1, "is not a directory and cannot be created"},
 		"state is a file":      {[]string{"run", "--bus", bus, "--state", file}, 1, "state directory"},
-		"a period too short":   {[]string{"run", "--bus", bus, "--check-interval", "1ms"}, 2, "at least 1s"},
+		"a period too short":   {[]string{"run", "--bus", bus, "--check-interval", "1ms"}, 64, "at least 1s"},
 		"status, not enrolled": {[]string{"status", "--state", state}, 0, "start the agent with --token-file first"},
 		"status as json":       {[]string{"status", "--state", state, "-o", "json"}, 0, `"member": false`},
-		"status in ink":        {[]string{"status", "-o", "ink"}, 2, "use table or json"},
+		"status in ink":        {[]string{"status", "-o", "ink"}, 64, "use table or json"},
 		"status of a journal":  {[]string{"status", "--state", "/proc/self/nothing"}, 0, "holds no enrolled agent"},
 	} {
 		t.Run(name, func(t *testing.T) {
