@@ -263,6 +263,10 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 
 // Content returns a content of a domain, or false if there is none with this digest. The caller may change the result.
 func Content(r Reader, domain, digest string) ([]byte, bool) {
+	if s, ok := r.(*Static); ok {
+		content, ok := s.contents[digest]
+		return slices.Clone(content), ok
+	}
 	keys := r.peek(tableDataKeys, domain)
 	if keys == nil {
 		return nil, false

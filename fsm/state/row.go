@@ -42,7 +42,7 @@ type Version struct {
 // String returns "index-position".
 func (v Version) String() string { return fmt.Sprintf("%d-%d", v.Index, v.Pos) }
 
-// Reader reads rows. *View and *Tx implement it.
+// Reader reads rows. *View, *Tx and *Static implement it.
 type Reader interface {
 	// Index returns the raft index of the state that is read.
 	Index() uint64

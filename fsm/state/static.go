@@ -1,0 +1,74 @@
+package state
+
+import (
+	"slices"
+	"time"
+)
+
+// Static is a Reader of rows and contents that belong to no store. It lets a program plan without a cluster, and neither encodes nor
+// encrypts anything. It supports Get, Find, List, Keys and Content. It is safe for concurrent use once nothing is added.
+type Static struct {
+	rows     map[[2]string]*record  // by table and key
+	ranges   map[[2]string][]string // keys, by table and range
+	contents map[string][]byte      // by digest
+}
+
+// NewStatic returns a Static without rows.
+func NewStatic() *Static {
+	return &Static{rows: map[[2]string]*record{}, ranges: map[[2]string][]string{}, contents: map[string][]byte{}}
+}
+
+// Add adds rows with new keys. It does not copy them.
+func (s *Static) Add(rows ...Row) {
+	for _, row := range rows {
+		rec, object := &record{table: row.Table(), key: row.Key()}, any(row)
+		rec.cache.Store(&object)
+		s.rows[[2]string{rec.table, rec.key}] = rec
+		for _, rng := range row.Ranges() {
+			name := [2]string{rec.table, rng}
+			s.ranges[name] = append(s.ranges[name], rec.key)
+		}
+	}
+}
+
+// AddContent adds a content for all domains and returns its digest.
+func (s *Static) AddContent(content []byte) string {
+	digest := Digest(content)
+	s.contents[digest] = content
+	return digest
+}
+
+// Index returns 0.
+func (*Static) Index() uint64 { return 0 }
+
+// Epoch returns 0.
+func (*Static) Epoch() uint64 { return 0 }
+
+// Now returns the machine's time.
+func (*Static) Now() time.Time { return time.Now() }
+
+func (*Static) store() *Store { return nil }
+
+func (*Static) admitted() Admission { return nil }
+
+func (s *Static) row(table, key string) *record { return s.rows[[2]string{table, key}] }
+
+func (s *Static) peek(table, key string) *record { return s.row(table, key) }
+
+func (s *Static) keys(table, rng string) []string {
+	return slices.Sorted(slices.Values(s.ranges[[2]string{table, rng}]))
+}
+
+func (s *Static) members(table, rng string) (out []*record) {
+	for _, key := range s.keys(table, rng) {
+		out = append(out, s.row(table, key))
+	}
+	return out
+}
+
+func (s *Static) unique(table, rng string) *record {
+	if all := s.members(table, rng); len(all) > 0 {
+		return all[0]
+	}
+	return nil
+}
