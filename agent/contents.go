@@ -171,11 +171,11 @@ func (c *contents) missing(digests []string) []wire.Missing {
 	var out []wire.Missing
 	seen := map[string]bool{}
 	for _, d := range digests {
-		if seen[d] {
+		if seen[d] || len(out) == wire.MaxMissing {
 			continue
 		}
 		seen[d] = true
-		if _, err := os.Stat(c.path(d)); errors.Is(err, fs.ErrNotExist) && len(out) < wire.MaxMissing {
+		if _, err := os.Stat(c.path(d)); errors.Is(err, fs.ErrNotExist) {
 			out = append(out, wire.Missing{Digest: d, Offset: size(c.path(d) + partSuffix)})
 		}
 	}

@@ -31,6 +31,7 @@ const (
 	realertWithin = time.Minute      // spreads the alerts after a restore, which come from all agents
 	watchRetryMin = time.Second      // before a failed Watch is restarted
 	watchRetryMax = 5 * time.Minute
+	searchPause   = 50 * time.Millisecond // before a search for due checks, which goes through all resources
 )
 
 // watch checks the watched resources of one collection. Its checks run one after the other, but concurrently
@@ -117,42 +118,52 @@ func (w *watch) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		id, wait := w.next()
-		if id != "" {
-			w.check(ctx, id)
-			if ctx.Err() != nil {
-				return
+		ids, wait := w.listDue()
+		for _, id := range ids {
+			if ctx.Err() == nil && w.take(id) {
+				w.check(ctx, id)
 			}
-			continue
 		}
 		timer.Reset(wait)
 		select {
 		case <-ctx.Done():
-			return
 		case <-w.wake:
 		case <-timer.C:
+		}
+		if !sleep(ctx, searchPause) {
+			return
 		}
 	}
 }
 
-// next removes and returns the resource that has been due longest, or returns how long to wait.
-func (w *watch) next() (id string, wait time.Duration) {
+// listDue returns the resources that are due, the earliest first, and the time until another one is.
+func (w *watch) listDue() (ids []string, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, best := time.Now(), time.Time{}
-	for k, at := range w.due {
-		if w.held[k] == 0 && (best.IsZero() || at.Before(best)) {
-			id, best = k, at
+	now, wait := time.Now(), time.Hour
+	for id, at := range w.due {
+		if at.After(now) {
+			wait = min(wait, at.Sub(now))
+		} else if w.held[id] == 0 {
+			ids = append(ids, id)
 		}
 	}
-	if best.IsZero() {
-		return "", time.Hour
+	if len(ids) > 0 {
+		wait = 0 // their checks take time
 	}
-	if wait := best.Sub(now); wait > 0 {
-		return "", wait
+	slices.SortFunc(ids, func(a, b string) int { return w.due[a].Compare(w.due[b]) })
+	return ids, wait
+}
+
+// take removes a resource from the schedule. It returns false if its checks are on hold.
+func (w *watch) take(id string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.held[id] > 0 {
+		return false
 	}
 	delete(w.due, id)
-	return id, 0
+	return true
 }
 
 // check compares one resource with its expectation and reports a change.
@@ -358,8 +369,12 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// jitterInterval returns a random duration between 3/4 and 5/4 of d.
-func jitterInterval(d time.Duration) time.Duration { return d*3/4 + rand.N(d/2+1) }
+// jitterInterval returns a random duration between about 3/4 and 5/4 of d. It ends at a multiple of d/20, so that an idle agent wakes
+// once for many checks.
+func jitterInterval(d time.Duration) time.Duration {
+	now := time.Now()
+	return now.Add(d*3/4 + rand.N(d/2+1)).Round(d / 20).Sub(now)
+}
 
 // difference returns the elements of a that are not in b. Both are sorted.
 func difference(a, b []string) []string {

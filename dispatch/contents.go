@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"fmt"
+	"iter"
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/agents"
@@ -11,25 +12,27 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// digestsOf returns the digests of all contents that a change needs: its catalogs and the files in them.
-func digestsOf(r state.Reader, c *model.Change) []string {
-	var out []string
-	for _, catalog := range c.Catalogs {
-		out = append(out, catalog.Digest)
-	}
-	for _, t := range lookup.WithTasks(r, c).Tasks {
-		if t.Content != "" {
-			out = append(out, t.Content)
+// digestsOf returns the digests of all contents that a change needs: its catalogs, then the files in them.
+func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, catalog := range c.Catalogs {
+			if !yield(catalog.Digest) {
+				return
+			}
+		}
+		for _, t := range lookup.WithTasks(r, c).Tasks {
+			if t.Content != "" && !yield(t.Content) {
+				return
+			}
 		}
 	}
-	return out
 }
 
 // smallContents returns the contents of a change to be sent with its order, or nil if they are larger than wire.MaxIncluded together.
 func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	var out []wire.Content
 	size, seen := 0, map[string]bool{}
-	for _, digest := range digestsOf(r, c) {
+	for digest := range digestsOf(r, c) {
 		if seen[digest] {
 			continue
 		}
@@ -85,7 +88,7 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 // answerFetch adds as many of the missing contents as fit into one message. It returns false if the change does not need one of them.
 func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
 	needed := map[string]bool{}
-	for _, digest := range digestsOf(r, c) {
+	for digest := range digestsOf(r, c) {
 		needed[digest] = true
 	}
 	room := wire.MaxContents

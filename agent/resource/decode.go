@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	jsonv2 "github.com/go-json-experiment/json"
 )
 
 // ErrUnavailable is returned by a collection that cannot work where the agent runs, for example packages if the
@@ -41,6 +43,10 @@ func (e *ExitError) Error() string {
 // of a json tag is an error, which lists the known ones. An empty want and a null attribute mean "not stated".
 func Decode(want json.RawMessage, into any) error {
 	if len(bytes.TrimSpace(want)) == 0 {
+		return nil
+	}
+	// One pass is enough for valid attributes without null. The rest handles null and explains mistakes.
+	if !bytes.Contains(want, []byte("null")) && jsonv2.Unmarshal(want, into, jsonv2.RejectUnknownMembers(true)) == nil {
 		return nil
 	}
 	var given map[string]json.RawMessage

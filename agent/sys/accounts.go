@@ -10,6 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // User is an entry of the passwd database.
@@ -32,22 +36,51 @@ type Group struct {
 const accountLimit = 64 << 20
 
 // Users returns the entries of /etc/passwd below the root, or the machine's if the root has no such file.
-// Invalid lines are skipped.
-func (m *Machine) Users() ([]User, error) {
-	text, err := m.accountFile("/etc/passwd")
-	if err != nil {
-		return nil, err
-	}
-	return ParsePasswd(text), nil
-}
+// Invalid lines are skipped. Do not change the entries.
+func (m *Machine) Users() ([]User, error) { return m.users.get(m, "/etc/passwd", ParsePasswd) }
 
 // Groups returns the entries of /etc/group, by the same rules as Users.
-func (m *Machine) Groups() ([]Group, error) {
-	text, err := m.accountFile("/etc/group")
+func (m *Machine) Groups() ([]Group, error) { return m.groups.get(m, "/etc/group", ParseGroup) }
+
+// accountCache keeps the entries of an account file while the file does not change. The check of each file with an owner needs them.
+type accountCache[T any] struct {
+	mu      sync.Mutex
+	version fileVersion
+	entries []T
+}
+
+// fileVersion changes when a file is written or replaced.
+type fileVersion struct {
+	inode   uint64
+	size    int64
+	changed unix.Timespec
+}
+
+// timeResolution is the coarsest resolution of file times. A file that is younger can change again without a new time.
+const timeResolution = 2 * time.Second
+
+func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) ([]T, error) {
+	var st unix.Stat_t
+	err := unix.Lstat(m.HostPath(name), &st)
+	if m.confined != nil && errors.Is(err, fs.ErrNotExist) {
+		err = unix.Lstat(name, &st)
+	}
+	version := fileVersion{st.Ino, st.Size, st.Ctim}
+	stable := err == nil && time.Since(time.Unix(st.Ctim.Unix())) > timeResolution
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if stable && version == c.version {
+		return c.entries, m.checkHook(OpOpen, name)
+	}
+	text, err := m.accountFile(name)
 	if err != nil {
 		return nil, err
 	}
-	return ParseGroup(text), nil
+	entries := slices.Clip(parse(text)) // callers append
+	if stable {
+		c.version, c.entries = version, entries
+	}
+	return entries, nil
 }
 
 func (m *Machine) accountFile(name string) ([]byte, error) {
@@ -113,7 +146,7 @@ func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, erro
 	if err != nil {
 		return User{}, false, err
 	}
-	if len(users) == 0 || !slices.ContainsFunc(users, func(u User) bool { return u.Name == name }) {
+	if !slices.ContainsFunc(users, func(u User) bool { return u.Name == name || strconv.Itoa(u.UID) == name }) {
 		users = append(users, ParsePasswd(m.getent(ctx, "passwd", name))...)
 	}
 	if i := slices.IndexFunc(users, func(u User) bool { return u.Name == name }); i >= 0 {
@@ -135,7 +168,7 @@ func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, er
 	if err != nil {
 		return Group{}, false, err
 	}
-	if !slices.ContainsFunc(groups, func(g Group) bool { return g.Name == name }) {
+	if !slices.ContainsFunc(groups, func(g Group) bool { return g.Name == name || strconv.Itoa(g.GID) == name }) {
 		groups = append(groups, ParseGroup(m.getent(ctx, "group", name))...)
 	}
 	if i := slices.IndexFunc(groups, func(g Group) bool { return g.Name == name }); i >= 0 {

@@ -38,7 +38,11 @@ func (m *Machine) inParentDir(op Op, name string, do func(dir directory, base st
 	if err := m.checkHook(op, name); err != nil {
 		return err
 	}
-	return m.inDir(path.Dir(name), func(dir directory) error {
+	in := m.inDir
+	if op == OpStat || op == OpOpen { // these sync nothing
+		in = m.atDir
+	}
+	return in(path.Dir(name), func(dir directory) error {
 		err := do(dir, path.Base(name))
 		if err == nil || errors.Is(err, ErrUnsafePath) {
 			return err
@@ -120,9 +124,11 @@ func (m *Machine) Digest(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	h, read := sha256.New(), int64(0)
+	buf := make([]byte, min(max(info.Size(), 512), 64<<10))
 	for max(read, info.Size()) <= MaxDigest {
-		n, err := io.CopyN(h, f, 1<<20)
-		read += n
+		n, err := f.Read(buf)
+		h.Write(buf[:n])
+		read += int64(n)
 		switch {
 		case errors.Is(err, io.EOF):
 			return hex.EncodeToString(h.Sum(nil)), nil

@@ -48,6 +48,8 @@ type Machine struct {
 	unprivileged bool
 	before       func(op Op, name string) error
 	accounts     chan struct{}
+	users        accountCache[User]
+	groups       accountCache[Group]
 }
 
 // New opens the machine. It fails if Root is not a directory that can be opened.

@@ -166,8 +166,8 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	return string(buf[:n]), true, nil
 }
 
-// inDir calls do with a directory, which is open for reading.
-func (m *Machine) inDir(name string, do func(dir directory) error) error {
+// atDir calls do with a directory, whose descriptor can only be used to name what is in it.
+func (m *Machine) atDir(name string, do func(dir directory) error) error {
 	w, err := m.newWalk()
 	if err != nil {
 		return err
@@ -176,12 +176,18 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 	if _, err := w.follow(name, false); err != nil {
 		return err
 	}
-	dir := w.at()
-	if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil { // O_PATH cannot be synced
-		return &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
-	}
-	defer unix.Close(dir.fd) //nolint:errcheck // the callers sync what they write
-	return do(dir)
+	return do(w.at())
+}
+
+// inDir calls do with a directory, which is open for reading.
+func (m *Machine) inDir(name string, do func(dir directory) error) error {
+	return m.atDir(name, func(dir directory) (err error) {
+		if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil { // O_PATH cannot be synced
+			return &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
+		}
+		defer unix.Close(dir.fd) //nolint:errcheck // the callers sync what they write
+		return do(dir)
+	})
 }
 
 // mayGive returns an error if changing the owner or the mode of a file or directory in d could give an unprivileged user something that

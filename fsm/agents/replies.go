@@ -113,8 +113,11 @@ func failedItself(t model.Task) bool {
 
 // deleteUnwatched deletes the compliance error of a resource that the agent no longer watches, since no report would end it.
 func deleteUnwatched(tx *state.Tx, hostID string, t *model.Task) {
+	if t.Status != model.TaskOK || t.Monitor == nil || *t.Monitor {
+		return
+	}
 	h, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok || t.Status != model.TaskOK || t.Monitor == nil || *t.Monitor {
+	if !ok {
 		return
 	}
 	state.Delete[model.ComplianceRow](tx, complianceRow(tx, h, t.Origin).Key())

@@ -62,16 +62,3 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	}
 	return "sent to the agent at " + showTime(o.Issued) + ", no answer yet"
 }
-
-// TaskWaits returns why a pending task is not done yet; "" if it is done. change is the reason of its change.
-func TaskWaits(c *model.Change, task int, change string) string {
-	if c.Tasks[task].Status != model.TaskPending {
-		return ""
-	}
-	for i := range task {
-		if c.Tasks[i].Status == model.TaskPending {
-			return fmt.Sprintf("behind task %d", c.Tasks[i].OrderNum)
-		}
-	}
-	return change
-}

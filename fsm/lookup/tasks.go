@@ -1,8 +1,9 @@
 package lookup
 
 import (
-	"encoding/json"
 	"slices"
+
+	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -10,8 +11,11 @@ import (
 
 // WithTasks returns a copy of a change with its tasks, which are stored in its catalogs.
 func WithTasks(r state.Reader, c *model.Change) *model.Change {
-	out := *c
-	out.Tasks = make([]model.Task, 0, len(c.Outcomes))
+	out, total := *c, 0
+	for _, catalog := range c.Catalogs {
+		total += catalog.Tasks
+	}
+	out.Tasks = make([]model.Task, 0, total)
 	for _, catalog := range c.Catalogs {
 		first := len(out.Tasks)
 		for i, t := range catalogTasks(r, c.OrgID, catalog) {
@@ -33,7 +37,7 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.Task {
 	return state.Cached(r, catalog, func() []model.Task {
 		tasks := make([]model.Task, 0, catalog.Tasks)
-		if data, ok := state.Content(r, orgID, catalog.Digest); !ok || json.Unmarshal(data, &tasks) != nil || len(tasks) != catalog.Tasks {
+		if data, ok := state.Content(r, orgID, catalog.Digest); !ok || jsonv2.Unmarshal(data, &tasks) != nil || len(tasks) != catalog.Tasks {
 			return make([]model.Task, catalog.Tasks) // its organization is being deleted
 		}
 		return tasks

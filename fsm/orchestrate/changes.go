@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/document"
@@ -92,20 +93,27 @@ func Changes(r state.Reader, orgID, hostID string, processed bool, see plan.See)
 func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	v := model.ChangeView{
 		UUID: c.ID, OrderNum: c.OrderNum, Key: c.ID, Description: c.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Cancelled: c.Cancelled, From: c.Cause, Tasks: []model.TaskView{},
+		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Cancelled: c.Cancelled, From: c.Cause,
 		Waiting: agents.ChangeWaits(r, first, c),
 	}
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		v.Environment = e.Name
 	}
-	visible := *lookup.WithTasks(r, c)
-	visible.Tasks = agents.VisibleTasks(&visible, see)
-	for i := range visible.Tasks {
-		t := &visible.Tasks[i]
-		v.Tasks = append(v.Tasks, model.TaskView{
+	tasks := agents.VisibleTasks(lookup.WithTasks(r, c), see)
+	v.Tasks = make([]model.TaskView, len(tasks))
+	behind := "" // the reason of all pending tasks but the first
+	for i := range tasks {
+		t := &tasks[i]
+		v.Tasks[i] = model.TaskView{
 			OrderNum: t.OrderNum, Description: t.Description, Status: t.Status, Error: t.Error,
-			Interrupted: t.Interrupted, Changed: t.Changed, Output: t.Output, Waiting: agents.TaskWaits(&visible, i, v.Waiting),
-		})
+			Interrupted: t.Interrupted, Changed: t.Changed, Output: t.Output,
+		}
+		if t.Status != model.TaskPending {
+			continue
+		}
+		if v.Tasks[i].Waiting = behind; behind == "" {
+			v.Tasks[i].Waiting, behind = v.Waiting, fmt.Sprintf("behind task %d", t.OrderNum)
+		}
 	}
 	return v
 }

@@ -68,16 +68,16 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 	if c.Retries != "" {
 		maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.Change == c.Retries })
 	}
+	done := map[[2]string]bool{}
 	for k := range c.Tasks {
-		t := &c.Tasks[k]
-		if t.Status != model.TaskOK {
-			continue
+		if t := &c.Tasks[k]; t.Status == model.TaskOK {
+			what, part := Subject(t)
+			done[[2]string{what, part}] = true
 		}
-		what, part := Subject(t)
-		maps.DeleteFunc(left, func(key [2]string, f failure) bool {
-			return f.Num < c.OrderNum && key[0] == what && (part == "" || part == key[1])
-		})
 	}
+	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
+		return f.Num < c.OrderNum && (done[key] || done[[2]string{key[0], ""}])
+	})
 }
 
 // deleteUndeclared removes failed executions of files that no application of the host declares.
