@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
@@ -24,7 +25,7 @@ import (
 func build(t *testing.T, version string, args ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("go", append(append([]string{"build", "-ldflags", "-X main.version=" + version}, args...), "-o", dir, "./cmd/muster")...)
+	cmd := exec.Command("go", append(append([]string{"build", "-trimpath", "-ldflags", "-s -w -X main.version=" + version}, args...), "-o", dir, "./cmd/muster")...)
 	cmd.Dir, cmd.Env = filepath.Join("..", "..", ".."), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", version, err, out)
@@ -103,37 +104,22 @@ func (u *upgrade) clusterSchema(i int) int {
 	return st.Schema
 }
 
-// makeLeader makes one of the nodes the leader: it kills and restarts the current leader until one of them is
-// elected.
-func (u *upgrade) makeLeader(nodes ...int) {
+// makeLeader kills and restarts the leader, so that nodes of both builds take part in an election. It then
+// transfers the leadership to node i, which may never win one: among equal logs the highest name stands first.
+func (u *upgrade) makeLeader(i int) {
 	u.t.Helper()
-	for range 30 {
-		l, _, _ := u.leader()
-		for _, i := range nodes {
-			if i == l {
-				return
-			}
+	killed, _, _ := u.leader()
+	u.node(killed).Kill()
+	u.leader()
+	u.must(u.node(killed).Start())
+	u.waitReady()
+	name := u.node(i).Name
+	u.waitFor(name+" to lead", func(ctx context.Context) (bool, error) {
+		if l, _, _ := u.leader(); l == i {
+			return true, nil
 		}
-		u.node(l).Kill()
-		u.waitFor("another leader", func(ctx context.Context) (bool, error) {
-			for i, n := range u.site.Nodes {
-				if i == l {
-					continue
-				}
-				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-				var st struct{ Leader string }
-				err := u.client(n.HTTP).Call(ctx, client.Op{Name: "cluster.show"}, &st)
-				cancel()
-				if err == nil && st.Leader != "" && st.Leader != u.node(l).Name {
-					return true, nil
-				}
-			}
-			return false, nil
-		})
-		u.must(u.node(l).Start())
-		u.waitReady()
-	}
-	u.t.Fatalf("none of the nodes %v was elected", nodes)
+		return false, u.client(u.frontAddr).Call(ctx, client.Op{Name: "cluster.transfer", Body: spec.LeaderRequest{To: name}}, nil)
+	})
 }
 
 // TestMixedVersions replaces the nodes of a cluster one after the other by a build that knows a later schema,
@@ -175,16 +161,12 @@ func (u *upgrade) run() {
 		if i == 2 {
 			break
 		}
-		if i == 0 {
-			u.makeLeader(0)
-		} else {
-			u.makeLeader(0, 1)
-		}
+		u.makeLeader(i)
 		check("new leader")
 		if s := u.clusterSchema(0); s > 1 {
 			t.Errorf("the cluster's schema is %d while an old node is a member", s)
 		}
-		u.makeLeader([]int{1, 2}[i:]...)
+		u.makeLeader(2)
 		check("old leader")
 	}
 	u.waitFor("the schema to be raised", func(context.Context) (bool, error) { return u.clusterSchema(0) == 2, nil })
