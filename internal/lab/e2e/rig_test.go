@@ -6,8 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -38,19 +36,7 @@ func programs(t *testing.T) string {
 	return dir
 }
 
-var build = sync.OnceValues(func() (string, error) {
-	dir := filepath.Join("..", "..", "..", "bin")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
-	}
-	cmd := exec.Command("make", "-s", "build")
-	cmd.Dir = filepath.Join("..", "..", "..")
-	cmd.Stderr, cmd.Stdout = os.Stderr, os.Stderr
-	if err := cmd.Run(); err != nil {
-		return "", err
-	}
-	return filepath.Abs(dir)
-})
+var build = sync.OnceValues(func() (string, error) { return site.Build(context.Background(), "../../..") })
 
 // startSite starts nodes and creates the site's organization and environment. The nodes stop after the test.
 func startSite(t *testing.T, cfg site.Config) *rig {
