@@ -273,7 +273,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
-		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(), AnswersQueries: true,
+		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
 		Connected: connected, Age: time.Since(connected),
 	}
 	envelope, err := wire.Sign(wire.KindPresence, a.key, p)

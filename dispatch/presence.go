@@ -28,11 +28,9 @@ type presence struct {
 }
 
 type lastSeen struct {
-	at             time.Time
-	hub            string
-	started        time.Time
-	reported       bool // a heartbeat has arrived
-	answersQueries bool // it answers questions
+	at      time.Time
+	hub     string
+	started time.Time
 }
 
 // maxMissedHeartbeats is the number of heartbeats that an agent may miss before it counts as down.
@@ -58,14 +56,6 @@ func (p *presence) online(agentID string) bool {
 	defer p.mu.Unlock()
 	_, ok := p.seen[agentID]
 	return ok
-}
-
-// answersQueries reports whether the agent supports queries. It is true until the first heartbeat.
-func (p *presence) answersQueries(agentID string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := p.seen[agentID]
-	return !s.reported || s.answersQueries
 }
 
 // enrolled gives a new agent, which the state already shows as up, time to log in.
@@ -104,11 +94,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	if started.IsZero() {
 		started = last.started
 	}
-	reported, answers := last.reported, last.answersQueries
-	if hb.Version != "" {
-		reported, answers = true, hb.AnswersQueries
-	}
-	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started, reported: reported, answersQueries: answers}
+	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
 	connected := !known || last.hub != hub || !last.started.Equal(started) || now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
 	if connected || hb.Version != "" {
 		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal}

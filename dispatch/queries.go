@@ -166,9 +166,6 @@ func (d *Dispatcher) reachable(r state.Reader, hostID string) (*model.Agent, err
 		}
 		return nil, model.Errorf(model.Conflict, "the agent of the host is down%s: wait until it is connected", since)
 	}
-	if !d.presence.answersQueries(a.ID) {
-		return nil, model.Errorf(model.Conflict, "the agent of the host is too old to answer queries: upgrade it")
-	}
 	return a, nil
 }
 

@@ -134,7 +134,7 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	cut := r.query(host, within)
 	a.nextQuery(ds)
 	started := time.Now()
-	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v", Started: started, AnswersQueries: true})
+	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v", Started: started})
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
 	if cut.wait(t); model.CodeOf(cut.err) != model.Conflict || !strings.Contains(cut.err.Error(), "down since") {
 		t.Errorf("cut off: %v", cut.err)
@@ -142,15 +142,6 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	down := r.query(host, within)
 	if down.wait(t); model.CodeOf(down.err) != model.Conflict || !strings.Contains(down.err.Error(), "down since") {
 		t.Errorf("down: %v", down.err)
-	}
-	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "old", Started: started.Add(time.Second)})
-	r.eventually("the agent is up", func() bool {
-		p, ok := state.Get[model.Presence](r.db.Local(), a.id)
-		return ok && p.Up
-	})
-	old := r.query(host, within)
-	if old.wait(t); model.CodeOf(old.err) != model.Conflict || !strings.Contains(old.err.Error(), "upgrade it") {
-		t.Errorf("old: %v", old.err)
 	}
 }
 

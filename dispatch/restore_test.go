@@ -283,9 +283,9 @@ func TestRestoreTwice(t *testing.T) {
 	}
 }
 
-// TestRestoreWithOldAgent restores while an agent runs that cannot report its sync state. Its host gets no
-// orders and shows what to do.
-func TestRestoreWithOldAgent(t *testing.T) {
+// TestRestoreWaitsForSyncState restores while an agent runs that does not report its sync state. Its host gets no
+// orders and shows why.
+func TestRestoreWaitsForSyncState(t *testing.T) {
 	r := newRig(t)
 	a := r.newAgent()
 	if _, no := a.enrol(r.newToken(0), "web1"); no != "" {
@@ -301,7 +301,7 @@ func TestRestoreWithOldAgent(t *testing.T) {
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
 	r.eventually("the host to say why it waits", func() bool {
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "0.1", Started: time.Unix(1, 0)})
-		return strings.Contains(agents.WaitsFor(r.db.Local(), row.HostID), "version 0.1 of the agent cannot report it; update the agent")
+		return strings.Contains(agents.WaitsFor(r.db.Local(), row.HostID), "waiting for its report")
 	})
 	// A reply to an unknown order is not confirmed, since the order may become known later.
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))

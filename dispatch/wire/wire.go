@@ -158,12 +158,11 @@ type Receipt struct {
 
 // Presence is the heartbeat of an agent.
 type Presence struct {
-	Agent          string    `json:"agent"`
-	Version        string    `json:"version"`
-	Started        time.Time `json:"started"`                  // start time of the agent's process
-	Stopping       bool      `json:"stopping,omitempty"`       // the last heartbeat before a clean stop
-	Journal        string    `json:"journal,omitempty"`        // id of the agent's journal; "" from an older agent, which ignores a SyncRequest
-	AnswersQueries bool      `json:"answersQueries,omitempty"` // false from an older agent
+	Agent    string    `json:"agent"`
+	Version  string    `json:"version"`
+	Started  time.Time `json:"started"`            // start time of the agent's process
+	Stopping bool      `json:"stopping,omitempty"` // the last heartbeat before a clean stop
+	Journal  string    `json:"journal,omitempty"`  // id of the agent's journal
 	// Connected is when this connection was opened, and Age how long ago that was, by a clock that is never set. Two connections
 	// that are used at the same time belong to two copies of an agent.
 	Connected time.Time     `json:"connected,omitzero"`

@@ -22,7 +22,7 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return true
 	}
 	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Resyncs != (t.Journal != ""))
+	return t.Version != "" && !p.Copied && p.Version != t.Version
 }
 
 // Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one of the
@@ -59,7 +59,7 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 		}
 		p.Up = t.Up
 		if t.Version != "" {
-			p.Version, p.Resyncs = t.Version, t.Journal != ""
+			p.Version = t.Version
 		}
 		if err := state.Put(tx, p); err != nil {
 			return err

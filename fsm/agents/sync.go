@@ -92,11 +92,7 @@ func WaitsFor(r state.Reader, hostID string) string {
 		return ""
 	}
 	const since = "the cluster was restored, and the agent has not reported yet what it did since the snapshot"
-	p, ok := state.Get[model.Presence](r, a.ID)
-	switch {
-	case ok && p.Up && p.Version != "" && !p.Resyncs:
-		return since + ": version " + p.Version + " of the agent cannot report it; update the agent"
-	case ok && p.Up:
+	if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
 		return since + ": waiting for its report"
 	}
 	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"

@@ -63,8 +63,7 @@ type Presence struct {
 	Up      bool      `json:"up"`
 	Since   time.Time `json:"since"`
 	Version string    `json:"version,omitempty"`
-	Resyncs bool      `json:"resyncs,omitempty"` // the agent can report its sync state after a restore
-	Copied  bool      `json:"copied,omitempty"`  // two machines run the agent, with the same keys
+	Copied  bool      `json:"copied,omitempty"` // two machines run the agent, with the same keys
 }
 
 // Table names the table of presence.
