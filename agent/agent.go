@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -44,6 +45,12 @@ type Options struct {
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil does nothing.
 	Refused func(ctx context.Context) error
+	// Connected is called when the bus has confirmed the first heartbeat of a connection. Nil does nothing.
+	Connected func()
+	// Proxy is the proxy for the bus, as in bus.Config.
+	Proxy string
+	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
+	Binary *upgrade.Binary
 }
 
 // Agent manages one machine. Open creates it, Run works on orders, Deliver accepts messages from the bus, and
@@ -75,6 +82,11 @@ type Agent struct {
 
 	loginMu   sync.Mutex
 	lastLogin uint64
+
+	stateDir  string
+	proxy     string
+	connected func()
+	binary    *upgrade.Binary
 }
 
 // Open reads the state directory and returns an agent that does nothing until Run.
@@ -89,6 +101,7 @@ func Open(o Options) (*Agent, error) {
 		journalErr: make(chan error, 1),
 		wake:       make(chan struct{}, 1),
 	}
+	a.stateDir, a.proxy, a.connected, a.binary = o.State, o.Proxy, o.Connected, o.Binary
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
 	}
@@ -122,7 +135,7 @@ func Open(o Options) (*Agent, error) {
 }
 
 // Run works on journaled and new orders and watches resources until ctx ends. It finishes the running step
-// first. It returns an error if the journal can no longer be trusted; the process must then exit.
+// first. It returns ErrUpgrade, or an error if the journal can no longer be trusted; the process must then exit.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -147,7 +160,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	<-ctx.Done()
 	wg.Wait()
-	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) {
+	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) || errors.Is(err, ErrUpgrade) {
 		return err
 	}
 	return nil
@@ -165,7 +178,7 @@ func (a *Agent) Counts() journal.Counts { return a.journal.Counts() }
 func (a *Agent) NextLogin() (uint64, error) {
 	a.loginMu.Lock()
 	defer a.loginMu.Unlock()
-	floor := max(a.lastLogin+1, uint64(max(0, time.Now().UnixNano())))
+	floor := max(a.lastLogin+1, lastProbe(a.stateDir)+1, uint64(max(0, time.Now().UnixNano())))
 	n, err := a.journal.NextLogin(floor)
 	if errors.Is(err, journal.ErrBroken) || errors.Is(err, journal.ErrClosed) {
 		return 0, a.stopIfBroken(err)

@@ -30,26 +30,22 @@ func (e *RefusedError) Error() string { return "the enrolment was refused: " + e
 type EnrolOptions struct {
 	Log   *slog.Logger
 	URLs  []string // of the bus
+	Proxy string   // as in bus.Config
 	Token wire.EnrolToken
 	Name  string            // of the host to become
 	Facts map[string]string // about the machine
-	again bool              // only ask whether the agent was deleted
+	again bool              // only ask whether the agent is unknown and the machine may enrol
 }
 
 // Enrol makes the machine a member and stores its identity in s. It retries until it has an answer or ctx ends.
 // A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
 func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	pinned := &pin{digest: o.Token.CA}
-	cfg := bus.Config{URLs: o.URLs, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
+	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
 	if o.Token.CA != "" {
 		cfg.TLS = pinned.config()
 	}
-	user := bus.EnrolUser(o.Token.ID)
-	cfg.Login = func(context.Context) (string, string, error) {
-		now := time.Now()
-		statement, err := wire.SignLogin(user, uint64(max(0, now.UnixNano())), now, o.Token.PrivateKey())
-		return user, statement, err
-	}
+	cfg.Login = tokenLogin(o.Token, time.Now)
 	conn, err := bus.New(cfg)
 	if err != nil {
 		return fmt.Errorf("enrol: %w", err)
@@ -68,9 +64,18 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	}
 	id := Identity{
 		Agent: welcome.Agent, Organization: welcome.Organization, Environment: welcome.Environment,
-		Host: welcome.Host, Key: o.Token.Key, Epoch: welcome.Epoch, Token: o.Token.ID,
+		Host: welcome.Host, Key: o.Token.Key, Epoch: welcome.Epoch, Token: o.Token.ID, Bus: o.URLs,
 	}
 	return s.saveIdentity(id, pinned.pem())
+}
+
+// tokenLogin returns the bus.Config.Login of a machine that is not enrolled.
+func tokenLogin(token wire.EnrolToken, now func() time.Time) func(context.Context) (string, string, error) {
+	return func(context.Context) (string, string, error) {
+		user, at := bus.EnrolUser(token.ID), now()
+		statement, err := wire.SignLogin(user, uint64(max(0, at.UnixNano())), at, token.PrivateKey())
+		return user, statement, err
+	}
 }
 
 // ErrDeleted is returned by LeaveIfDeleted.

@@ -158,6 +158,8 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	for _, s := range steps {
 		if s.Content != "" {
 			names = append(names, s.Content)
+		} else if binary := a.neededBinary(s); binary != "" {
+			names = append(names, binary)
 		}
 	}
 	return steps, a.contents.missing(names), nil
@@ -355,6 +357,9 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	if s.Verb == wire.VerbForget {
 		return nil
+	}
+	if s.Verb == wire.VerbUpgrade {
+		return ex.upgrade(ctx, s, begun != nil, r)
 	}
 	c, err := ex.a.collection(s.Collection)
 	if err != nil {

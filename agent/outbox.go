@@ -255,6 +255,9 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	if err := a.sendPresence(ctx, l, connected, false); err != nil {
 		return err
 	}
+	if a.connected != nil {
+		a.connected()
+	}
 	for {
 		select {
 		case <-ctx.Done():

@@ -40,6 +40,7 @@ type Identity struct {
 	Epoch        uint64            `json:"epoch"`
 	Token        string            `json:"token,omitempty"`    // id of the enrolment token that was used
 	PinnedCA     bool              `json:"pinnedCA,omitempty"` // ca.pem alone verifies the bus
+	Bus          []string          `json:"bus,omitempty"`      // addresses at the enrolment, for a diagnosis without a configuration
 }
 
 // keys are the agent's private keys. They never leave the machine.
@@ -136,11 +137,16 @@ func (s *State) AgentID() string {
 }
 
 func (s *State) loadKeys() error {
+	err := s.readKeys()
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.makeKeys(filepath.Join(s.Dir, keysFile))
+	}
+	return err
+}
+
+func (s *State) readKeys() error {
 	path := filepath.Join(s.Dir, keysFile)
 	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s.makeKeys(path)
-	}
 	if err != nil {
 		return fmt.Errorf("read the agent's keys: %w", err)
 	}

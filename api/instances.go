@@ -87,6 +87,9 @@ func instanceEndpoints() map[string]endpoint {
 			return nil, orchestrate.Power(tx, at.org.ID, at.host.ID, do, c.srv.cfg.Machines.Driver)
 		})
 	}
+	replace := func(revoke revokeFunc) endpoint {
+		return acting(auth.Operate, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
+	}
 	return map[string]endpoint{
 		"host.instance.set": {need: auth.Operate, secrets: noSecrets, write: func(c *call, tx *state.Tx, at scope) (any, error) {
 			return c.instance(tx, at, orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver))
@@ -128,8 +131,10 @@ func instanceEndpoints() map[string]endpoint {
 			_, err := document.Instance(tx, at.org.ID, at.host.ID)
 			return nil, err
 		}),
-		"host.instance.token":    acting(auth.Operate, holdsSecrets, showMachineToken),
-		"host.instance.separate": acting(auth.Operate, holdsSecrets, separateMachine),
+		"host.instance.token":         acting(auth.Operate, holdsSecrets, showMachineToken),
+		"host.instance.separate":      replace(orchestrate.Separate),
+		"host.instance.reenrol":       replace(orchestrate.Reenrol),
+		"host.instance.upgrade_agent": acting(auth.Operate, noSecrets, upgradeAgent),
 		"machines.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return list(slices.DeleteFunc(orchestrate.Machines(r, at.org.ID), func(m model.Machine) bool {
 				return !at.machineRole(r, m.ID).May(auth.Read)
@@ -199,11 +204,14 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	return map[string]string{"hostname": host, "port": port}, nil
 }
 
-// separateLife is how long the token of a separated machine is valid.
+// separateLife is how long the token of a separated or reinstalled machine is valid.
 const separateLife = 24 * time.Hour
 
-// separateMachine refuses the keys that a host's machine shares with a copy, and returns the token with which the machine enrols again.
-func separateMachine(c *call, tx *state.Tx, at scope) (any, error) {
+// revokeFunc deletes the agent of a host, and binds a token to the host.
+type revokeFunc func(tx *state.Tx, orgID, hostID, tokenID string) error
+
+// replaceAgent refuses the keys of a host's agent, and returns the token with which the machine enrols again.
+func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, error) {
 	if c.srv.cfg.EnrolToken == nil {
 		return nil, notImplemented(c.route)
 	}
@@ -211,7 +219,7 @@ func separateMachine(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := orchestrate.Separate(tx, at.org.ID, at.host.ID, id); err != nil {
+	if err := revoke(tx, at.org.ID, at.host.ID, id); err != nil {
 		return nil, err
 	}
 	return spec.EnrolToken{ID: id, Organization: at.org.Name, Environment: at.env.Name, Uses: 1, Expires: model.FormatTime(tx.Now().Add(separateLife)), Token: text}, nil

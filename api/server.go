@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -91,6 +92,9 @@ type Config struct {
 
 	// Agents asks the agents of machines; nil: the routes answer 501.
 	Agents Agents
+
+	// AgentBinary finds the binaries for upgrades of agents; nil: the route answers 501.
+	AgentBinary orchestrate.FindAgentBinary
 
 	// Origins are the web pages on other hosts that may use the API, like https://console.example.org; default none.
 	Origins []string

@@ -65,7 +65,7 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	if ok = ok && o.AgentID == a.ID && !o.Done; ok {
 		c, known := state.Get[model.Change](view, o.ChangeID)
 		if ok = known; ok {
-			ok = answerFetch(view, c, f.Missing, &answer)
+			ok = d.answerUpgrade(view, c, f.Missing, &answer) || answerFetch(view, c, f.Missing, &answer)
 		}
 	}
 	if !ok {

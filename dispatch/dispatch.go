@@ -41,6 +41,8 @@ type Config struct {
 	Log   *slog.Logger
 	// Limits bounds what agents may send. The zero value means limits.Default.
 	Limits limits.Limits
+	// AgentPackages is the folder of the binaries for upgrades of agents.
+	AgentPackages string
 
 	HubsInterval  time.Duration // default 1 s
 	ProbeInterval time.Duration // between tests whether a broker works, and how long a fault lasts before it is reported; default 5 s
@@ -85,7 +87,8 @@ type Dispatcher struct {
 	wake   chan struct{}    // wakes the outbox
 	resend map[string]bool  // agents whose order is to be published again at once
 
-	queries *pendingQueries
+	queries  *pendingQueries
+	binaries *Binaries
 }
 
 // New returns a dispatcher for one term.
@@ -106,6 +109,7 @@ func New(cfg Config) *Dispatcher {
 		wake:           make(chan struct{}, 1),
 		resend:         map[string]bool{},
 		queries:        newPendingQueries(cfg.Limits.Queries),
+		binaries:       NewBinaries(cfg.AgentPackages),
 	}
 }
 

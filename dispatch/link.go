@@ -292,6 +292,9 @@ func (d *Dispatcher) onPresence(l *link, data []byte, done func()) (later bool, 
 // onReply commits a result or an alert and confirms it with a signed receipt. Without a receipt the agent
 // sends it again, which has no further effect. A message that can never be recorded is confirmed too.
 func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
+	if len(data) == 0 { // see bus.ProbeAgent
+		return nil
+	}
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return err

@@ -240,13 +240,17 @@ func (o *Orchestrator) onEnrol(ctx context.Context, s *bus.Session, d bus.Delive
 	}
 	o.mu.Lock()
 	refuse := o.refuse
+	mayEnrol := e.Again && refuse == "" && o.agents[e.Agent] == nil
+	if mayEnrol {
+		refuse = "this agent was deleted"
+	}
 	if refuse == "" {
 		o.agents[e.Agent], o.names[e.Agent] = e.Key, e.Name
 	}
 	o.mu.Unlock()
 	var answer []byte
 	if refuse != "" {
-		answer, err = wire.Sign(wire.KindRefusal, o.key, wire.Refusal{Agent: e.Agent, Reason: refuse})
+		answer, err = wire.Sign(wire.KindRefusal, o.key, wire.Refusal{Agent: e.Agent, Reason: refuse, Deleted: mayEnrol})
 	} else {
 		if err := bus.DeclareAgentQueue(ctx, s, e.Agent); err != nil {
 			return err
@@ -270,6 +274,9 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 	o.mu.Unlock()
 	if !ok || pub == nil {
 		return fmt.Errorf("a message by the key %q", d.Key)
+	}
+	if len(d.Body) == 0 { // see bus.ProbeAgent
+		return nil
 	}
 	var sequence uint64
 	switch talk {

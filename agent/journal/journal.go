@@ -459,13 +459,30 @@ func (j *Journal) Counts() Counts {
 
 // Inspect returns the counts of the journal in dir. It only reads, so an agent may be running.
 func Inspect(dir string) (Counts, error) {
+	st, err := readContents(dir)
+	if err != nil {
+		return Counts{}, err
+	}
+	return st.counts(), nil
+}
+
+// LastLogin returns the last result of NextLogin of the journal in dir. Like Inspect, it only reads.
+func LastLogin(dir string) (uint64, error) {
+	st, err := readContents(dir)
+	if err != nil {
+		return 0, err
+	}
+	return st.logins, nil
+}
+
+func readContents(dir string) (*contents, error) {
 	data, err := os.ReadFile(filepath.Join(dir, FileName))
 	if err != nil {
-		return Counts{}, fmt.Errorf("read the journal: %w", err)
+		return nil, fmt.Errorf("read the journal: %w", err)
 	}
 	st := newContents()
 	if _, err := replay(data, st); err != nil {
-		return Counts{}, fmt.Errorf("%s: %w", filepath.Join(dir, FileName), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, FileName), err)
 	}
-	return st.counts(), nil
+	return st, nil
 }

@@ -29,8 +29,12 @@ Usage:
   muster-agent run --bus URL [--bus URL ...] --token-file FILE --state DIR
       Become a member with an enrolment token, then work until stopped. After the
       first time the token is not needed: the state directory holds the identity.
-  muster-agent status --state DIR [-o table|json]
-      Show the identity of this machine, its unfinished orders and unconfirmed messages.
+  muster-agent status [-o table|json]
+      Show the identity of this machine, its unfinished orders and unconfirmed messages,
+      and the checks of doctor.
+  muster-agent doctor [-o table|json]
+      Test name, TCP, proxy, TLS, login and permission of the bus in turn, and say what to
+      do. It works before the enrolment and beside a running agent, and fails if a check does.
   muster-agent version
       Print the version.
 
@@ -60,14 +64,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	switch args[0] {
 	case "run":
 		err = runCommand(ctx, args[1:], stderr)
-	case "status":
-		err = statusCommand(args[1:], stdout, stderr)
+	case "status", "doctor":
+		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, status, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, status, doctor, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
@@ -27,8 +28,12 @@ import (
 // defaultMemory is the soft memory limit unless GOMEMLIMIT is set.
 const defaultMemory = 48 << 20
 
+// trialRun is how long a binary on trial keeps running after it has reached the bus, so that an early crash shows.
+const trialRun = time.Second
+
 type runFlags struct {
 	urls      list
+	proxy     string
 	tokenFile string
 	state     string
 	root      string
@@ -59,13 +64,19 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 	return nil
 }
 
-// define defines the flags of the run command, which are also the keys of the configuration file.
-func (f *runFlags) define(fs *flag.FlagSet) {
+// defineConnection defines the flags that run, status and doctor share.
+func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
 	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled (default: token beside the configuration file)")
 	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
 	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
+	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for the bus, like http://HOST:3128 or socks5://HOST:1080, or none; one with a password belongs in the configuration file (default: HTTPS_PROXY and NO_PROXY)")
+}
+
+// define defines the flags of the run command, which are also the keys of the configuration file.
+func (f *runFlags) define(fs *flag.FlagSet) {
+	f.defineConnection(fs)
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
@@ -88,17 +99,25 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	binary, err := upgrade.Open()
+	if err != nil {
+		log.Warn("this agent cannot upgrade itself", "error", err)
+	}
 	service, stopWatchdog := sdnotify.Start(log)
 	defer stopWatchdog()
-	err := runAgent(ctx, f, service, log)
-	for errors.Is(err, agent.ErrDeleted) {
-		log.Info("the host of this agent was forgotten; enrolling the machine again with the new token")
-		err = runAgent(ctx, f, service, log)
+	for ctx.Err() == nil {
+		switch err := runAgent(ctx, f, binary, service, log); {
+		case errors.Is(err, agent.ErrDeleted):
+			log.Info("the host of this agent was forgotten; enrolling the machine again with the new token")
+		case errors.Is(err, agent.ErrUpgrade):
+			log.Info("trying a new binary of the agent")
+			err = binary.Switch(ctx, stderr)
+			log.Error("the new binary is not used", "error", err)
+		case !errors.Is(err, context.Canceled) || ctx.Err() == nil:
+			return err
+		}
 	}
-	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
-		return nil
-	}
-	return err
+	return nil
 }
 
 func (f *runFlags) check() error {
@@ -137,7 +156,7 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 }
 
 // runAgent enrols the machine if necessary and runs the agent until ctx ends.
-func runAgent(ctx context.Context, f runFlags, service *sdnotify.Service, log *slog.Logger) error {
+func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *sdnotify.Service, log *slog.Logger) error {
 	state, err := agent.OpenState(f.state)
 	if err != nil {
 		return err
@@ -152,9 +171,18 @@ func runAgent(ctx context.Context, f runFlags, service *sdnotify.Service, log *s
 		return err
 	}
 	defer closeCollections()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: *state.Identity, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
+		Proxy: f.proxy, Binary: binary,
+		Connected: func() {
+			if upgrade.OnTrial() {
+				upgrade.Pass()
+				time.AfterFunc(trialRun, stop)
+			}
+		},
 		Refused: func(ctx context.Context) error {
 			o, err := f.enrolOptions(log)
 			if err != nil {
@@ -192,6 +220,9 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 	err := a.Run(ctx)
 	disconnect()
 	wg.Wait()
+	if errors.Is(err, agent.ErrUpgrade) {
+		return err
+	}
 	if err != nil {
 		log.Error("the agent failed", "error", err)
 		return err
@@ -201,7 +232,7 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 
 // enrolOptions reads the token file and returns how to enrol the machine with it.
 func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
-	o := agent.EnrolOptions{Log: log, URLs: f.urls, Name: f.name, Facts: agent.Facts(f.root)}
+	o := agent.EnrolOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
 	text, err := os.ReadFile(f.tokenFile)
 	if err != nil {
 		return o, fmt.Errorf("--token-file: %w", err)
@@ -221,6 +252,9 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger
 		return usageError("this machine is not enrolled yet: give an enrolment token with --token-file")
 	}
 	o, err := f.enrolOptions(log)
+	if err := state.BindToMachine(f.root, o.Token); err != nil {
+		return err
+	}
 	if id := state.Identity; id != nil {
 		if err == nil && !o.Token.Key.Equal(id.Key) {
 			log.Warn("ignored a token of another organization. To move the machine, stop the agent and name a new state directory",

@@ -1,56 +1,125 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/dispatch/bus"
 )
 
-// status is the output of the status command.
+// status is the output of the commands status and doctor.
 type status struct {
 	Version  string          `json:"version"`
 	Member   bool            `json:"member"`
+	Running  bool            `json:"running"`
 	Identity *agent.Identity `json:"identity,omitempty"`
 	Journal  journal.Counts  `json:"journal"`
+	Checks   []bus.Check     `json:"checks"`
 }
 
-func statusCommand(args []string, stdout, stderr io.Writer) error {
-	set := flag.NewFlagSet("muster-agent status", flag.ContinueOnError)
-	dir := set.String("state", "/var/lib/muster-agent", "`DIR` of the agent's state")
+// statusCommand runs status or doctor. Both test the connection; status also describes the agent, and doctor fails
+// if a check does.
+func statusCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
+	var f runFlags
+	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
+	f.defineConnection(set)
 	form := set.String("o", "table", "`FORMAT` of the output: table or json")
+	timeout := set.Duration("timeout", 10*time.Second, "how long each check may take")
 	if err := parseWithConfig(set, args, stderr); err != nil {
-		return err
+		return needsRoot(err)
 	}
 	if *form != "table" && *form != "json" {
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
-	id, err := agent.ReadIdentity(*dir)
-	if err != nil {
-		return err
+	if *timeout <= 0 {
+		return usageError("--timeout must be positive, like 10s")
 	}
-	counts, err := journal.Inspect(*dir)
+	id, err := agent.ReadIdentity(f.state)
+	if err != nil {
+		return needsRoot(err)
+	}
+	counts, err := journal.Inspect(f.state)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	s := status{Version: versionText(), Member: id != nil, Identity: id, Journal: counts}
+	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
+	s := status{Version: versionText(), Member: id != nil, Running: agent.Running(f.state), Identity: id, Journal: counts, Checks: f.diagnose(ctx, id, *timeout)}
 	if *form == "json" {
 		enc := json.NewEncoder(stdout)
 		enc.SetIndent("", "  ")
-		return enc.Encode(s)
+		err = enc.Encode(s)
+	} else {
+		if name == "status" {
+			err = s.printAgent(stdout, f.state)
+		}
+		s.printChecks(stdout)
 	}
-	return table(stdout, *dir, s)
+	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed }); i >= 0 && name == "doctor" {
+		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
+	}
+	return err
 }
 
-func table(stdout io.Writer, dir string, s status) error {
+func needsRoot(err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w; run this command as root", err)
+	}
+	return err
+}
+
+// useServiceProxy sets the proxy variables of the service's environment file, so that the checks take the route that
+// the service takes.
+func useServiceProxy(file string) {
+	data, _ := os.ReadFile(file) // it is optional
+	for line := range strings.Lines(string(data)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		if slices.Contains([]string{"HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"}, strings.ToUpper(name)) {
+			_ = os.Setenv(name, strings.Trim(value, `"'`)) // systemd ignores an invalid value, too
+		}
+	}
+}
+
+// diagnose tests the connection to the bus. A configuration that allows no test is a failed check.
+func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout time.Duration) []bus.Check {
+	invalid := func(err error, advice string) []bus.Check {
+		check := bus.Failed(needsRoot(err), advice)
+		check.Name = "settings"
+		return []bus.Check{check}
+	}
+	o, err := f.enrolOptions(slog.New(slog.DiscardHandler))
+	if len(o.URLs) == 0 && id != nil {
+		o.URLs = id.Bus
+	}
+	if len(o.URLs) == 0 {
+		return invalid(errors.New("the address of the bus is missing"), "Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
+	}
+	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
+		return invalid(err, "Write the whole token of muster enrol-token create to this file.")
+	}
+	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrolOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
+	if err != nil {
+		return invalid(err, "Correct the flags, or "+defaultConfig)
+	}
+	return checks
+}
+
+func (s status) printAgent(stdout io.Writer, dir string) error {
 	if !s.Member {
-		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file first.\n", dir)
+		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file first.\n\n", dir)
 		return err
 	}
 	w := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
@@ -62,6 +131,25 @@ func table(stdout io.Writer, dir string, s status) error {
 	fmt.Fprintf(w, "unfinished orders\t%d\n", s.Journal.Orders)
 	fmt.Fprintf(w, "unconfirmed results\t%d\n", s.Journal.Results)
 	fmt.Fprintf(w, "unconfirmed alerts\t%d\n", s.Journal.Alerts)
-	fmt.Fprintf(w, "resources not as expected\t%d\n", s.Journal.Drifted)
+	fmt.Fprintf(w, "resources not as expected\t%d\n\n", s.Journal.Drifted)
 	return w.Flush()
+}
+
+func (s status) printChecks(w io.Writer) {
+	address := ""
+	for _, c := range s.Checks {
+		if c.Bus != address {
+			address = c.Bus
+			fmt.Fprintln(w, "bus", address)
+		}
+		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("  %-10s  %-7s  %s", c.Name, c.Result, c.Detail), " "))
+		if c.Advice != "" {
+			fmt.Fprintf(w, "%23s%s\n", "", c.Advice)
+		}
+	}
+	if s.Running {
+		fmt.Fprintln(w, "The agent is running.")
+	} else {
+		fmt.Fprintln(w, "The agent is not running. Start it with: systemctl start muster-agent")
+	}
 }

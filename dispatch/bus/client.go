@@ -320,7 +320,8 @@ func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, passwo
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("handshake: %w", ctx.Err())
 		}
-		return nil, fmt.Errorf("handshake as %s: %w", user, err)
+		now, _ := ac.Properties[PropertyTime].(string)
+		return nil, &handshakeError{fmt.Errorf("handshake as %s: %w", user, err), now}
 	}
 	return newSession(ac, e, user, c.cfg.Timeout), nil
 }

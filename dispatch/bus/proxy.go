@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -66,15 +67,15 @@ func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.UR
 		if text != "" && !strings.Contains(text, "://") {
 			text = "http://" + text
 		}
-		if _, err := url.Parse(text); err != nil {
-			return nil, errors.New("bus: invalid proxy in the environment; use one like http://host:3128")
+		if _, ok := parseProxy(text); !ok {
+			return nil, errors.New("bus: invalid proxy in the environment; use one like http://host:3128, with a password percent-encoded")
 		}
 		find := env.ProxyFunc()
 		return func(addr string) (*url.URL, error) { return find(&url.URL{Scheme: "https", Host: addr}) }, nil
 	}
-	via, err := url.Parse(setting)
-	if err != nil || via.Hostname() == "" {
-		return nil, errors.New("bus: invalid proxy; use one like http://host:3128 or socks5://host:1080")
+	via, ok := parseProxy(setting)
+	if !ok || via.Hostname() == "" {
+		return nil, errors.New("bus: invalid proxy; use one like http://host:3128 or socks5://host:1080, with a password percent-encoded")
 	}
 	switch via.Scheme {
 	case "http", "https", "socks5", "socks5h":
@@ -93,7 +94,7 @@ func dialThrough(ctx context.Context, direct dialFunc, via *url.URL, addr string
 			password, _ := via.User.Password()
 			auth = &proxy.Auth{User: via.User.Username(), Password: password}
 		}
-		d, err := proxy.SOCKS5("tcp", hostPort(via, "1080"), auth, forwarder(direct))
+		d, err := proxy.SOCKS5("tcp", proxyAddress(via), auth, forwarder(direct))
 		if err != nil {
 			return nil, err
 		}
@@ -120,20 +121,27 @@ func (f forwarder) DialContext(ctx context.Context, network, addr string) (net.C
 	return f(ctx, network, addr)
 }
 
-func hostPort(u *url.URL, port string) string {
-	if p := u.Port(); p != "" {
-		port = p
-	}
-	return net.JoinHostPort(u.Hostname(), port)
+// proxyAddress returns the host and the port of a proxy.
+func proxyAddress(via *url.URL) string {
+	ports := map[string]string{"http": "80", "https": "443"}
+	return net.JoinHostPort(via.Hostname(), cmp.Or(via.Port(), ports[via.Scheme], "1080"))
 }
+
+// parseProxy parses the URL of a proxy. It refuses a password with an unescaped "/", "?" or "#", whose beginning
+// would be taken for the address and appear in errors.
+func parseProxy(text string) (*url.URL, bool) {
+	via, err := url.Parse(text)
+	return via, err == nil && !strings.Contains(via.Path+via.RawQuery+via.Fragment, "@")
+}
+
+// proxyStatus is the status with which an HTTP proxy refuses a tunnel, such as "403 Forbidden".
+type proxyStatus string
+
+func (s proxyStatus) Error() string { return fmt.Sprintf("it refused: %.100q", string(s)) }
 
 // dialConnect connects to addr through an HTTP proxy with CONNECT.
 func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string) (net.Conn, error) {
-	port := "80"
-	if via.Scheme == "https" {
-		port = "443"
-	}
-	conn, err := direct(ctx, "tcp", hostPort(via, port))
+	conn, err := direct(ctx, "tcp", proxyAddress(via))
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +195,7 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 		return errors.New("it does not speak HTTP")
 	}
 	if !strings.HasPrefix(rest, "2") {
-		return fmt.Errorf("it refused: %.100q", rest)
+		return proxyStatus(rest)
 	}
 	return nil
 }

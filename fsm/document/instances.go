@@ -98,8 +98,10 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 		doc.Hostname = name
 	}
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
-		if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
-			doc.SynapseState = model.SynapseUp
+		if p, ok := state.Get[model.Presence](r, a.ID); ok {
+			if doc.AgentVersion = p.Version; p.Up {
+				doc.SynapseState = model.SynapseUp
+			}
 		}
 	}
 	doc.Waiting, doc.Error = agents.WaitsFor(r, hostID), i.Error
@@ -122,7 +124,7 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	switch {
 	case !ok && i.Provisioning:
-		return "it was separated from its copy: its agent is to enrol with the token of muster host separate"
+		return "its agent is to enrol again, with the token of muster host reenrol or muster host separate"
 	case !ok || w.Failed:
 		return ""
 	case w.Step == model.StepEnrol:

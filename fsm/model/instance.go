@@ -38,8 +38,9 @@ type Instance struct {
 	Hostname     string        `json:"hostname"`
 	Locked       bool          `json:"locked"`
 	Properties   []Property    `json:"properties"`
-	Waiting      string        `json:"waiting,omitempty"` // why the agent gets no orders, or what provisioning waits for
-	Error        string        `json:"error,omitempty"`   // last error of the machine, if any
+	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
+	Waiting      string        `json:"waiting,omitempty"`      // why the agent gets no orders, or what provisioning waits for
+	Error        string        `json:"error,omitempty"`        // last error of the machine, if any
 }
 
 // InstanceRow is the row of a host's machine. Its key is the host's id.

@@ -40,6 +40,19 @@ func machineCommands() []command {
 			request: provision},
 		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster host destroy web1 -O acme -E Dev\n  muster machine list"},
 		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
+		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.instance.upgrade_agent", waits: waitsForHost,
+			long: "Queue a change that replaces the agent by the binary in the nodes' folder of agent packages. The agent gets it over\n" +
+				"the bus and tries it first. If the new binary does not reach the bus, the old one continues, and the change fails\n" +
+				"with the reason. An agent that has this binary already is left alone.",
+			example: "  muster host upgrade-agent web1 --wait -O acme -E Dev\n  muster instance show web1 -o yaml      # see agentVersion",
+			flags: func(f *pflag.FlagSet) {
+				f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
+			}},
+		{use: "reenrol HOST", short: "Print the token with which a reinstalled machine becomes its host again", route: "host.instance.reenrol", send: printToken,
+			long: "The host keeps its changes, settings and applications, and the applications are installed again when the machine\n" +
+				"enrols. The keys of its present agent are refused at once, and pending changes are cancelled. The token works once,\n" +
+				"for this host, within a day; run the command again for another.",
+			example: "  muster host reenrol web1 -O acme -E Dev > token      # copy it to /etc/muster-agent/token on the machine"},
 		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrols again", route: "host.instance.separate", send: printToken,
 			long: "If a machine was copied together with its agent's state directory, both have the same identity, and the host gets no\n" +
 				"changes while both run. This command refuses the keys of both. The machine whose agent gets the printed token is the\n" +

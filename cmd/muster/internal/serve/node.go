@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/hub"
@@ -279,7 +280,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
-		Hooks: webhook.NewSender(allow), Agents: agentAPI{n},
+		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		Machines: provision.DriverQueries{Drivers: m.cfg.machines(), MachineToken: enrolTokens{m.cfg.pin(n)}.MachineToken},
 		Ready:    func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})

@@ -1,0 +1,152 @@
+package agent
+
+import (
+	"context"
+	"crypto/ecdh"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// probeFile holds the counter of the last login of Diagnose, which cannot write the journal of a running agent. The
+// bus refuses a counter that has not grown, so each of the two stays above the other.
+const probeFile = "probe-login"
+
+// Advice for a failed permission check.
+const (
+	leaderAdvice = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
+	rightsAdvice = "The broker accepts the login but denies the agent's rights. Check that it asks the nodes for permissions, as docs/rabbitmq.md describes."
+)
+
+// DiagnoseOptions configures Diagnose.
+type DiagnoseOptions struct {
+	EnrolOptions               // Token, Name and Facts are only used before the enrolment
+	State        string        // the state directory
+	Root         string        // the directory that the agent is confined to, or ""
+	Identity     *Identity     // nil before the enrolment
+	Timeout      time.Duration // of each stage
+	Now          func() time.Time
+}
+
+// Diagnose tests each stage of the connection to each address of the bus. It enrols nothing, takes no order and sends
+// no heartbeat, so an agent may be running. An error means that the configuration or the state is invalid.
+func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
+	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Timeout: o.Timeout, Name: "muster-agent doctor"}
+	d := bus.Diagnosis{Now: o.Now}
+	switch id := o.Identity; {
+	case id == nil && o.Token.ID == "":
+		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enrol-token create to a file, and name it with --token-file."
+	case id == nil:
+		if o.Token.CA != "" {
+			cfg.TLS = (&pin{digest: o.Token.CA}).config()
+		}
+		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnrol
+		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enrol-token create"
+	default:
+		bound, actual, err := machineIDs(o.State, o.Root)
+		if err != nil {
+			return nil, err
+		}
+		if bound != "" && bound != actual { // a login could lock the other machine out
+			check := bus.Failed(errOtherMachine, id.otherMachineAdvice())
+			check.Name = "identity"
+			return []bus.Check{check}, nil
+		}
+		if cfg.TLS, err = memberTLS(o.State, *id); err != nil {
+			return nil, err
+		}
+		if cfg.TLS != nil {
+			cfg.TLS.Time = o.Now
+		}
+		cfg.Login, d.Permission = o.login, o.mayWork
+		d.Unknown = "The host may be deleted, forgotten or enrolled again. Give the agent a new token from muster enrol-token create, " +
+			"or if the host still has a machine, from: " + id.reenrolCommand()
+	}
+	conn, err := bus.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return conn.Diagnose(ctx, d), nil
+}
+
+// login signs a login of the enrolled agent.
+func (o DiagnoseOptions) login(context.Context) (user, statement string, err error) {
+	s := State{Dir: o.State}
+	if err := s.readKeys(); err != nil {
+		return "", "", err
+	}
+	last, err := journal.LastLogin(o.State)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", "", err
+	}
+	n := max(last+1, lastProbe(o.State)+1, uint64(max(0, o.Now().UnixNano())))
+	if dir, err := os.OpenRoot(o.State); err == nil { // root may be testing the agent of another user
+		_ = dir.WriteFile(probeFile, strconv.AppendUint(nil, n, 10), 0o644) // on a full disk both go by the clock
+		_ = dir.Close()
+	}
+	user = bus.AgentUser(o.Identity.Agent)
+	statement, err = wire.SignLogin(user, n, o.Now(), s.Key)
+	return user, statement, err
+}
+
+// lastProbe returns the counter in probeFile, or 0.
+func lastProbe(dir string) uint64 {
+	data, _ := os.ReadFile(filepath.Join(dir, probeFile))
+	n, err := strconv.ParseUint(string(data), 10, 63)
+	if err != nil {
+		return 0
+	}
+	return n
+}
+
+func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check {
+	if err := bus.ProbeAgent(ctx, s, o.Identity.Agent); err != nil {
+		return denied(err)
+	}
+	return bus.Passed("the agent has its queue and may report")
+}
+
+// mayEnrol asks the orchestrator whether it would enrol this machine, with keys that are not kept.
+func (o DiagnoseOptions) mayEnrol(ctx context.Context, session *bus.Session) bus.Check {
+	var s State
+	_, s.Key, _ = ed25519.GenerateKey(rand.Reader) // rand.Reader never fails
+	s.Exchange, _ = ecdh.X25519().GenerateKey(rand.Reader)
+	o.again = true
+	_, err := requestMembership(ctx, &s, o.EnrolOptions, session)
+	var refused *RefusedError
+	switch {
+	case !errors.As(err, &refused):
+		return denied(fmt.Errorf("ask for the enrolment: %w", err))
+	case !refused.deleted:
+		return bus.Failed(errors.New("the orchestrator would refuse this machine"), refused.Reason)
+	}
+	return bus.Passed("the token can enrol this machine")
+}
+
+func denied(err error) bus.Check {
+	if bus.IsRefused(err) {
+		return bus.Failed(err, rightsAdvice)
+	}
+	return bus.Failed(err, leaderAdvice)
+}
+
+// Running reports whether an agent uses the state directory.
+func Running(dir string) bool {
+	f, err := os.Open(filepath.Join(dir, lockFile))
+	if err != nil {
+		return false
+	}
+	defer f.Close() // a starting agent waits for this
+	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
+}

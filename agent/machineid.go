@@ -1,0 +1,73 @@
+package agent
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// machineFile holds the machine-id of the machine that the keys belong to.
+const machineFile = "machine-id"
+
+// errOtherMachine means that the state directory was made on a machine with another machine-id.
+var errOtherMachine = errors.New("the agent's identity belongs to another machine: /etc/machine-id has changed")
+
+// readMachineID returns the id in a file, or "" if there is none, as in many containers.
+func readMachineID(path string) (string, error) {
+	data, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("read the machine-id: %w", err)
+	}
+	if id := string(bytes.TrimSpace(data)); id != "uninitialized" { // see machine-id(5)
+		return id, nil
+	}
+	return "", nil
+}
+
+// machineIDs returns the id that a state directory is bound to, and that of the machine.
+func machineIDs(dir, root string) (bound, actual string, err error) {
+	if bound, err = readMachineID(filepath.Join(dir, machineFile)); err == nil {
+		actual, err = readMachineID(root + "/etc/machine-id")
+	}
+	return bound, actual, err
+}
+
+// BindToMachine binds the keys to the machine-id below root. The keys of another machine are never used. They are
+// replaced if they are not enrolled, or if token is a new one of their organization; otherwise it returns an error
+// that says what to do. token may be zero.
+func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
+	bound, actual, err := machineIDs(s.Dir, root)
+	if err != nil || bound == actual {
+		return err
+	}
+	if bound != "" {
+		if id := s.Identity; id != nil && (token.ID == id.Token || !token.Key.Equal(id.Key)) {
+			return fmt.Errorf("%w. %s", errOtherMachine, id.otherMachineAdvice())
+		}
+		if err := os.RemoveAll(filepath.Join(s.Dir, identityFile)); err != nil {
+			return fmt.Errorf("delete the identity of another machine: %w", err)
+		}
+		s.Identity = nil
+		if err := clearFormerIdentity(s.Dir); err != nil {
+			return err
+		}
+		if err := s.makeKeys(filepath.Join(s.Dir, keysFile)); err != nil {
+			return err
+		}
+	}
+	return writeFile(filepath.Join(s.Dir, machineFile), []byte(actual+"\n"), 0o600)
+}
+
+func (id *Identity) otherMachineAdvice() string {
+	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and a new token from: muster enrol-token create. "+
+		"If it replaces %[1]s, give it the token from: %s", id.Host, id.reenrolCommand())
+}
+
+func (id *Identity) reenrolCommand() string {
+	return fmt.Sprintf("muster host reenrol %q -O %q -E %q", id.Host, id.Organization, id.Environment)
+}

@@ -1,0 +1,63 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/muster-hq/muster/agent/upgrade"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// ErrUpgrade ends Run when a new binary is staged. Close the agent and its state, and call Switch of Options.Binary.
+// If that returns, open the agent again: it reports the failure.
+var ErrUpgrade = errors.New("a new binary of the agent is staged")
+
+// neededBinary returns the digest of the binary that must be requested for a step, or "".
+func (a *Agent) neededBinary(s step) string {
+	if s.Verb != wire.VerbUpgrade || a.binary == nil {
+		return ""
+	}
+	u, err := wire.ParseUpgrade(s.Args)
+	if err != nil || a.binary.Has(u.Digest) {
+		return ""
+	}
+	return u.Digest
+}
+
+// upgrade runs a step that replaces the agent. The old binary begins the step, and the binary that runs after the
+// trial ends it.
+func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.StepResult) error {
+	a := ex.a
+	u, err := wire.ParseUpgrade(s.Args)
+	switch {
+	case err != nil:
+	case a.binary == nil:
+		err = errors.New("this agent has no binary of its own")
+	case upgrade.OnTrial():
+		<-ctx.Done()
+		return errStopping
+	case a.binary.Has(u.Digest):
+		r.Changed = begun
+		return nil
+	case begun:
+		err = a.binary.Abandon()
+	default:
+		if err := ex.begin(ctx, s, nil); err != nil {
+			return err
+		}
+		if err = a.stageBinary(u); err == nil {
+			return ErrUpgrade
+		}
+	}
+	fail(r, fmt.Errorf("the agent stays at version %s instead of %s: %w", a.version, u.Version, err))
+	return nil
+}
+
+func (a *Agent) stageBinary(u wire.Upgrade) error {
+	data, err := a.contents.get(u.Digest) // verifies the digest
+	if err != nil {
+		return err
+	}
+	return a.binary.Stage(data, u.Trial)
+}

@@ -1,0 +1,179 @@
+// Package upgrade replaces the binary of the running agent. The new binary first runs as a child of the old one, and
+// takes its place only after it has reached the bus. So a failure, a crash or a reboot leaves nothing to undo.
+package upgrade
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+)
+
+// All versions of the agent agree on these. A binary that finds trialVariable in its environment starts as usual,
+// prints passedLine once it has reached the bus, and exits with status 0.
+const (
+	trialVariable = "MUSTER_AGENT_TRIAL"
+	passedLine    = "muster-agent: the trial has reached the bus"
+)
+
+// running is the binary of this process, even after its file was replaced.
+const running = "/proc/self/exe"
+
+// Binary is the program file of this process. It is not safe for concurrent use.
+type Binary struct {
+	path    string
+	env     []string
+	trial   time.Duration // of the staged binary
+	failure error         // of the last trial
+}
+
+// Open returns the binary of this process. Call it before the environment is changed, since a new binary inherits it.
+func Open() (*Binary, error) {
+	path, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("find the agent's binary: %w", err)
+	}
+	return &Binary{path: path, env: os.Environ()}, nil
+}
+
+// OnTrial reports whether this process is the new binary of an upgrade, which must not run orders.
+func OnTrial() bool { return os.Getenv(trialVariable) != "" }
+
+// Pass reports to the old binary that this process has reached the bus. The process must exit afterwards.
+func Pass() { fmt.Println(passedLine) }
+
+// staged returns the path of the new binary. It is beside the old one, so that a rename can replace that.
+func (b *Binary) staged() string {
+	return filepath.Join(filepath.Dir(b.path), "."+filepath.Base(b.path)+".new")
+}
+
+// Has reports whether the running binary has this SHA-256.
+func (*Binary) Has(digest string) bool {
+	f, err := os.Open(running)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	sum := sha256.New()
+	_, err = io.Copy(sum, f)
+	return err == nil && hex.EncodeToString(sum.Sum(nil)) == digest
+}
+
+// Stage writes a new binary for Switch, which gives it the time trial to reach the bus.
+func (b *Binary) Stage(data []byte, trial time.Duration) error {
+	b.trial, b.failure = trial, nil
+	b.deleteStaged()
+	syscall.ForkLock.RLock() // a file cannot be executed while a forked child has it open for writing
+	defer syscall.ForkLock.RUnlock()
+	f, err := os.OpenFile(b.staged(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o700)
+	if err == nil {
+		_, err = f.Write(data)
+		err = errors.Join(err, f.Chmod(0o755), f.Sync(), f.Close())
+	}
+	if err != nil {
+		b.deleteStaged()
+		return fmt.Errorf("it cannot be stored; make %s writable and free space there, or upgrade the package: %w", filepath.Dir(b.path), err)
+	}
+	return nil
+}
+
+func (b *Binary) deleteStaged() { _ = os.Remove(b.staged()) } // usually there is none
+
+// Abandon deletes what an unsuccessful upgrade has left, and returns why it failed.
+func (b *Binary) Abandon() error {
+	b.deleteStaged()
+	if b.failure == nil {
+		return errors.New("the agent or the machine was restarted during its trial; order the upgrade again")
+	}
+	return b.failure
+}
+
+// Switch tries the staged binary, installs it, and replaces this process with it. It returns only if that fails.
+// The caller must have closed the state directory. The output of the trial is copied to log.
+func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
+	defer b.deleteStaged()
+	if b.failure = b.try(ctx, log); b.failure == nil {
+		b.failure = b.install()
+	}
+	return b.failure
+}
+
+// try runs the staged binary with the arguments of this process.
+func (b *Binary) try(ctx context.Context, log io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, b.trial)
+	defer cancel()
+	var stdout, stderr excerpt
+	cmd := exec.CommandContext(ctx, b.staged(), os.Args[1:]...)
+	cmd.Env = append(slices.Clone(b.env), trialVariable+"=1", "NOTIFY_SOCKET=") // systemd supervises only this process
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, io.MultiWriter(&stderr, log), 10*time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	runtime.LockOSThread() // Pdeathsig is sent when the thread ends
+	defer runtime.UnlockOSThread()
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("it cannot be executed: %w", err)
+	}
+	err := cmd.Wait()
+	_ = cmd.Cancel() // its children may hold the lock of the state directory
+	switch {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		err = fmt.Errorf("it did not reach the bus within %s", b.trial)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		err = fmt.Errorf("it failed in its trial: %w", err)
+	case !strings.Contains(stdout.String(), passedLine):
+		err = errors.New("it exited without reaching the bus")
+	}
+	if text := stderr.String(); err != nil && text != "" {
+		return fmt.Errorf("%w; it printed: %s", err, text)
+	}
+	return err
+}
+
+// install moves the staged binary to the path of the running one, and executes it.
+func (b *Binary) install() error {
+	self, _ := os.Stat(running)
+	if installed, err := os.Stat(b.path); err != nil || !os.SameFile(self, installed) {
+		return fmt.Errorf("%s was replaced or removed since the agent started; restart the agent, then order the upgrade again", b.path)
+	}
+	if err := os.Rename(b.staged(), b.path); err != nil {
+		return fmt.Errorf("it cannot replace the old binary: %w", err)
+	}
+	_ = journal.OS{}.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
+	return fmt.Errorf("it was installed but not started; restart the agent: %w", syscall.Exec(b.path, os.Args, b.env))
+}
+
+// excerpt keeps the beginning of an output, where a panic has its cause, and the end, where a log has it.
+type excerpt struct {
+	head, tail []byte
+	gap        string
+}
+
+// Write implements io.Writer.
+func (e *excerpt) Write(p []byte) (int, error) {
+	const size = 500
+	n := min(len(p), size-len(e.head))
+	e.head, e.tail = append(e.head, p[:n]...), append(e.tail, p[n:]...)
+	if len(e.tail) > size {
+		e.tail, e.gap = e.tail[len(e.tail)-size:], " … "
+	}
+	return len(p), nil
+}
+
+// String returns the excerpt as one line.
+func (e *excerpt) String() string {
+	return strings.Join(strings.Fields(string(e.head)+e.gap+string(e.tail)), " ")
+}

@@ -1,0 +1,116 @@
+package dispatch
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Binaries reads the agent's binaries from a folder of this node. They are not part of the state. It is safe for concurrent use.
+type Binaries struct {
+	dir string
+
+	mu     sync.Mutex
+	hashed map[string]hashedFile // by architecture
+}
+
+type hashedFile struct {
+	fs.FileInfo
+	digest string
+}
+
+// NewBinaries returns the binaries in dir, which has the files VERSION and muster-agent-linux-ARCHITECTURE.
+func NewBinaries(dir string) *Binaries { return &Binaries{dir: dir, hashed: map[string]hashedFile{}} }
+
+// Find implements orchestrate.FindAgentBinary.
+func (b *Binaries) Find(architecture string) (version, digest string, err error) {
+	f, h, err := b.open(architecture)
+	if err != nil {
+		return "", "", model.Errorf(model.Conflict, "this node has no agent for the host's processor %q: install the server's package on all nodes, or name the folder of the binaries with --agent-packages", architecture)
+	}
+	defer f.Close()
+	text, err := os.ReadFile(filepath.Join(b.dir, "VERSION"))
+	words := strings.Fields(string(text))
+	if err != nil || len(words) != 1 {
+		return "", "", model.Errorf(model.Conflict, "the version of this node's agent is unknown: write it to the file VERSION in the folder of --agent-packages")
+	}
+	return words[0], h.digest, nil
+}
+
+// open opens a binary. It computes the digest only if the file has changed.
+func (b *Binaries) open(architecture string) (*os.File, hashedFile, error) {
+	if strings.ContainsAny(architecture, `/\.`) { // the machine has reported it
+		return nil, hashedFile{}, fs.ErrNotExist
+	}
+	f, err := os.Open(filepath.Join(b.dir, "muster-agent-linux-"+architecture))
+	if err != nil {
+		return nil, hashedFile{}, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, hashedFile{}, errors.Join(err, f.Close())
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	h, ok := b.hashed[architecture]
+	if !ok || !os.SameFile(h.FileInfo, info) || h.Size() != info.Size() || !h.ModTime().Equal(info.ModTime()) {
+		sum := sha256.New()
+		if _, err := io.Copy(sum, f); err != nil {
+			return nil, hashedFile{}, errors.Join(err, f.Close())
+		}
+		h = hashedFile{info, hex.EncodeToString(sum.Sum(nil))}
+		b.hashed[architecture] = h
+	}
+	return f, h, nil
+}
+
+// part returns as much of the binary of an upgrade as fits into one message.
+func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
+	f, h, err := b.open(u.Architecture)
+	if err != nil {
+		return wire.Content{}, err
+	}
+	defer f.Close()
+	if h.digest != u.Digest {
+		return wire.Content{}, fmt.Errorf("%s has the digest %s instead of %s", f.Name(), h.digest, u.Digest)
+	}
+	if offset < 0 || offset >= h.Size() { // the agent's part is damaged
+		offset = 0
+	}
+	data := make([]byte, min(h.Size()-offset, wire.MaxContents))
+	_, err = f.ReadAt(data, offset)
+	return wire.Content{Digest: u.Digest, Offset: offset, Size: h.Size(), Data: data}, err
+}
+
+// answerUpgrade answers a request for the binary that a change upgrades the agent to. It returns false for other requests.
+func (d *Dispatcher) answerUpgrade(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
+	if len(missing) != 1 || len(c.Catalogs) != 1 || c.Catalogs[0].Tasks != 1 {
+		return false
+	}
+	for _, t := range lookup.WithTasks(r, c).Tasks {
+		u, err := wire.ParseUpgrade(t.Args)
+		if wire.Verb(t.Verb) != wire.VerbUpgrade || err != nil || u.Digest != missing[0].Digest {
+			continue
+		}
+		if part, err := d.binaries.part(u, missing[0].Offset); err == nil {
+			answer.Contents = []wire.Content{part}
+		} else {
+			d.log.Debug("the binary of an upgrade is not available", "agent", answer.Agent, "error", err)
+			answer.Closed = "the leading node does not have this binary of version " + u.Version + ": give all nodes the same agent packages, then order the upgrade again"
+		}
+		return true
+	}
+	return false
+}
