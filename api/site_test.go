@@ -73,7 +73,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	t.Helper()
 	s := &site{t: t, db: statetest.New(t, orchestrate.Tables()...), log: &logBuffer{}}
 	log := slog.New(slog.NewJSONHandler(s.log, nil))
-	cfg := api.Config{Store: s.db, Log: log, EnrolToken: enrolToken}
+	cfg := api.Config{Store: s.db, Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -102,7 +102,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 // secondServer starts another API with the same store, like a second node, and returns its address.
 func (s *site) secondServer() string {
 	s.t.Helper()
-	a, err := api.New(api.Config{Store: s.db, Log: newLog(), EnrolToken: enrolToken})
+	a, err := api.New(api.Config{Store: s.db, Log: newLog(), EnrolToken: enrolToken, AgentBinary: agentBinary})
 	if err != nil {
 		s.t.Fatalf("make the API: %v", err)
 	}

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -34,18 +33,18 @@ const running = "/proc/self/exe"
 // Binary is the program file of this process. It is not safe for concurrent use.
 type Binary struct {
 	path    string
-	env     []string
+	digest  string        // "" until it is needed
 	trial   time.Duration // of the staged binary
 	failure error         // of the last trial
 }
 
-// Open returns the binary of this process. Call it before the environment is changed, since a new binary inherits it.
+// Open returns the binary of this process.
 func Open() (*Binary, error) {
 	path, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find the agent's binary: %w", err)
 	}
-	return &Binary{path: path, env: os.Environ()}, nil
+	return &Binary{path: path}, nil
 }
 
 // OnTrial reports whether this process is the new binary of an upgrade, which must not run orders.
@@ -60,15 +59,25 @@ func (b *Binary) staged() string {
 }
 
 // Has reports whether the running binary has this SHA-256.
-func (*Binary) Has(digest string) bool {
+func (b *Binary) Has(digest string) bool {
+	if b.digest == "" {
+		b.digest = runningDigest()
+	}
+	return b.digest == digest
+}
+
+// runningDigest returns "" if the binary cannot be read.
+func runningDigest() string {
 	f, err := os.Open(running)
 	if err != nil {
-		return false
+		return ""
 	}
 	defer f.Close()
 	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	return err == nil && hex.EncodeToString(sum.Sum(nil)) == digest
+	if _, err := io.Copy(sum, f); err != nil {
+		return ""
+	}
+	return hex.EncodeToString(sum.Sum(nil))
 }
 
 // Stage writes a new binary for Switch, which gives it the time trial to reach the bus.
@@ -116,7 +125,7 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	defer cancel()
 	var stdout, stderr excerpt
 	cmd := exec.CommandContext(ctx, b.staged(), os.Args[1:]...)
-	cmd.Env = append(slices.Clone(b.env), trialVariable+"=1", "NOTIFY_SOCKET=") // systemd supervises only this process
+	cmd.Env = append(os.Environ(), trialVariable+"=1", "NOTIFY_SOCKET=") // systemd supervises only this process
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, io.MultiWriter(&stderr, log), 10*time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -153,7 +162,7 @@ func (b *Binary) install() error {
 		return fmt.Errorf("it cannot replace the old binary: %w", err)
 	}
 	_ = journal.OS{}.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
-	return fmt.Errorf("it was installed but not started; restart the agent: %w", syscall.Exec(b.path, os.Args, b.env))
+	return fmt.Errorf("it was installed but not started; restart the agent: %w", syscall.Exec(b.path, os.Args, os.Environ()))
 }
 
 // excerpt keeps the beginning of an output, where a panic has its cause, and the end, where a log has it.

@@ -1,0 +1,40 @@
+package api_test
+
+import (
+	"net/url"
+	"testing"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func agentBinary(string) (version, digest string, err error) { return "2.0", "digest", nil }
+
+func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
+	s := newSite(t).seed()
+	upgrade := client.Op{Name: "host.instance.upgrade_agent", Params: host()}
+	reenrol := client.Op{Name: "host.instance.reenrol", Params: host()}
+	reader := s.user("rita", "readonly", "acme")
+	for _, op := range []client.Op{upgrade, reenrol} {
+		if err := reader.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
+			t.Errorf("%s by a reader: %v", op.Name, err)
+		}
+	}
+	for _, trial := range []string{"soon", "0s", "2h"} {
+		op := upgrade
+		op.Query = url.Values{"trial": {trial}}
+		if err := s.admin.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid {
+			t.Errorf("trial %s: %v", trial, err)
+		}
+	}
+	var change model.ChangeView
+	s.call(s.admin, upgrade, &change)
+	s.call(s.admin, reenrol, nil)
+	if c, ok := state.Get[model.Change](s.db.Local(), change.UUID); !ok || c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Cancelled {
+		t.Errorf("the change is %+v", c)
+	}
+	if err := s.admin.Call(t.Context(), upgrade, nil); model.CodeOf(err) != model.Conflict {
+		t.Errorf("upgrade without an agent: %v", err)
+	}
+}
