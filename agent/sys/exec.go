@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,8 +13,6 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // SearchPath is where programs named without a slash are searched.
@@ -55,10 +51,11 @@ type Command struct {
 	Limit int
 	// Grace is the time between SIGTERM and SIGKILL when ctx ends; 0 kills at once.
 	Grace time.Duration
-	// OutlivesAgent lets the program continue if the agent dies, for programs that must not be killed.
-	// Otherwise it is killed with the agent. This concerns only the program itself; its children belong to the
-	// service manager's control group.
+	// OutlivesAgent lets the program continue if the agent dies or its unit is stopped, for programs that must not
+	// be killed. Other programs are killed with the agent, and the service manager kills their children.
 	OutlivesAgent bool
+	// StartsDaemons lets the processes that still run when the program has ended outlive the agent's unit.
+	StartsDaemons bool
 }
 
 // Result is the outcome of a program.
@@ -105,31 +102,35 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 }
 
 func (m *Machine) run(ctx context.Context, c Command, program string) (Result, error) {
-	limit := c.Limit
-	if limit <= 0 {
-		limit = defaultLimit
+	stdout, err := newOutput(c)
+	if err != nil {
+		return Result{}, err
 	}
-	stdout, stderr := &headTail{limit: limit}, &headTail{limit: limit}
-	cmd := exec.CommandContext(ctx, program)
-	cmd.Args = append([]string{program}, c.Argv[1:]...)
+	defer stdout.close()
+	stderr, err := newOutput(c)
+	if err != nil {
+		return Result{}, err
+	}
+	defer stderr.close()
+	argv := append([]string{program}, c.Argv[1:]...)
+	if c.OutlivesAgent {
+		argv = m.inScope(ctx, argv)
+	}
+	var before []string
+	if c.StartsDaemons {
+		before = m.unitProcesses()
+	}
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = m.HostPath(c.Dir)
 	cmd.Env = append([]string{"PATH=" + SearchPath, "LC_ALL=C.UTF-8"}, c.Env...)
 	cmd.Stdin = bytes.NewReader(c.Stdin)
 	if c.Stdin == nil {
 		cmd.Stdin = nil // /dev/null, without a goroutine
 	}
-	cmd.Stdout, cmd.Stderr = stdout, stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Stdout, cmd.Stderr = stdout.file, stderr.file
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if c.OutlivesAgent {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-		// A pipe would break with this process, and the program with the pipe.
-		closeFiles, err := captureInMemory(cmd)
-		if err != nil {
-			return Result{}, err
-		}
-		defer closeFiles()
-	} else {
-		cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	}
 	if c.As != nil {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: c.As.UID, Gid: c.As.GID, Groups: c.As.Groups}
@@ -142,10 +143,10 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		}
 		return Result{}, fmt.Errorf("start %s: %w", c.Argv[0], err)
 	}
-	err := cmd.Wait()
-	if f, ok := cmd.Stdout.(*os.File); ok {
-		readBack(f, stdout)
-		readBack(cmd.Stderr.(*os.File), stderr)
+	err = cmd.Wait()
+	readers := m.finishOutputs(stdout, stderr)
+	if len(before) > 0 {
+		m.releaseDaemons(context.WithoutCancel(ctx), program, before, readers)
 	}
 	r := Result{Stdout: stdout.String(), Stderr: stderr.String(), Truncated: stdout.truncated() || stderr.truncated()}
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
@@ -166,34 +167,6 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		return r, nil
 	}
 	return r, fmt.Errorf("run %s: %w", c.Argv[0], err)
-}
-
-// captureInMemory makes the program write to anonymous files.
-func captureInMemory(cmd *exec.Cmd) (closeFiles func(), err error) {
-	out, err := memoryFile()
-	if err != nil {
-		return nil, err
-	}
-	errs, err := memoryFile()
-	if err != nil {
-		out.Close()
-		return nil, err
-	}
-	cmd.Stdout, cmd.Stderr = out, errs
-	return func() { out.Close(); errs.Close() }, nil
-}
-
-func memoryFile() (*os.File, error) {
-	fd, err := unix.MemfdCreate("output", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, fmt.Errorf("make a file for the output: %w", err)
-	}
-	return os.NewFile(uintptr(fd), "output"), nil
-}
-
-// readBack reads the output from the beginning; the file's position is shared with the program.
-func readBack(f *os.File, to *headTail) {
-	_, _ = io.Copy(to, io.NewSectionReader(f, 0, math.MaxInt64)) // memory cannot fail, headTail does not
 }
 
 func killGroup(pid int, grace time.Duration) error {

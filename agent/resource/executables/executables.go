@@ -89,7 +89,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 
 // Act runs the program and waits for it. The program and its process group are killed when ctx or the timeout
 // ends, the program also when the agent dies. An exit status other than 0 is a *resource.ExitError; the Output
-// is valid with it.
+// is valid with it. Processes that the program leaves in the background continue, also without the agent.
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	out, err := c.act(ctx, id, a)
 	if err != nil {
@@ -165,7 +165,7 @@ func parse(id string, a resource.Action) (Args, error) {
 }
 
 func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error) {
-	cmd := sys.Command{Argv: args.Argv, Dir: args.Cwd, Limit: c.limit}
+	cmd := sys.Command{Argv: args.Argv, Dir: args.Cwd, Limit: c.limit, StartsDaemons: true}
 	if args.User != "" {
 		user, ok, err := c.sys.LookupUser(ctx, args.User)
 		if err != nil {

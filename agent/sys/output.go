@@ -1,0 +1,84 @@
+package sys
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// output captures one output of a program.
+type output struct {
+	headTail
+	file   *os.File   // the program writes to it
+	pipe   *os.File   // the read end; nil if file is a memory file
+	copied chan error // the result of reading the pipe
+}
+
+// newOutput returns a pipe, which needs no memory for omitted output. A program that outlives the agent gets a memory file, since a pipe
+// would break with the agent.
+func newOutput(c Command) (*output, error) {
+	o := &output{headTail: headTail{limit: c.Limit}, copied: make(chan error, 1)}
+	if o.limit <= 0 {
+		o.limit = defaultLimit
+	}
+	if c.OutlivesAgent {
+		fd, err := unix.MemfdCreate("output", unix.MFD_CLOEXEC)
+		if err != nil {
+			return nil, fmt.Errorf("make a file for the output: %w", err)
+		}
+		o.file = os.NewFile(uintptr(fd), "output")
+		return o, nil
+	}
+	var err error
+	if o.pipe, o.file, err = os.Pipe(); err != nil {
+		return nil, fmt.Errorf("make a pipe for the output: %w", err)
+	}
+	go func() {
+		_, err := io.Copy(&o.headTail, o.pipe)
+		o.copied <- err
+	}()
+	return o, nil
+}
+
+func (o *output) close() {
+	o.file.Close()
+	if o.pipe != nil {
+		o.pipe.Close()
+	}
+}
+
+// finishOutputs reads the rest of the outputs after the program has ended. For each pipe that a background process still holds, it starts
+// a reader that discards the output, since writing to a closed pipe kills a process. It returns the readers' process ids.
+func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
+	for _, o := range outputs {
+		if o.pipe == nil { // the file's position is shared with the program
+			_, _ = io.Copy(&o.headTail, io.NewSectionReader(o.file, 0, math.MaxInt64)) // memory cannot fail
+			continue
+		}
+		o.file.Close()
+		_ = o.pipe.SetReadDeadline(time.Now().Add(outputTimeout)) // pipes support deadlines
+	}
+	for _, o := range outputs {
+		if o.pipe == nil || <-o.copied == nil {
+			continue
+		}
+		cat, err := m.program("cat")
+		if err != nil {
+			continue
+		}
+		// A goroutine would end with the agent. cat ends with the last writer.
+		reader := &exec.Cmd{Path: cat, Dir: "/", Env: []string{}, Stdin: o.pipe, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+		if reader.Start() == nil {
+			readers = append(readers, strconv.Itoa(reader.Process.Pid))
+			go func() { _ = reader.Wait() }()
+		}
+	}
+	return readers
+}

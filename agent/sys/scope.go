@@ -1,0 +1,112 @@
+package sys
+
+import (
+	"context"
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// scopeTimeout bounds the wait for a systemd that does not answer.
+	scopeTimeout = 30 * time.Second
+	// A daemon may fork while it is being moved, so moving is repeated.
+	moveRounds = 20
+	movePause  = 50 * time.Millisecond
+)
+
+// hasSystemd reports whether this process can ask systemd for scopes.
+func (m *Machine) hasSystemd() bool {
+	return !m.Confined() && os.Geteuid() == 0 && m.isDir("/run/systemd/system")
+}
+
+func scopeName() string { return "muster-" + strings.ToLower(rand.Text()[:12]) + ".scope" }
+
+// inScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does not reach. It returns
+// argv if there is no such scope: a broken systemd must not prevent the installation of the package that repairs it.
+func (m *Machine) inScope(ctx context.Context, argv []string) []string {
+	// Some versions of systemd-run expand variables in arguments.
+	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
+		return argv
+	}
+	systemdRun, err := m.program("systemd-run")
+	if err != nil {
+		return argv
+	}
+	wrap := func(argv ...string) []string {
+		return append([]string{systemdRun, "--scope", "--quiet", "--collect", "--unit=" + scopeName(),
+			"--description=" + filepath.Base(argv[0]) + ", started by muster-agent", "--"}, argv...)
+	}
+	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
+	defer cancel()
+	// The exit status does not tell a failure of systemd-run from one of the program, so a scope is tried first.
+	if r, err := m.Run(ctx, Command{Argv: wrap("true")}); err != nil || r.ExitCode != 0 {
+		return argv
+	}
+	return wrap(argv...)
+}
+
+// unitProcesses returns the ids of the processes in the agent's systemd service, and nil if the agent is not part of a service.
+func (m *Machine) unitProcesses() []string {
+	groups, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil || !m.hasSystemd() {
+		return nil
+	}
+	for line := range strings.Lines(string(groups)) {
+		_, group, _ := strings.Cut(strings.TrimSpace(line), ":/")
+		if !strings.HasSuffix(group, ".service") {
+			continue
+		}
+		for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/systemd"} {
+			if pids, err := os.ReadFile(filepath.Join(mount, group, "cgroup.procs")); err == nil {
+				return strings.Fields(string(pids))
+			}
+		}
+	}
+	return nil
+}
+
+// releaseDaemons moves the processes that a program left behind, and the readers of their output, from the agent's service to a new
+// scope. before is the result of unitProcesses from before the program started. If systemd refuses, the processes stay in the service.
+func (m *Machine) releaseDaemons(ctx context.Context, program string, before, readers []string) {
+	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
+	defer cancel()
+	failed := false
+	for range moveRounds {
+		pids := slices.DeleteFunc(m.unitProcesses(), func(pid string) bool {
+			return !slices.Contains(readers, pid) && descendsFrom(pid, before)
+		})
+		if len(pids) == 0 {
+			return
+		}
+		if failed { // one process that has ended fails the whole request
+			pids = pids[:1]
+		}
+		r, err := m.Run(ctx, Command{Argv: slices.Concat([]string{"busctl", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1",
+			"org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", scopeName(), "fail", "3",
+			"Description", "s", "Background processes of " + program, "CollectMode", "s", "inactive-or-failed",
+			"PIDs", "au", strconv.Itoa(len(pids))}, pids, []string{"0"})})
+		if err != nil {
+			return
+		}
+		failed = r.ExitCode != 0
+		time.Sleep(movePause)
+	}
+}
+
+// descendsFrom reports whether a process or one of its ancestors is in pids.
+func descendsFrom(pid string, pids []string) bool {
+	for !slices.Contains(pids, pid) {
+		status, err := os.ReadFile("/proc/" + pid + "/status")
+		if err != nil {
+			return false
+		}
+		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
+		pid, _, _ = strings.Cut(rest, "\n")
+	}
+	return true
+}
