@@ -16,6 +16,16 @@ type Runner interface {
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)
 }
 
+// Locks reports which files other programs have locked.
+type Locks interface {
+	Locked(name string) bool
+}
+
+// Busy reports whether a package manager is changing the machine.
+func Busy(l Locks) bool {
+	return l.Locked("/var/lib/dpkg/lock-frontend") || l.Locked("/var/lib/dpkg/lock")
+}
+
 // grace is the time between SIGTERM and SIGKILL.
 const grace = 20 * time.Second
 
@@ -24,7 +34,7 @@ func Run(ctx context.Context, r Runner, argv ...string) (sys.Result, error) {
 	return r.Run(ctx, sys.Command{
 		Argv: argv,
 		Env: []string{"DEBIAN_FRONTEND=noninteractive", "DEBIAN_PRIORITY=critical",
-			"APT_LISTCHANGES_FRONTEND=none", "NEEDRESTART_SUSPEND=1", "HOME=/root"},
+			"APT_LISTCHANGES_FRONTEND=none", "NEEDRESTART_SUSPEND=1", "UCF_FORCE_CONFFOLD=1", "HOME=/root"},
 		Grace: grace,
 		// A killed dpkg leaves packages half configured. If the agent dies, it continues, and the next call
 		// waits for its lock.
@@ -36,7 +46,7 @@ func Run(ctx context.Context, r Runner, argv ...string) (sys.Result, error) {
 func Get(lockWait time.Duration) []string {
 	// Without a pseudo-terminal, dpkg writes its errors to standard error.
 	return []string{"apt-get", "-y", "-q", "-o", "Dpkg::Use-Pty=0", "-o", fmt.Sprintf("DPkg::Lock::Timeout=%d", int(lockWait.Seconds())),
-		"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold"}
+		"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold", "-o", "APT::Get::AutomaticRemove=false"}
 }
 
 const updatePause = 300 * time.Millisecond

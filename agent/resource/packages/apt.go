@@ -2,6 +2,7 @@ package packages
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,153 +12,113 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// States in dpkg's status.
 const (
-	installedWord = "installed"
-	configFiles   = "config-files"
-	notInstalled  = "not-installed"
+	queryTries = 10
+	retryPause = 300 * time.Millisecond
+	// exactNames keeps apt from reading an unknown name as a regular expression.
+	exactNames = "-oAPT::Cmd::Pattern-Only=true"
 )
 
-// listLimit is enough for the names of some 500,000 packages.
-const listLimit = 16 << 20
-
-type status struct {
-	state, version, arch string
-}
-
-func (s status) installed() bool { return s.state == installedWord }
-
-// broken reports whether an earlier change of the package was interrupted.
-func (s status) broken() bool {
-	return !s.installed() && s.state != configFiles && s.state != notInstalled
-}
-
-// status returns the package's state; if it is known for several architectures, the installed one counts.
-func (c *Collection) status(ctx context.Context, id string) (status, error) {
-	r, err := c.sys.Run(ctx, sys.Command{Argv: []string{
-		"dpkg-query", "-W", `-f=${db:Status-Status}\t${Version}\t${Architecture}\n`, "--", id}})
-	if err != nil {
-		return status{}, err
-	}
-	if r.ExitCode != 0 {
-		if r.ExitCode == 1 && strings.Contains(r.Stderr, "no packages found matching") {
-			return status{state: notInstalled}, nil
-		}
-		return status{}, fmt.Errorf("dpkg-query failed: %s", apt.ErrorText(r))
-	}
-	return parseStatus(r.Stdout), nil
-}
-
-func parseStatus(text string) status {
-	found := status{state: notInstalled}
-	for line := range strings.Lines(text) {
-		f := strings.Split(strings.TrimRight(line, "\n"), "\t")
-		if len(f) != 3 {
-			continue
-		}
-		if s := (status{f[0], f[1], f[2]}); s.installed() || !found.installed() && s.state != notInstalled {
-			found = s
-		}
-	}
-	return found
-}
-
-func (c *Collection) installed(ctx context.Context) ([]string, error) {
-	r, err := c.sys.Run(ctx, sys.Command{Limit: listLimit,
-		Argv: []string{"dpkg-query", "-W", `-f=${db:Status-Status}\t${binary:Package}\n`}})
-	if err != nil {
-		return nil, err
-	}
-	if r.ExitCode != 0 || r.Truncated {
-		return nil, fmt.Errorf("list of packages: dpkg-query failed: %s", apt.ErrorText(r))
-	}
-	var names []string
-	for line := range strings.Lines(r.Stdout) {
-		if word, name, ok := strings.Cut(strings.TrimSpace(line), "\t"); ok && word == installedWord {
-			names = append(names, name)
-		}
-	}
-	return names, nil
-}
-
-const (
-	cacheTries = 10
-	cachePause = 300 * time.Millisecond
-)
-
-// cache runs apt-cache. It retries while dpkg is replacing the files that apt-cache reads ("out of sync").
-func (c *Collection) cache(ctx context.Context, question, id string) (sys.Result, error) {
+// query returns the output of apt-cache or apt-mark. It retries while dpkg is replacing the files that they read ("out of sync").
+func (c *Collection) query(ctx context.Context, argv ...string) (string, error) {
 	for try := 1; ; try++ {
-		r, err := c.sys.Run(ctx, sys.Command{Argv: []string{"apt-cache", question, "--", id}})
-		if err != nil || r.ExitCode == 0 {
-			return r, err
+		r, err := c.sys.Run(ctx, sys.Command{Argv: argv, Limit: listLimit})
+		if err != nil || r.ExitCode == 0 || strings.Contains(r.Stderr, "E: No packages found") {
+			return r.Stdout, err
 		}
-		if try == cacheTries || !strings.Contains(r.Stderr, "out of sync") {
-			return r, fmt.Errorf("apt-cache %s failed: %s", question, apt.ErrorText(r))
+		if try == queryTries || !strings.Contains(r.Stderr, "out of sync") {
+			return "", fmt.Errorf("%s %s failed: %s", argv[0], argv[1], apt.ErrorText(r))
 		}
 		select {
 		case <-ctx.Done():
-			return r, fmt.Errorf("apt-cache %s: %w", question, ctx.Err())
-		case <-time.After(cachePause):
+			return "", fmt.Errorf("%s %s: %w", argv[0], argv[1], ctx.Err())
+		case <-time.After(retryPause):
 		}
 	}
 }
 
 // candidate returns the version that apt would install, or "".
-func (c *Collection) candidate(ctx context.Context, id string) (string, error) {
-	r, err := c.cache(ctx, "policy", id)
-	if err != nil {
-		return "", err
-	}
-	return parseCandidate(r.Stdout), nil
+func (c *Collection) candidate(ctx context.Context, name string) (string, error) {
+	text, err := c.query(ctx, "apt-cache", "policy", exactNames, "--", name)
+	return parseCandidate(text, name), err
 }
 
-func parseCandidate(text string) string {
-	for line := range strings.Lines(text) {
-		if v, ok := strings.CutPrefix(strings.TrimSpace(line), "Candidate:"); ok {
-			if v = strings.TrimSpace(v); v != "(none)" {
-				return v
-			}
-			return ""
-		}
+// parseCandidate ignores an answer about another package: apt falls back to foreign architectures.
+func parseCandidate(text, name string) string {
+	if !strings.HasPrefix(text, name+":\n") {
+		return ""
+	}
+	_, rest, _ := strings.Cut(text, "Candidate:")
+	if words := strings.Fields(rest); len(words) > 0 && words[0] != "(none)" {
+		return words[0]
 	}
 	return ""
 }
 
+// providers returns the packages of the same architecture that provide a virtual package.
+func (c *Collection) providers(ctx context.Context, name string) ([]string, error) {
+	text, err := c.query(ctx, "apt-cache", "showpkg", exactNames, "--", name)
+	return parseProviders(text, name), err
+}
+
+func parseProviders(text, name string) []string {
+	if !strings.HasPrefix(text, "Package: "+name+"\n") {
+		return nil
+	}
+	_, wantedArch, _ := strings.Cut(name, ":")
+	_, rest, _ := strings.Cut(text, "\nReverse Provides:")
+	var names []string
+	for line := range strings.Lines(rest) {
+		provider, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if _, arch, _ := strings.Cut(provider, ":"); provider != "" && arch == wantedArch {
+			names = append(names, provider)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// notAvailableError says that the package index lacks a package or a version, or names a file that cannot be fetched.
 type notAvailableError struct{ text string }
 
 // Error implements error.
 func (e *notAvailableError) Error() string { return e.text }
 
-// checkAvailable returns an error unless the package index has the package, in the given version if any.
-func (c *Collection) checkAvailable(ctx context.Context, id, version string) error {
-	if version == "" {
-		newest, err := c.candidate(ctx, id)
-		if err == nil && newest == "" {
-			err = &notAvailableError{"it does not exist in the machine's package sources; check the name, or add the repository that has it"}
+// findAvailable returns the package to install for a name: that package, or the only provider of a virtual one. It returns an error unless
+// the package index has it, in the given version if any.
+func (c *Collection) findAvailable(ctx context.Context, name, version string) (string, error) {
+	missing := &notAvailableError{"it does not exist in the machine's package sources; check the name and the architecture, or add the repository that has it"}
+	if version != "" {
+		text, err := c.query(ctx, "apt-cache", "madison", exactNames, "--", name)
+		switch have := parseMadison(text, name); {
+		case err != nil || slices.Contains(have, version):
+			return name, err
+		case len(have) > 0:
+			missing.text = fmt.Sprintf("the machine's package sources do not have version %s; they have %s", version, strings.Join(have, ", "))
 		}
-		return err
+		return "", missing
 	}
-	r, err := c.cache(ctx, "madison", id)
-	if err != nil {
-		return err
+	if newest, err := c.candidate(ctx, name); err != nil || newest != "" {
+		return name, err
 	}
-	have := parseMadison(r.Stdout)
+	providers, err := c.providers(ctx, name)
 	switch {
-	case slices.Contains(have, version):
-		return nil
-	case len(have) == 0:
-		return &notAvailableError{"it does not exist in the machine's package sources; check the name, or add the repository that has it"}
+	case err != nil:
+		return "", err
+	case len(providers) == 0:
+		return "", missing
+	case len(providers) > 1:
+		return "", fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
 	}
-	return &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s", version, strings.Join(have, ", "))}
+	return providers[0], nil
 }
 
-// parseMadison parses lines "name | version | source".
-func parseMadison(text string) []string {
+// parseMadison returns the versions of a package from lines "name | version | source".
+func parseMadison(text, name string) []string {
 	var have []string
 	for line := range strings.Lines(text) {
 		f := strings.Split(line, "|")
-		if len(f) < 3 {
+		if len(f) < 3 || strings.TrimSpace(f[0]) != name {
 			continue
 		}
 		if v := strings.TrimSpace(f[1]); !slices.Contains(have, v) {
@@ -167,31 +128,70 @@ func parseMadison(text string) []string {
 	return have
 }
 
-// change runs apt-get with a verb on one package. It first completes a dpkg run that was interrupted.
-func (c *Collection) change(ctx context.Context, verb, what string, more ...string) error {
-	argv := append(append(apt.Get(c.lockWait), more...), verb, "--", what)
+// waitForLock waits until no package manager runs, such as one that the agent started before its restart. apt-get would wait, too, but
+// then act on a machine that differs from the simulated one.
+func (c *Collection) waitForLock(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.lockWait)
+	defer cancel()
+	for apt.Busy(c.sys) {
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("another package manager holds the lock of dpkg; try again when it has ended: %w", ctx.Err())
+		case <-time.After(retryPause):
+		}
+	}
+	return nil
+}
+
+// change makes a package as wanted. It completes a dpkg run that was interrupted.
+func (c *Collection) change(ctx context.Context, id string, w Want) error {
+	args, err := c.plan(ctx, id, w)
+	if err != nil {
+		return err
+	}
+	argv := append(apt.Get(c.lockWait), args...)
 	r, err := apt.Run(ctx, c.sys, argv...)
 	if err != nil {
 		return err
 	}
 	if r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
-		fix, err := apt.Run(ctx, c.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
-		if err != nil {
+		if err := c.configurePending(ctx); err != nil {
 			return err
-		}
-		if fix.ExitCode != 0 {
-			return fmt.Errorf("an earlier change was cut off, and dpkg --configure -a failed: %s", apt.ErrorText(fix))
 		}
 		if r, err = apt.Run(ctx, c.sys, argv...); err != nil {
 			return err
 		}
 	}
-	if r.ExitCode != 0 {
-		return fmt.Errorf("apt-get %s failed: %s", verb, apt.ErrorText(r))
+	switch {
+	case r.ExitCode == 0:
+		return nil
+	case strings.Contains(r.Stderr, "E: Failed to fetch"):
+		return &notAvailableError{"apt-get failed: " + apt.ErrorText(r)}
 	}
-	return nil
+	return fmt.Errorf("apt-get failed: %s", apt.ErrorText(r))
 }
 
-func (c *Collection) update(ctx context.Context) error {
-	return apt.Update(ctx, c.sys, c.lockWait)
+// configurePending completes what dpkg has begun. A package that fails is not an error, since it may be the one to remove or reinstall.
+func (c *Collection) configurePending(ctx context.Context) error {
+	_, err := apt.Run(ctx, c.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
+	return err
+}
+
+// changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be updated matters only
+// if no other source has the package.
+func (c *Collection) changeOrUpdate(ctx context.Context, id string, w Want) error {
+	err := c.change(ctx, id, w)
+	if !notAvailable(err) {
+		return err
+	}
+	updateErr := apt.Update(ctx, c.sys, c.lockWait, "-o", "APT::Update::Error-Mode=any")
+	if err = c.change(ctx, id, w); notAvailable(err) && updateErr != nil {
+		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
+	}
+	return err
+}
+
+func notAvailable(err error) bool {
+	var missing *notAvailableError
+	return errors.As(err, &missing)
 }

@@ -8,15 +8,16 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
 // System is the part of the machine that the collection uses.
 type System interface {
+	apt.Locks
 	Confined() bool
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)
 	Watch(ctx context.Context, names []string, changed func(name string)) error
@@ -28,7 +29,8 @@ type Options struct {
 	LockWait time.Duration
 }
 
-// Collection implements resource.Collection, resource.Watcher and resource.Lister. Changes run one at a time.
+// Collection implements resource.Collection, resource.Previewer, resource.Watcher and resource.Lister.
+// Changes run one at a time.
 type Collection struct {
 	sys      System
 	lockWait time.Duration
@@ -61,6 +63,8 @@ type Want struct {
 	// Version is exact, as dpkg writes it; "" is any. It requires "present".
 	Version string `json:"version"`
 }
+
+func (w Want) removes() bool { return w.Ensure == resource.Absent || w.Ensure == Purged }
 
 // A trailing "-" would make apt remove the package.
 var (
@@ -112,7 +116,11 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if _, err := c.want(id, nil); err != nil {
 		return nil, err
 	}
-	s, err := c.status(ctx, id)
+	db, err := c.readDatabase(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("package %s: %w", id, err)
+	}
+	s, err := c.status(ctx, db, id)
 	if err != nil {
 		return nil, fmt.Errorf("package %s: %w", id, err)
 	}
@@ -135,15 +143,46 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
+// How long a difference may last before it is drift.
+const (
+	settleUpgrade    = 30 * time.Minute // a package manager runs, and has not finished this package
+	settleBusy       = 2 * time.Minute  // a package manager runs, and may install the package again
+	settleIncomplete = 30 * time.Second // between two runs of dpkg
+)
+
 func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	var d resource.Diff
-	s, err := c.status(ctx, id)
+	busy := apt.Busy(c.sys) // before and after reading, since a package manager may end or start meanwhile
+	db, err := c.readDatabase(ctx)
 	if err != nil {
-		return d, err
+		return resource.Diff{}, err
 	}
-	switch w.Ensure {
-	case resource.Absent, Purged:
-		if s.installed() || s.broken() {
+	s, err := c.status(ctx, db, id)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	if name := db.aptName(id); w.removes() && s.name != name {
+		// The agent installs a provider only if it is the only one, so it removes no other.
+		if providers, err := c.providers(ctx, name); err != nil || len(providers) != 1 {
+			return resource.Diff{}, err
+		}
+	}
+	d, err := c.diff(ctx, s, w)
+	switch busy = busy || apt.Busy(c.sys); {
+	case d.Empty():
+	case busy && s.incomplete():
+		d.Settle = settleUpgrade
+	case busy:
+		d.Settle = settleBusy
+	case s.incomplete():
+		d.Settle = settleIncomplete
+	}
+	return d, err
+}
+
+func (c *Collection) diff(ctx context.Context, s status, w Want) (resource.Diff, error) {
+	var d resource.Diff
+	if w.removes() {
+		if s.present() {
 			d.Add("installed", false, true)
 		} else if w.Ensure == Purged && s.state == configFiles {
 			d.Add("purged", true, false)
@@ -157,7 +196,7 @@ func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.D
 	case w.Version != "" && w.Version != s.version:
 		d.Add("version", w.Version, s.version)
 	case w.Ensure == Latest && s.installed():
-		newest, err := c.candidate(ctx, id)
+		newest, err := c.candidate(ctx, s.name)
 		if err != nil {
 			return d, err
 		}
@@ -168,8 +207,26 @@ func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.D
 	return d, nil
 }
 
+// Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the index, and an earlier
+// step may add a repository.
+func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
+	w, err := c.want(id, raw)
+	if err != nil {
+		return err
+	}
+	d, err := c.compare(ctx, id, w)
+	if err == nil && !d.Empty() {
+		_, err = c.plan(ctx, id, w)
+	}
+	if err == nil || notAvailable(err) || errors.Is(err, errShared) {
+		return nil
+	}
+	return fmt.Errorf("package %s: %w", id, err)
+}
+
 // Apply installs, upgrades, downgrades (only to a stated version) or removes the package. Changed configuration
-// files are kept. Names and versions that apt does not know are an error, since apt would guess.
+// files are kept. Names and versions that apt does not know are an error, since apt would guess. So is a change
+// that would remove other packages, unless resource.PeersFrom lists them as removed.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
@@ -189,51 +246,28 @@ func (c *Collection) apply(ctx context.Context, id string, w Want) (resource.Dif
 	case <-ctx.Done():
 		return resource.Diff{}, fmt.Errorf("wait for another change of packages: %w", ctx.Err())
 	}
+	if err := c.waitForLock(ctx); err != nil {
+		return resource.Diff{}, err
+	}
 	d, err := c.compare(ctx, id, w)
 	if err != nil || d.Empty() {
 		return d, err
 	}
-	switch w.Ensure {
-	case resource.Absent:
-		err = c.change(ctx, "remove", id)
-	case Purged:
-		err = c.change(ctx, "purge", id)
-	default:
-		err = c.install(ctx, id, w)
-	}
-	if err != nil {
+	if err := c.changeOrUpdate(ctx, id, w); errors.Is(err, errShared) {
+		return resource.Diff{}, nil
+	} else if err != nil {
 		return d, err
 	}
 	left, err := c.compare(ctx, id, w)
+	if err == nil && left.Settle > 0 { // apt does not run pending triggers if it has nothing else to do
+		if err = c.configurePending(ctx); err == nil {
+			left, err = c.compare(ctx, id, w)
+		}
+	}
 	if err == nil && !left.Empty() {
 		err = fmt.Errorf("apt ended without an error, but the package is not as wanted: %v instead of %v", left.Observed, left.Expected)
 	}
 	return d, err
-}
-
-func (c *Collection) install(ctx context.Context, id string, w Want) error {
-	err := c.checkAvailable(ctx, id, w.Version)
-	var missing *notAvailableError
-	if errors.As(err, &missing) { // the index may be outdated or missing
-		if upErr := c.update(ctx); upErr != nil {
-			return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, upErr)
-		}
-		err = c.checkAvailable(ctx, id, w.Version)
-	}
-	if err != nil {
-		return err
-	}
-	if w.Version != "" {
-		return c.change(ctx, "install", id+"="+w.Version, "--allow-downgrades")
-	}
-	err = c.change(ctx, "install", id)
-	if err != nil && strings.Contains(err.Error(), "404") { // the index is outdated
-		if upErr := c.update(ctx); upErr != nil {
-			return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, upErr)
-		}
-		err = c.change(ctx, "install", id)
-	}
-	return err
 }
 
 // statusFile is replaced by dpkg at each step of each package.
@@ -256,5 +290,15 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 	if c.sys.Confined() {
 		return nil, fmt.Errorf("packages: %w", resource.ErrUnavailable)
 	}
-	return c.installed(ctx)
+	db, err := c.readDatabase(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list of packages: %w", err)
+	}
+	var names []string
+	for _, s := range db.packages {
+		if s.installed() {
+			names = append(names, s.name)
+		}
+	}
+	return names, nil
 }

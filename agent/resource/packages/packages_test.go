@@ -29,7 +29,8 @@ type scripted struct {
 	ran     []string
 }
 
-func (*scripted) Confined() bool { return false }
+func (*scripted) Locked(string) bool { return false }
+func (*scripted) Confined() bool     { return false }
 func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 	line := strings.Join(c.Argv, " ")
 	s.ran = append(s.ran, line)
@@ -40,8 +41,6 @@ func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 	}
 	return sys.Result{ExitCode: 127, Stderr: "no answer for " + line}, nil
 }
-
-const absent = "dpkg-query: no packages found matching x"
 
 func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 	s := &scripted{}
@@ -75,7 +74,7 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 
 func TestUnknownPackageUpdatesIndexOnce(t *testing.T) {
 	s := &scripted{answers: map[string]sys.Result{
-		"dpkg-query": {ExitCode: 1, Stderr: absent}, "apt-cache policy": {}, "apt-get": {},
+		"dpkg-query": {}, "apt-cache": {}, "apt-get": {},
 	}}
 	_, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil)
 	if err == nil || !strings.Contains(err.Error(), "package x: it does not exist in the machine's package sources") {
@@ -89,17 +88,17 @@ func TestUnknownPackageUpdatesIndexOnce(t *testing.T) {
 
 func TestCommandLine(t *testing.T) {
 	s := &scripted{answers: map[string]sys.Result{
-		"dpkg-query":        {ExitCode: 1, Stderr: absent},
+		"dpkg-query":        {},
 		"apt-cache madison": {Stdout: " x | 2.0 | file:/srv ./ Packages\n x | 1.0 | file:/srv ./ Packages\n"},
 		"apt-get":           {ExitCode: 100, Stdout: "Reading...\n", Stderr: "W: old\nE: Unable to fetch x\nE: Maybe run update?\n"},
 	}}
 	c := packages.New(s, packages.Options{LockWait: 90 * time.Second})
 	_, err := c.Apply(t.Context(), "x", json.RawMessage(`{"version":"1.0"}`))
-	if err == nil || !strings.HasSuffix(err.Error(), "apt-get install failed: E: Unable to fetch x; E: Maybe run update?") {
+	if err == nil || !strings.HasSuffix(err.Error(), "apt refuses the change: E: Unable to fetch x; E: Maybe run update?") {
 		t.Errorf("Apply = %v", err)
 	}
 	last := s.ran[len(s.ran)-1]
-	want := "apt-get -y -q -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold --allow-downgrades install -- x=1.0"
+	want := "apt-get -y -q -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate --allow-downgrades install -- x=1.0"
 	if last != want {
 		t.Errorf("ran %q\nwant %q", last, want)
 	}
@@ -148,11 +147,12 @@ type blocking struct {
 	entered, leave chan struct{}
 }
 
-func (*blocking) Confined() bool { return false }
+func (*blocking) Locked(string) bool { return false }
+func (*blocking) Confined() bool     { return false }
 func (b *blocking) Run(context.Context, sys.Command) (sys.Result, error) {
 	b.entered <- struct{}{}
 	<-b.leave
-	return sys.Result{Stdout: "installed\t1\tall\n"}, nil
+	return sys.Result{Stdout: "x\tinstalled\t1\tall\t\n"}, nil
 }
 
 func TestApt(t *testing.T) {

@@ -1,49 +1,52 @@
 package packages
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 )
 
-func TestParseStatus(t *testing.T) {
-	for text, want := range map[string]status{
-		"installed\t1.0\tamd64\n":                            {"installed", "1.0", "amd64"},
-		"not-installed\t\tarm64\ninstalled\t1\tamd64\n":      {"installed", "1", "amd64"},
-		"installed\t1\tamd64\nconfig-files\t2\ti386\n":       {"installed", "1", "amd64"},
-		"config-files\t2\ti386\n":                            {"config-files", "2", "i386"},
-		"half-configured\t2\ti386\nnot-installed\t\tamd64\n": {"half-configured", "2", "i386"},
-		"":          {state: "not-installed"},
-		"rubbish\n": {state: "not-installed"},
-	} {
-		if got := parseStatus(text); got != want {
-			t.Errorf("parseStatus(%q) = %+v, want %+v", text, got, want)
-		}
+func TestParseDatabaseNamesForeignArchitecturesOnly(t *testing.T) {
+	got := parseDatabase("a\tinstalled\t1\ti386\tv (= 1), w\na\tconfig-files\t2\tarm64\tv\nb\tnot-installed\t\tall\t\nrubbish\ndpkg\tunpacked\t3\tarm64\t\n")
+	want := database{native: "arm64", packages: []status{
+		{"a:i386", "installed", "1", "i386", []string{"v:i386", "w:i386"}},
+		{"a", "config-files", "", "arm64", nil},
+		{"dpkg", "unpacked", "3", "arm64", nil},
+	}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("parseDatabase = %+v, want %+v", got, want)
 	}
 }
 
 func TestParseCandidateAndMadison(t *testing.T) {
-	if v := parseCandidate("x:\n  Installed: (none)\n  Candidate: 1:2.0-3\n  Version table:\n"); v != "1:2.0-3" {
+	if v := parseCandidate("x:\n  Installed: (none)\n  Candidate: 1:2.0-3\n  Version table:\n", "x"); v != "1:2.0-3" {
 		t.Error(v)
 	}
 	for _, none := range []string{"", "N: Unable to locate package x\n", "x:\n  Candidate: (none)\n"} {
-		if v := parseCandidate(none); v != "" {
+		if v := parseCandidate(none, "x"); v != "" {
 			t.Errorf("parseCandidate(%q) = %q", none, v)
 		}
 	}
-	if got := parseMadison(" x | 2 | a\n x | 1 | a\n x | 2 | b\nrubbish\n"); !slices.Equal(got, []string{"2", "1"}) {
+	if got := parseMadison(" x | 2 | a\n x | 1 | a\n x | 2 | b\nrubbish\n", "x"); !slices.Equal(got, []string{"2", "1"}) {
 		t.Error(got)
 	}
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add("installed\t1\tamd64\n x | 2 | a\n  Candidate: 1\n")
+	f.Add("Package: x\nReverse Provides: \ny 1\nRemv y [1]\n")
+	f.Add("x:\nx\tinstalled\t1\tamd64\tv\n x | 2 | a\n  Candidate: 1\n")
 	f.Add("\t\t\n|||\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		if s := parseStatus(text); s.state == "" && !strings.Contains(text, "\t\t") && !strings.Contains(text, "\t") {
-			t.Errorf("no word from %q", text)
+		for _, s := range parseDatabase(text).packages {
+			if !s.present() && len(s.provides) > 0 {
+				t.Errorf("a removed package provides %v", s.provides)
+			}
 		}
-		for _, v := range append(parseMadison(text), parseCandidate(text)) {
+		if slices.Contains(parseProviders(text, "x"), "") {
+			t.Errorf("a provider without a name from %q", text)
+		}
+		for _, v := range slices.Concat(parseMadison(text, "x"), parseRemoved(text), []string{parseCandidate(text, "x"), parseSection(text, ":")}) {
 			if v != strings.TrimSpace(v) || strings.Contains(v, "\n") {
 				t.Errorf("version %q from %q", v, text)
 			}

@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,6 +17,10 @@ type Deb struct {
 	Name, Version string
 	// Depends is the control field of that name; it may be empty.
 	Depends string
+	// Architecture is "all" if it is empty.
+	Architecture string
+	// Control has further lines of the control file, such as "Conflicts: x".
+	Control []string
 	// Files maps absolute paths to contents. Files below /etc are configuration files; those directly in a
 	// directory bin or sbin are executable.
 	Files map[string]string
@@ -41,25 +46,36 @@ func NewRepo(t testing.TB) *Repo {
 	return r
 }
 
-// Add builds a package and adds it to the repository.
-func (r *Repo) Add(t testing.TB, d Deb) {
+// Add builds packages and adds them to the repository.
+func (r *Repo) Add(t testing.TB, debs ...Deb) {
 	t.Helper()
-	tree := t.TempDir()
-	if err := d.unpack(tree); err != nil {
-		t.Fatalf("package %s: %v", d.Name, err)
-	}
-	file := filepath.Join(r.Dir, fmt.Sprintf("%s_%s_all.deb", d.Name, strings.ReplaceAll(d.Version, ":", "%3a")))
-	if out, err := exec.Command("dpkg-deb", "--root-owner-group", "-b", tree, file).CombinedOutput(); err != nil {
-		t.Fatalf("dpkg-deb: %v\n%s", err, out)
+	for _, d := range debs {
+		r.build(t, d)
 	}
 	if err := r.index(); err != nil {
 		t.Fatal(err)
 	}
 }
 
+func (r *Repo) build(t testing.TB, d Deb) {
+	t.Helper()
+	d.Architecture = cmp.Or(d.Architecture, "all")
+	tree := t.TempDir()
+	if err := d.unpack(tree); err != nil {
+		t.Fatalf("package %s: %v", d.Name, err)
+	}
+	file := filepath.Join(r.Dir, fmt.Sprintf("%s_%s_%s.deb", d.Name, strings.ReplaceAll(d.Version, ":", "%3a"), d.Architecture))
+	if out, err := exec.Command("dpkg-deb", "--root-owner-group", "-b", tree, file).CombinedOutput(); err != nil {
+		t.Fatalf("dpkg-deb: %v\n%s", err, out)
+	}
+}
+
 func (d Deb) unpack(tree string) error {
-	control := fmt.Sprintf("Package: %s\nVersion: %s\nArchitecture: all\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
-		d.Name, d.Version)
+	control := fmt.Sprintf("Package: %s\nVersion: %s\nArchitecture: %s\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
+		d.Name, d.Version, d.Architecture)
+	for _, line := range d.Control {
+		control += line + "\n"
+	}
 	if d.Depends != "" {
 		control += "Depends: " + d.Depends + "\n"
 	}
