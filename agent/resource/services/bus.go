@@ -51,97 +51,15 @@ func (b *bus) call(ctx context.Context, method string, args ...any) *dbus.Call {
 	return b.conn.Object(destination, managerPath).CallWithContext(ctx, manager+"."+method, 0, args...)
 }
 
-// unit is the state of a unit.
-type unit struct {
-	path        dbus.ObjectPath
-	id          string // the primary name
-	load        string // loaded, not-found, masked, error, bad-setting
-	loadError   string
-	active, sub string
-	file        string // enabled, disabled, static, ...
-	result      string
-	exitStatus  int32
-	stale       bool   // the unit file changed since it was read
-	activeSince uint64 // Unix microseconds
-	changedAt   uint64 // Unix microseconds
-	job         uint32 // 0: none
+// property reads a property of the manager.
+func (b *bus) property(ctx context.Context, name string, into any) error {
+	return b.conn.Object(destination, managerPath).CallWithContext(ctx, properties+".Get", 0, manager, name).Store(into)
 }
 
-func (u unit) exists() bool { return u.load != "not-found" }
-
-func (u unit) running() bool {
-	return u.active == "active" || u.active == "reloading" || u.active == "refreshing"
-}
-
-// stopped reports whether the unit neither runs nor starts.
-func (u unit) stopped() bool {
-	return u.active == "inactive" || u.active == "failed" || u.active == "deactivating"
-}
-
-// enabled returns what "systemctl is-enabled" does, but false for "static", which says nothing about the boot,
-// and for units that are enabled only until the next boot.
-func (u unit) enabled() bool {
-	return u.file == "enabled" || u.file == "alias" || u.file == "indirect" || u.file == "generated"
-}
-
-func (b *bus) unit(ctx context.Context, name string) (unit, error) {
-	var u unit
-	if err := b.call(ctx, "LoadUnit", name).Store(&u.path); err != nil {
-		return u, fmt.Errorf("ask systemd for %s: %w", name, err)
-	}
-	var p map[string]dbus.Variant
-	object := b.conn.Object(destination, u.path)
-	if err := object.CallWithContext(ctx, properties+".GetAll", 0, "").Store(&p); err != nil {
-		return u, fmt.Errorf("ask systemd for the state of %s: %w", name, err)
-	}
-	u.read(p)
-	if u.file == "generated" {
-		// Every init script has a generated unit. It starts at boot if another unit wants it.
-		var on bool
-		for _, key := range []string{"WantedBy", "RequiredBy"} {
-			wanting, _ := p[key].Value().([]string)
-			on = on || len(wanting) > 0
-		}
-		if !on {
-			u.file = ""
-		}
-	}
-	return u, nil
-}
-
-func (u *unit) read(p map[string]dbus.Variant) {
-	for key, to := range map[string]*string{"Id": &u.id, "LoadState": &u.load, "ActiveState": &u.active,
-		"SubState": &u.sub, "UnitFileState": &u.file, "Result": &u.result} {
-		if v, ok := p[key].Value().(string); ok {
-			*to = v
-		}
-	}
-	for key, to := range map[string]*uint64{"ActiveEnterTimestamp": &u.activeSince, "StateChangeTimestamp": &u.changedAt} {
-		if v, ok := p[key].Value().(uint64); ok {
-			*to = v
-		}
-	}
-	u.stale, _ = p["NeedDaemonReload"].Value().(bool)
-	u.exitStatus, _ = p["ExecMainStatus"].Value().(int32)
-	if job, ok := p["Job"].Value().([]any); ok && len(job) > 0 {
-		u.job, _ = job[0].(uint32)
-	}
-	if e, ok := p["LoadError"].Value().([]any); ok && len(e) > 1 {
-		u.loadError, _ = e[1].(string)
-	}
-}
-
-// reloadUnit returns the unit after systemd has read its unit files again, if they changed or the unit is
-// unknown.
-func (b *bus) reloadUnit(ctx context.Context, name string) (unit, error) {
-	u, err := b.unit(ctx, name)
-	if err != nil || (!u.stale && u.exists()) {
-		return u, err
-	}
-	if err := b.reload(ctx); err != nil {
-		return u, err
-	}
-	return b.unit(ctx, name)
+// bootsOrShutsDown reports whether the whole machine is in a transitional state.
+func (b *bus) bootsOrShutsDown(ctx context.Context) bool {
+	var state string
+	return b.property(ctx, "SystemState", &state) == nil && (state == "initializing" || state == "starting" || state == "stopping")
 }
 
 func (b *bus) reload(ctx context.Context) error {
@@ -149,19 +67,6 @@ func (b *bus) reload(ctx context.Context) error {
 		return fmt.Errorf("reload systemd's unit files: %w", err)
 	}
 	return nil
-}
-
-func (b *bus) enable(ctx context.Context, id string, on bool) error {
-	var err error
-	if on {
-		err = b.call(ctx, "EnableUnitFiles", []string{id}, false, true).Err
-	} else {
-		err = b.call(ctx, "DisableUnitFiles", []string{id}, false).Err
-	}
-	if err != nil {
-		return fmt.Errorf("change whether %s starts at boot: %w", id, err)
-	}
-	return b.reload(ctx)
 }
 
 // job starts a job on a unit and waits for its result.
@@ -176,6 +81,8 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		// returns a meaningless error.
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 	}
+	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the connection.
+	_ = b.call(ctx, "RefUnit", name).Err
 	var job dbus.ObjectPath
 	if err := b.call(ctx, method, name, "replace").Store(&job); err != nil {
 		return fmt.Errorf("%s %s: %w", what, name, err)
@@ -188,7 +95,14 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	if err != nil {
 		return err
 	}
-	if (result == "done" || result == "skipped" || result == "") && u.active != "failed" {
+	switch {
+	case method == "StopUnit" && u.active == "failed":
+		// It has stopped, whatever its exit status: a JVM ends with 143. The mark would leave the machine "degraded".
+		_ = b.call(ctx, "ResetFailedUnit", name).Err
+		return nil
+	case method == "StartUnit" && result == "done" && u.skipped && !u.oneshot:
+		return fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met; systemctl cat %[1]s on the machine shows the conditions", name)
+	case (result == "done" || result == "skipped" || result == "") && u.active != "failed":
 		return nil
 	}
 	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d; run journalctl -u %s on the machine for details",
@@ -272,18 +186,18 @@ func (b *bus) subscribe(ctx context.Context, match ...dbus.MatchOption) error {
 
 // watchUnit subscribes to the signals of one unit. A wider match would receive thousands of signals for each
 // enable.
-func (b *bus) watchUnit(ctx context.Context, name string) (string, error) {
-	u, err := b.unit(ctx, name)
-	if err != nil {
-		return "", err
-	}
-	return string(u.path), b.subscribe(ctx, dbus.WithMatchObjectPath(u.path),
+func (b *bus) watchUnit(ctx context.Context, u unit) error {
+	return b.subscribe(ctx, dbus.WithMatchObjectPath(u.path),
 		dbus.WithMatchInterface(properties), dbus.WithMatchMember("PropertiesChanged"))
 }
 
 func (b *bus) watchFiles(ctx context.Context) error {
-	return b.subscribe(ctx, dbus.WithMatchObjectPath(managerPath),
-		dbus.WithMatchInterface(manager), dbus.WithMatchMember("UnitFilesChanged"))
+	for _, signal := range []string{"UnitFilesChanged", "Reloading"} {
+		if err := b.subscribe(ctx, dbus.WithMatchObjectPath(managerPath), dbus.WithMatchInterface(manager), dbus.WithMatchMember(signal)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // signals calls changed for the units' signals until ctx ends. paths maps unit paths to ids.
@@ -300,7 +214,7 @@ func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []stri
 				return errors.New("the connection to systemd was lost")
 			}
 			which := paths[string(s.Path)]
-			if s.Name == manager+".UnitFilesChanged" {
+			if s.Path == managerPath {
 				which = ids
 			}
 			for _, id := range which {

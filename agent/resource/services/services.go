@@ -6,18 +6,24 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
 // System is the part of the machine that the collection uses. Most of its work goes through systemd.
 type System interface {
+	apt.Locks
 	Confined() bool
+	Lstat(name string) (sys.Info, error)
+	OpenContent(name string) (f *os.File, real string, err error)
+	MkdirAll(name string) error
+	WriteFile(name string, content []byte, a sys.Attr) error
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)
 }
 
@@ -50,8 +56,7 @@ func (c *Collection) Name() string { return "services" }
 
 // Want holds the attributes that an owner may state.
 type Want struct {
-	// Running says that the unit is active. A unit that is still starting, or waits to be restarted after a
-	// failure, is not.
+	// Running says that the unit is active, starts on demand, or has done its work. See unit.running.
 	Running *bool `json:"running"`
 	// Enabled says that the unit starts at boot.
 	Enabled *bool `json:"enabled"`
@@ -97,7 +102,8 @@ func (c *Collection) parse(id string, raw json.RawMessage) (string, Want, error)
 	return name, w, nil
 }
 
-// Read returns running, enabled and systemd's values for both.
+// Read returns running, enabled and systemd's values for both. A unit that is starting counts as running, since it has to be
+// restarted when its files change.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
 	name, _, err := c.parse(id, nil)
 	if err != nil {
@@ -107,10 +113,10 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil {
 		return nil, fmt.Errorf("service %s: %w", id, err)
 	}
-	if !u.exists() {
+	if !u.exists() && u.stopped() {
 		return resource.State{"present": false, "running": false, "enabled": false}, nil
 	}
-	return resource.State{"present": true, "running": u.running(), "enabled": u.enabled(),
+	return resource.State{"present": true, "running": !u.stopped(), "enabled": u.enabled() == yes,
 		"state": u.active + "/" + u.sub, "unitFileState": u.file}, nil
 }
 
@@ -120,7 +126,7 @@ func (c *Collection) readUnit(ctx context.Context, name string) (unit, error) {
 		return unit{}, err
 	}
 	defer b.close()
-	return b.unit(ctx, name)
+	return c.inspect(ctx, b, name)
 }
 
 // Check compares the stated attributes with systemd's. A unit that does not exist is neither running nor
@@ -130,22 +136,22 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
-	u, err := c.readUnit(ctx, name)
+	b, err := c.dial(ctx)
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("service %s: %w", id, err)
 	}
-	return compare(w, u), nil
-}
-
-func compare(w Want, u unit) resource.Diff {
-	var d resource.Diff
-	if w.Running != nil && *w.Running != u.running() {
-		d.Add("running", *w.Running, u.running())
+	defer b.close()
+	// A package may stop its service during an upgrade. An upgrade or a boot may begin or end while the unit is read.
+	upgrading, booting := apt.Busy(c.sys), b.bootsOrShutsDown(ctx)
+	u, err := c.inspect(ctx, b, name)
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("service %s: %w", id, err)
 	}
-	if w.Enabled != nil && *w.Enabled != u.enabled() {
-		d.Add("enabled", *w.Enabled, u.enabled())
+	d := compare(w, u)
+	if !d.Empty() && (upgrading || apt.Busy(c.sys) || u.stopped() && (booting || b.bootsOrShutsDown(ctx))) {
+		d.Settle = max(d.Settle, settleJob)
 	}
-	return d
+	return d, nil
 }
 
 // Apply enables, then starts; or stops, then disables. It waits for systemd's job. A unit that fails meanwhile
@@ -168,7 +174,7 @@ func (c *Collection) apply(ctx context.Context, name string, w Want) (resource.D
 		return resource.Diff{}, err
 	}
 	defer b.close()
-	u, err := b.reloadUnit(ctx, name)
+	u, err := c.inspectReloaded(ctx, b, name)
 	if err != nil {
 		return resource.Diff{}, err
 	}
@@ -176,71 +182,51 @@ func (c *Collection) apply(ctx context.Context, name string, w Want) (resource.D
 	if d.Empty() {
 		return d, nil
 	}
-	if err := u.checkUsable(name); err != nil {
+	enable, disable := d.Expected["enabled"] == true, d.Expected["enabled"] == false
+	// A unit that fulfils both values of running is started when it is enabled, and stopped when it is disabled.
+	start := d.Expected["running"] == true || enable && w.Running != nil && *w.Running
+	stop := d.Expected["running"] == false || disable && w.Running != nil && !*w.Running
+	if err := u.checkUsable(name); err != nil && (start || enable) {
 		return d, err
 	}
-	_, running := d.Expected["running"]
-	_, enabled := d.Expected["enabled"]
-	if running && !*w.Running {
-		if err := b.job(ctx, "StopUnit", name); err != nil {
-			return d, err
+	if stop {
+		err = c.stop(ctx, b, u, disable)
+	}
+	if err == nil && (enable || disable) {
+		err = c.setEnabled(ctx, b, name, u, enable)
+	}
+	if err == nil && start {
+		if err = b.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
+			err = c.recordRun(u)
 		}
 	}
-	if enabled {
-		if err := c.enable(ctx, b, name, u, *w.Enabled); err != nil {
-			return d, err
-		}
-	}
-	if running && *w.Running {
-		if err := b.job(ctx, "StartUnit", name); err != nil {
-			return d, err
-		}
-	}
-	return d, nil
+	return d, err
 }
 
-// checkUsable returns an error if the unit cannot be changed at all.
+// stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would start it again.
+func (c *Collection) stop(ctx context.Context, b *bus, u unit, disabling bool) error {
+	if disabling {
+		for _, trigger := range c.ownTriggers(u) {
+			if err := b.job(ctx, "StopUnit", trigger); err != nil {
+				return err
+			}
+		}
+	}
+	return b.job(ctx, "StopUnit", u.id)
+}
+
+// checkUsable returns an error if the unit cannot be started or enabled.
 func (u unit) checkUsable(name string) error {
 	switch {
 	case !u.exists():
 		return fmt.Errorf("%s does not exist on this machine; install the package that contains it, or check the name", name)
 	case u.load == "masked" || strings.HasPrefix(u.file, "masked"):
-		return fmt.Errorf("%s is masked; unmask it first", name)
+		return fmt.Errorf("%s is masked; to allow it to run, use systemctl unmask %[1]s on the machine", name)
 	case u.load == "error" || u.load == "bad-setting":
 		return fmt.Errorf("systemd cannot use the unit file of %s (%s): %s", name, u.load, u.loadError)
 	}
 	return nil
 }
-
-func (c *Collection) enable(ctx context.Context, b *bus, name string, u unit, on bool) error {
-	switch u.file {
-	case "static", "transient":
-		return fmt.Errorf("%s cannot be enabled or disabled: it is %s, its unit file has no [Install] section", name, u.file)
-	case "generated", "":
-		return c.enableSysV(ctx, b, name, on)
-	}
-	return b.enable(ctx, u.id, on)
-}
-
-// enableSysV enables or disables an init script, as systemctl does.
-func (c *Collection) enableSysV(ctx context.Context, b *bus, name string, on bool) error {
-	verb := "enable"
-	if !on {
-		verb = "disable"
-	}
-	script := strings.TrimSuffix(name, ".service")
-	r, err := c.sys.Run(ctx, sys.Command{Argv: []string{sysvInstall, verb, script}})
-	if err != nil {
-		return fmt.Errorf("its unit is generated, and cannot be %sd as an init script: %w", verb, err)
-	}
-	if r.ExitCode != 0 {
-		return fmt.Errorf("its unit is generated, and cannot be %sd as an init script: %s", verb, strings.TrimSpace(r.Stderr))
-	}
-	return b.reload(ctx)
-}
-
-// sysvInstall is systemd's own tool for init scripts.
-const sysvInstall = "/lib/systemd/systemd-sysv-install"
 
 // Act restarts or reloads the unit and waits for the result. The error of a failure contains the unit's state
 // and result.
@@ -279,7 +265,7 @@ func (c *Collection) act(ctx context.Context, name, method string, onlyRunning b
 		return err
 	}
 	defer b.close()
-	u, err := b.reloadUnit(ctx, name)
+	u, err := c.inspectReloaded(ctx, b, name)
 	if err != nil {
 		return err
 	}
@@ -289,11 +275,11 @@ func (c *Collection) act(ctx context.Context, name, method string, onlyRunning b
 	if err := u.checkUsable(name); err != nil {
 		return err
 	}
-	return b.job(ctx, method, name)
+	return b.job(ctx, method, u.id)
 }
 
 // Done waits for a running job, then reports whether the unit is active and was (re)started after started. For
-// a reload, the last change of its state counts.
+// a reload, and for a one-shot unit that has finished, the last change of its state counts.
 func (c *Collection) Done(ctx context.Context, id string, a resource.Action, started int64) (bool, error) {
 	name, _, err := c.action(id, a)
 	if err != nil {
@@ -304,15 +290,21 @@ func (c *Collection) Done(ctx context.Context, id string, a resource.Action, sta
 		return false, fmt.Errorf("service %s: %w", id, err)
 	}
 	defer b.close()
-	u, err := b.unitWithoutJob(ctx, name)
+	u, err := c.inspect(ctx, b, name)
+	if err == nil {
+		u, err = b.unitWithoutJob(ctx, u.id)
+	}
 	if err != nil {
 		return false, fmt.Errorf("service %s: %w", id, err)
 	}
+	if u.oneshot && !u.hasRun { // systemd may have forgotten the run
+		return false, fmt.Errorf("service %s: %w", id, resource.ErrOutcomeUnknown)
+	}
 	since := u.activeSince
-	if a.Verb == Reload || a.Verb == TryReload {
+	if a.Verb == Reload || a.Verb == TryReload || u.oneshot {
 		since = u.changedAt
 	}
-	return u.running() && since > uint64(max(started, 0))/uint64(time.Microsecond), nil
+	return (u.isActive() || u.oneshot && u.active == "inactive") && since > uint64(max(started, 0))/uint64(time.Microsecond), nil
 }
 
 // Watch subscribes to the signals of the units and to changes of unit files. A lost connection is an error.
@@ -333,11 +325,11 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 			bad = errors.Join(bad, err) // returned at the end: the other units are watched
 			continue
 		}
-		path, err := b.watchUnit(ctx, name)
+		watched, err := c.watchService(ctx, b, name)
 		if err != nil {
 			return fmt.Errorf("watch service %s: %w", id, err)
 		}
-		if !slices.Contains(paths[path], id) {
+		for _, path := range watched {
 			paths[path] = append(paths[path], id)
 		}
 	}
@@ -348,6 +340,25 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 		return fmt.Errorf("watch services: %w", err)
 	}
 	return bad
+}
+
+// watchService subscribes to a unit and its triggers, and returns their paths.
+func (c *Collection) watchService(ctx context.Context, b *bus, name string) (paths []string, err error) {
+	service, err := c.inspect(ctx, b, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range append(service.triggers, service.id) {
+		u, err := b.unit(ctx, name)
+		if err == nil {
+			err = b.watchUnit(ctx, u)
+		}
+		if err != nil {
+			return nil, err
+		}
+		paths = append(paths, string(u.path))
+	}
+	return paths, nil
 }
 
 // List returns the services that systemd has loaded.

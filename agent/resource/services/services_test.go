@@ -211,13 +211,11 @@ func stoppedStays(t *testing.T, c *services.Collection) {
 
 func failures(t *testing.T, c *services.Collection) {
 	unitFile(t, "broken.service", "[Service]\nType=oneshot\nExecStart=/bin/false\n[Install]\nWantedBy=multi-user.target\n")
-	unitFile(t, "static.service", "[Service]\nExecStart=/bin/sleep infinity\n")
 	unitFile(t, "nonsense.service", "[Service]\nType=nonsense\n")
 	systemctl(t, "daemon-reload")
 	systemctl(t, "mask", "demo2.service")
 	for _, x := range []struct{ id, want, text string }{
 		{"broken", `{"running":true}`, "exit status 1"},
-		{"static", `{"enabled":true}`, "no [Install] section"},
 		{"no-such", `{"running":true}`, "does not exist on this machine"},
 		{"demo2", `{"running":true}`, "masked"},
 		{"nonsense", `{"running":true}`, "unit file"},

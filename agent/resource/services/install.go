@@ -1,0 +1,144 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+const (
+	// sysvInstall is systemd's own tool for init scripts.
+	sysvInstall = "/lib/systemd/systemd-sysv-install"
+	configDir   = "/etc/systemd/system"
+	maxUnitFile = 1 << 20
+)
+
+// findAlias returns the only unit whose file has a name in Alias=, or "". systemd knows an alias only while its unit is enabled.
+func (c *Collection) findAlias(ctx context.Context, b *bus, name string) string {
+	var dirs []string
+	if err := b.property(ctx, "UnitPath", &dirs); err != nil || len(dirs) == 0 {
+		return ""
+	}
+	pattern := `^\s*Alias\s*=(.*\s)?` + regexp.QuoteMeta(name) + `(\s|$)`
+	r, err := c.sys.Run(ctx, sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
+	var units []string
+	for file := range strings.FieldsSeq(r.Stdout) {
+		units = append(units, path.Base(file))
+	}
+	if units = slices.Compact(units); err != nil || len(units) != 1 {
+		return ""
+	}
+	return units[0]
+}
+
+// readInstall returns the section [Install] of a unit, which systemd does not publish, and the path of its file without links. Both are
+// empty if the file cannot be read.
+func (c *Collection) readInstall(u unit) (install map[string][]string, file string) {
+	f, file, err := c.sys.OpenContent(u.fragment)
+	if err != nil {
+		return nil, ""
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxUnitFile))
+	if err != nil {
+		return nil, ""
+	}
+	return parseInstall(string(text), u.id), file
+}
+
+func parseInstall(text, id string) map[string][]string {
+	base := strings.TrimSuffix(id, path.Ext(id))
+	prefix, instance, _ := strings.Cut(base, "@")
+	text = strings.NewReplacer("\\\n", " ", "%n", id, "%N", base, "%p", prefix, "%i", instance).Replace(text)
+	install, section := map[string][]string{}, ""
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); strings.HasPrefix(line, "[") {
+			section = line
+		} else if key, words, ok := strings.Cut(line, "="); ok && section == "[Install]" {
+			key = strings.TrimSpace(key)
+			install[key] = append(install[key], strings.Fields(words)...)
+		}
+	}
+	return install
+}
+
+// alsoEnabled returns the meaning of the state "indirect": that of the units in Also=.
+func (c *Collection) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, error) {
+	install, _ := c.readInstall(u)
+	if len(install["WantedBy"])+len(install["RequiredBy"]) > 0 {
+		return no, nil // a disabled unit is also "indirect" if a link gives it another name
+	}
+	all := either
+	for _, name := range install["Also"] {
+		other, err := b.unit(ctx, name)
+		if err != nil {
+			return no, err
+		}
+		switch m := other.enabled(); {
+		case m == either || other.file == "indirect" || other.load != "loaded":
+		case all == either:
+			all = m
+		case all != m:
+			all = neither
+		}
+	}
+	return all, nil
+}
+
+// setEnabled enables or disables a unit, which the owner calls name.
+func (c *Collection) setEnabled(ctx context.Context, b *bus, name string, u unit, on bool) error {
+	var err error
+	switch script := strings.TrimSuffix(u.id, ".service"); {
+	case u.initScript() && on:
+		err = c.run(ctx, sysvInstall, "enable", script)
+	case u.initScript():
+		err = c.run(ctx, sysvInstall, "disable", script)
+	case on:
+		err = b.call(ctx, "EnableUnitFiles", []string{u.id}, false, true).Err
+	default:
+		err = c.disable(ctx, b, name, u)
+	}
+	if err != nil {
+		return fmt.Errorf("change whether %s starts at boot: %w", u.id, err)
+	}
+	return b.reload(ctx)
+}
+
+// disable disables a unit. systemd deletes all links to its file, so those without which it could not be enabled again are put back: the
+// link of a linked unit, and an alias that was made by hand.
+func (c *Collection) disable(ctx context.Context, b *bus, name string, u unit) error {
+	install, file := c.readInstall(u)
+	var changes []struct{ Type, Link, Target string }
+	if err := b.call(ctx, "DisableUnitFiles", []string{u.id}, false).Store(&changes); err != nil {
+		return err
+	}
+	for _, change := range changes {
+		link := strings.TrimPrefix(change.Link, configDir+"/")
+		if change.Type == "unlink" && file != "" && (link == u.id || link == name && !slices.Contains(install["Alias"], name)) {
+			if err := c.run(ctx, "ln", "-sT", "--", file, change.Link); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ownTriggers returns the sockets, timers and paths that start a unit and are enabled and disabled with it.
+func (c *Collection) ownTriggers(u unit) []string {
+	install, _ := c.readInstall(u)
+	return slices.DeleteFunc(install["Also"], func(name string) bool { return !slices.Contains(u.triggers, name) })
+}
+
+func (c *Collection) run(ctx context.Context, argv ...string) error {
+	r, err := c.sys.Run(ctx, sys.Command{Argv: argv})
+	if err == nil && r.ExitCode != 0 {
+		err = fmt.Errorf("%s failed: %s", argv[0], strings.TrimSpace(r.Stderr))
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package services
+
+import (
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// meaning says which wanted values of "enabled" or "running" a state fulfils.
+type meaning int
+
+const (
+	no meaning = iota
+	yes
+	either
+	neither
+)
+
+func (m meaning) fulfils(want bool) bool { return m == either || m == meaningOf(want) }
+
+func meaningOf(b bool) meaning {
+	if b {
+		return yes
+	}
+	return no
+}
+
+// enabled and running are the table of states, which docs/packages-and-services.md shows to users.
+func (u unit) enabled() meaning {
+	switch u.file {
+	case "enabled":
+		return yes
+	case "static", "transient": // there is nothing to switch
+		return either
+	case "generated":
+		if u.initScript() {
+			return meaningOf(u.wanted)
+		}
+		return either
+	case "indirect":
+		return u.alsoEnabled
+	}
+	return no // disabled, enabled-runtime, linked, linked-runtime, masked, masked-runtime, bad, or no file
+}
+
+// running also returns how long a transitional state may last, and 0 for other states.
+func (u unit) running() (meaning, time.Duration) {
+	var settle time.Duration
+	if u.job != 0 {
+		settle = settleJob
+	}
+	switch {
+	case u.sub == "auto-restart" || u.sub == "auto-restart-queued" || u.crashLoop():
+		return neither, 2*stableAfter + min(u.restartDelay, maxRestartDelay) + u.startDuration
+	case u.isActive():
+		return yes, settle
+	case u.active == "failed" && u.job == 0:
+		return no, 0
+	case u.active == "inactive" && (u.triggered || u.oneshot && u.hasRun):
+		return either, 0
+	case u.active == "inactive" && u.job == 0:
+		return no, 0
+	case u.oneshot && u.triggered: // the job of a timer may take hours
+		return either, 0
+	}
+	return neither, settleJob // activating, deactivating, maintenance, or waiting for its start
+}
+
+const (
+	// settleJob is the time for a start, a stop, a boot or an upgrade of packages.
+	settleJob = 5 * time.Minute
+	// After crashLoopRestarts automatic restarts, a service counts as running only when it has run for stableAfter.
+	crashLoopRestarts = 3
+	stableAfter       = 10 * time.Second
+	maxRestartDelay   = 30 * time.Second
+)
+
+func (u unit) isActive() bool {
+	return u.active == "active" || u.active == "reloading" || u.active == "refreshing"
+}
+
+// crashLoop reports whether a service is probably between two crashes. Such a service is active most of the time.
+func (u unit) crashLoop() bool {
+	return u.isActive() && u.restarts >= crashLoopRestarts && time.Since(time.UnixMicro(int64(u.activeSince))).Abs() < stableAfter
+}
+
+func compare(w Want, u unit) resource.Diff {
+	var d resource.Diff
+	if running, settle := u.running(); w.Running != nil && !running.fulfils(*w.Running) {
+		d.Add("running", *w.Running, !*w.Running)
+		d.Settle = settle
+	}
+	if w.Enabled != nil && !u.enabled().fulfils(*w.Enabled) {
+		d.Add("enabled", *w.Enabled, !*w.Enabled)
+		d.Settle = 0
+	}
+	return d
+}

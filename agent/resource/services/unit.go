@@ -1,0 +1,152 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/godbus/dbus/v5"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// unit is the state of a unit.
+type unit struct {
+	path             dbus.ObjectPath
+	id               string // the primary name
+	load             string // loaded, not-found, masked, error, bad-setting
+	loadError        string
+	active, sub      string
+	file             string // enabled, disabled, static, ...
+	fragment, source string // the unit file, and the file that it was generated from
+	result           string
+	exitStatus       int32
+	stale            bool   // the unit file changed since it was read
+	skipped          bool   // a condition prevented the last start
+	wanted           bool   // another unit starts it
+	oneshot          bool   // it does its work and becomes inactive
+	hasRun           bool   // since the boot
+	activeSince      uint64 // Unix microseconds
+	changedAt        uint64 // Unix microseconds
+	job              uint32 // 0: none
+	restarts         uint32 // automatic ones
+	restartDelay     time.Duration
+	startDuration    time.Duration
+	triggers         []string // the sockets, timers and paths that start it
+
+	// Set by Collection.inspect:
+	triggered   bool    // a trigger is active
+	alsoEnabled meaning // of the units in Also=
+}
+
+func (u unit) exists() bool { return u.load != "not-found" }
+
+// stopped reports whether the unit neither runs nor starts.
+func (u unit) stopped() bool {
+	return u.active == "inactive" || u.active == "failed" || u.active == "deactivating"
+}
+
+func (u unit) initScript() bool {
+	return u.file == "generated" && strings.Contains(u.source, "/init.d/")
+}
+
+// value returns a property, or the zero value if the unit's type lacks it.
+func value[T any](p map[string]dbus.Variant, key string) T {
+	v, _ := p[key].Value().(T)
+	return v
+}
+
+func (b *bus) unit(ctx context.Context, name string) (unit, error) {
+	var u unit
+	if err := b.call(ctx, "LoadUnit", name).Store(&u.path); err != nil {
+		return u, fmt.Errorf("ask systemd for %s: %w", name, err)
+	}
+	var p map[string]dbus.Variant
+	if err := b.conn.Object(destination, u.path).CallWithContext(ctx, properties+".GetAll", 0, "").Store(&p); err != nil {
+		return u, fmt.Errorf("ask systemd for the state of %s: %w", name, err)
+	}
+	u.read(p)
+	// The property is cached until the next reload. This call fails for a unit without a file.
+	_ = b.call(ctx, "GetUnitFileState", u.id).Store(&u.file)
+	return u, nil
+}
+
+func (u *unit) read(p map[string]dbus.Variant) {
+	for key, to := range map[string]*string{"Id": &u.id, "LoadState": &u.load, "ActiveState": &u.active, "SubState": &u.sub,
+		"UnitFileState": &u.file, "Result": &u.result, "FragmentPath": &u.fragment, "SourcePath": &u.source} {
+		*to = value[string](p, key)
+	}
+	u.activeSince, u.changedAt = value[uint64](p, "ActiveEnterTimestamp"), value[uint64](p, "StateChangeTimestamp")
+	u.stale = value[bool](p, "NeedDaemonReload")
+	u.exitStatus = value[int32](p, "ExecMainStatus")
+	u.skipped = value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
+	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0
+	u.oneshot = value[string](p, "Type") == "oneshot" && !value[bool](p, "RemainAfterExit")
+	u.triggers = value[[]string](p, "TriggeredBy")
+	u.restarts = value[uint32](p, "NRestarts")
+	u.restartDelay = time.Duration(value[uint64](p, "RestartUSec")) * time.Microsecond
+	begun := value[uint64](p, "InactiveExitTimestamp")
+	u.hasRun = begun != 0 || u.skipped
+	if begun != 0 && u.activeSince > begun {
+		u.startDuration = min(time.Duration(u.activeSince-begun)*time.Microsecond, settleJob)
+	}
+	if job := value[[]any](p, "Job"); len(job) > 0 {
+		u.job, _ = job[0].(uint32)
+	}
+	if e := value[[]any](p, "LoadError"); len(e) > 1 {
+		u.loadError, _ = e[1].(string)
+	}
+}
+
+// inspect returns the unit that a name or an alias stands for, with everything that the table of states needs.
+func (c *Collection) inspect(ctx context.Context, b *bus, name string) (unit, error) {
+	u, err := b.unit(ctx, name)
+	if err == nil && !u.exists() && u.stopped() {
+		if primary := c.findAlias(ctx, b, name); primary != "" {
+			u, err = b.unit(ctx, primary)
+		}
+	}
+	if err != nil {
+		return u, err
+	}
+	for _, name := range u.triggers {
+		trigger, err := b.unit(ctx, name)
+		if err != nil {
+			return u, err
+		}
+		u.triggered = u.triggered || trigger.isActive() && u.load == "loaded"
+	}
+	if u.oneshot && !u.hasRun {
+		_, err := c.sys.Lstat(path.Join(ranDir, u.id))
+		u.hasRun = err == nil
+	}
+	if u.file == "indirect" {
+		u.alsoEnabled, err = c.alsoEnabled(ctx, b, u)
+	}
+	return u, err
+}
+
+// inspectReloaded is inspect after systemd has read its unit files again, if they changed or the unit is unknown.
+func (c *Collection) inspectReloaded(ctx context.Context, b *bus, name string) (unit, error) {
+	u, err := c.inspect(ctx, b, name)
+	if err != nil || !u.stale && u.load == "loaded" {
+		return u, err
+	}
+	if err := b.reload(ctx); err != nil {
+		return u, err
+	}
+	return c.inspect(ctx, b, name)
+}
+
+// ranDir has an empty file for each one-shot unit that the agent has run since the boot. systemd forgets an inactive unit to which no
+// other unit refers.
+const ranDir = "/run/muster-oneshot"
+
+func (c *Collection) recordRun(u unit) error {
+	if err := c.sys.MkdirAll(ranDir); err != nil {
+		return err
+	}
+	return c.sys.WriteFile(path.Join(ranDir, u.id), nil, sys.Attr{Perm: 0o644, UID: -1, GID: -1})
+}
