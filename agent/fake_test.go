@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -88,6 +89,9 @@ func (c *FakeCollection) diff(id string, want json.RawMessage) (d resource.Diff,
 	}
 	if c.values[id] != *w.Value {
 		d.Add("value", *w.Value, c.values[id])
+		if strings.HasPrefix(c.values[id], "transitional") {
+			d.Settle = time.Minute
+		}
 	}
 	return d, *w.Value, nil
 }

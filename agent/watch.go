@@ -19,19 +19,21 @@ import (
 
 // Intervals of watching.
 const (
-	debounce      = 300 * time.Millisecond // from an event to its check, so that several events cause one check
-	rewatchDelay  = 300 * time.Millisecond // from a change of the watched ids to a new Watch
-	watchOverlap  = time.Second            // the old and the new Watch run together, so that no event is lost
-	secondCheck   = 5 * time.Second        // repeats the check, in case a busy machine started the new Watch late
-	alertInterval = 5 * time.Second        // between two alerts of a resource that keeps changing,
-	alertBurst    = 4                      // after this many without delay
-	checkTimeout  = time.Minute
-	failureDelay  = 10 * time.Second // a check must fail for this long before it is reported
-	checkRetry    = 30 * time.Second // after a check that keeps failing
-	realertWithin = time.Minute      // spreads the alerts after a restore, which come from all agents
-	watchRetryMin = time.Second      // before a failed Watch is restarted
-	watchRetryMax = 5 * time.Minute
-	searchPause   = 50 * time.Millisecond // before a search for due checks, which goes through all resources
+	debounce       = 300 * time.Millisecond // from an event to its check, so that several events cause one check
+	rewatchDelay   = 300 * time.Millisecond // from a change of the watched ids to a new Watch
+	watchOverlap   = time.Second            // the old and the new Watch run together, so that no event is lost
+	secondCheck    = 5 * time.Second        // repeats the check, in case a busy machine started the new Watch late
+	alertInterval  = 5 * time.Second        // between two alerts of a resource that keeps changing,
+	alertBurst     = 4                      // after this many without delay
+	settleCheck    = 500 * time.Millisecond // between checks in a transitional state, whose end may cause no event;
+	settleCheckMax = 10 * time.Second       // it grows to this while the state lasts
+	checkTimeout   = time.Minute
+	failureDelay   = 10 * time.Second // a check must fail for this long before it is reported
+	checkRetry     = 30 * time.Second // after a check that keeps failing
+	realertWithin  = time.Minute      // spreads the alerts after a restore, which come from all agents
+	watchRetryMin  = time.Second      // before a failed Watch is restarted
+	watchRetryMax  = 5 * time.Minute
+	searchPause    = 50 * time.Millisecond // before a search for due checks, which goes through all resources
 )
 
 // watch checks the watched resources of one collection. Its checks run one after the other, but concurrently
@@ -45,7 +47,8 @@ type watch struct {
 	due      map[string]time.Time
 	held     map[string]int
 	alerts   map[string]alertRate
-	failures map[string]failure // of the last check, by id
+	failures map[string]failure   // of the last check, by id
+	settling map[string]time.Time // since when a resource differs in a transitional state
 }
 
 // failure is an error of the checks of a resource.
@@ -58,6 +61,7 @@ func newWatch(a *Agent, c resource.Collection) *watch {
 	return &watch{
 		a: a, c: c, wake: make(chan struct{}, 1), ids: make(chan struct{}, 1),
 		due: map[string]time.Time{}, held: map[string]int{}, alerts: map[string]alertRate{}, failures: map[string]failure{},
+		settling: map[string]time.Time{},
 	}
 }
 
@@ -193,11 +197,32 @@ func (w *watch) check(ctx context.Context, id string) {
 		d = resource.Diff{}
 		d.Add("error", "", err.Error())
 	}
+	if w.waitsToSettle(id, d) {
+		return
+	}
 	if err := w.a.stopIfBroken(w.report(x, d)); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next = min(jitter(2*checkRetry), w.a.interval)
 	}
 	w.scheduleCheck(id, next)
+}
+
+// waitsToSettle reports whether a difference is too young to count as drift. While a resource is in a transitional state, it schedules
+// the next check. Moving from one such state to another does not start the time again, so that a crash loop is reported.
+func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
+	w.mu.Lock()
+	if d.Empty() || d.Settle == 0 {
+		delete(w.settling, id)
+		w.mu.Unlock()
+		return false
+	}
+	if _, ok := w.settling[id]; !ok {
+		w.settling[id] = time.Now()
+	}
+	lasted := time.Since(w.settling[id])
+	w.mu.Unlock()
+	w.scheduleCheck(id, min(max(settleCheck, lasted/10), settleCheckMax))
+	return lasted < d.Settle
 }
 
 // recordFailure records the error of a check, or nil, and logs it once per text. It reports whether the checks have failed for so long
@@ -227,6 +252,7 @@ func (w *watch) forget(id string) {
 	delete(w.due, id)
 	delete(w.alerts, id)
 	delete(w.failures, id)
+	delete(w.settling, id)
 }
 
 // report raises an alert if the resource drifted, drifted differently, or is compliant again.
