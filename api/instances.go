@@ -88,7 +88,8 @@ func instanceEndpoints() map[string]endpoint {
 		})
 	}
 	replace := func(revoke revokeFunc) endpoint {
-		return acting(auth.Operate, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
+		// The machine that enrols with the token gets the secrets of the host.
+		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
 	}
 	return map[string]endpoint{
 		"host.instance.set": {need: auth.Operate, secrets: noSecrets, write: func(c *call, tx *state.Tx, at scope) (any, error) {

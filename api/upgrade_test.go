@@ -15,10 +15,9 @@ func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
 	s := newSite(t).seed()
 	upgrade := client.Op{Name: "host.instance.upgrade_agent", Params: host()}
 	reenrol := client.Op{Name: "host.instance.reenrol", Params: host()}
-	reader := s.user("rita", "readonly", "acme")
-	for _, op := range []client.Op{upgrade, reenrol} {
-		if err := reader.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
-			t.Errorf("%s by a reader: %v", op.Name, err)
+	for group, op := range map[string]client.Op{"readonly": upgrade, "auditors": reenrol} {
+		if err := s.user("in-"+group, group, "acme").Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
+			t.Errorf("%s by the group %s: %v", op.Name, group, err)
 		}
 	}
 	for _, trial := range []string{"soon", "0s", "2h"} {

@@ -58,16 +58,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	}
 	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
 	s := status{Version: versionText(), Member: id != nil, Running: agent.Running(f.state), Identity: id, Journal: counts, Checks: f.diagnose(ctx, id, *timeout)}
-	if *form == "json" {
-		enc := json.NewEncoder(stdout)
-		enc.SetIndent("", "  ")
-		err = enc.Encode(s)
-	} else {
-		if name == "status" {
-			err = s.printAgent(stdout, f.state)
-		}
-		s.printChecks(stdout)
-	}
+	err = s.print(stdout, name, *form, f.state)
 	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed }); i >= 0 && name == "doctor" {
 		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
 	}
@@ -115,6 +106,21 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		return invalid(err, "Correct the flags, or "+defaultConfig)
 	}
 	return checks
+}
+
+func (s status) print(stdout io.Writer, command, form, dir string) error {
+	if form == "json" {
+		enc := json.NewEncoder(stdout)
+		enc.SetIndent("", "  ")
+		return enc.Encode(s)
+	}
+	if command == "status" {
+		if err := s.printAgent(stdout, dir); err != nil {
+			return err
+		}
+	}
+	s.printChecks(stdout)
+	return nil
 }
 
 func (s status) printAgent(stdout io.Writer, dir string) error {

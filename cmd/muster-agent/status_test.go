@@ -1,0 +1,42 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/agenttest"
+)
+
+func TestDoctorBeforeEnrolmentChangesNothing(t *testing.T) {
+	o := agenttest.Start(t)
+	state := filepath.Join(t.TempDir(), "state")
+	ready := "token-file: " + o.TokenFile() + "\nbus: " + o.URL
+	for _, c := range []struct {
+		config, environment string
+		code                int
+		text                string
+	}{
+		{ready, "", exitOK, "the token can enrol this machine"},
+		{"name: a", "", exitFailed, "Give --bus"},
+		{"bus: " + o.URL, "", exitFailed, "needs a token"},
+		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the whole token"},
+		{ready + "\nproxy: http://u:s3cret@127.0.0.1:1", "", exitFailed, "the proxy runs"},
+		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=\"http://u:s3cret@127.0.0.1:1\"\nNO_PROXY=other", exitFailed, "the proxy runs"},
+		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=http://127.0.0.1:1\nNO_PROXY=224.0.0.1", exitFailed, "the bus 224.0.0.1"},
+	} {
+		config := writeConfig(t, c.config)
+		if err := os.WriteFile(filepath.Join(filepath.Dir(config), "environment"), []byte(c.environment), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := start(t, "doctor", "--config", config, "--state", state, "--timeout", "1m")
+		<-p.done
+		if code, out := p.cmd.ProcessState.ExitCode(), p.out.String(); code != c.code || !strings.Contains(out, c.text) || strings.Contains(out, "s3cret") {
+			t.Errorf("%q: status %d, want %d and %q:\n%s", c.config, code, c.code, c.text, out)
+		}
+	}
+	if _, err := os.Stat(state); err == nil {
+		t.Error("the state directory was created")
+	}
+}
