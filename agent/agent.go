@@ -71,6 +71,7 @@ type Agent struct {
 	clock        *clock
 	locks        *locks
 	outbox       *outbox
+	problems     problems
 	queries      *queries
 	fixedSensors map[string]any // replace measured values
 	refused      func(ctx context.Context) error
@@ -278,7 +279,7 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 		return nil
 	}
 	a.clock.advance(r.Issued)
-	if err := a.journal.Resync(r.Epoch, a.clock.lastSeen()); err != nil {
+	if err := a.problems.record(writeOrder, a.journal.Resync(r.Epoch, a.clock.lastSeen())); err != nil {
 		log.Error("could not journal the new epoch; the sync request will be delivered again", "error", err)
 		return fmt.Errorf("begin epoch %d: %w", r.Epoch, err)
 	}
@@ -333,7 +334,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		}
 	}
 	o.Contents = nil
-	if err := a.journal.Accept(o, a.clock.lastSeen()); err != nil {
+	if err := a.problems.record(writeOrder, a.journal.Accept(o, a.clock.lastSeen())); err != nil {
 		log.Error("could not journal an order; it is not run and will be delivered again", "error", err)
 		return fmt.Errorf("accept order %s: %w", o.ID, err)
 	}
@@ -352,8 +353,9 @@ func (a *Agent) storeContents(c wire.Contents) {
 		a.contents.close(c.Order, c.Closed)
 	}
 	for _, part := range c.Contents {
-		if err := a.contents.put(part); err != nil {
+		if err := a.problems.record(writeContents, a.contents.put(part)); err != nil {
 			a.log.Error("a content could not be stored; it will be requested again", "order", c.Order, "error", err)
+			return
 		}
 	}
 }

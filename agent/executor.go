@@ -428,7 +428,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 // is broken.
 func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
 	for wait := writeRetryMin; ; wait = min(2*wait, writeRetryMax) {
-		err := write()
+		err := a.problems.record(writeProgress, write())
 		if err == nil || errors.Is(err, journal.ErrBroken) {
 			return err
 		}

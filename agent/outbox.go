@@ -277,7 +277,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
 		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
-		Connected: connected, Age: time.Since(connected),
+		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(),
 	}
 	envelope, err := wire.Sign(wire.KindPresence, a.key, p)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -200,7 +201,7 @@ func (w *watch) check(ctx context.Context, id string) {
 	if w.waitsToSettle(id, d) {
 		return
 	}
-	if err := w.a.stopIfBroken(w.report(x, d)); err != nil {
+	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next = min(jitter(2*checkRetry), w.a.interval)
 	}
@@ -272,7 +273,10 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 		if alert.Expected, err = json.Marshal(d.Expected); err != nil {
 			return fmt.Errorf("encode the expected state: %w", err)
 		}
-		if alert.Observed, err = json.Marshal(d.Observed); err != nil {
+		observed := resource.State{}
+		maps.Copy(observed, d.Context)
+		maps.Copy(observed, d.Observed)
+		if alert.Observed, err = json.Marshal(observed); err != nil {
 			return fmt.Errorf("encode the observed state: %w", err)
 		}
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed))

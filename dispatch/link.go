@@ -280,6 +280,9 @@ func (d *Dispatcher) onPresence(l *link, data []byte, done func()) (later bool, 
 			return false, fmt.Errorf("heartbeat of agent %s: invalid version or journal %.40q", a.ID, text)
 		}
 	}
+	if len(p.Problem) > wire.MaxProblem || strings.ContainsFunc(p.Problem, func(c rune) bool { return !unicode.IsPrint(c) }) {
+		return false, fmt.Errorf("heartbeat of agent %s: invalid problem %.40q", a.ID, p.Problem)
+	}
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
 	}

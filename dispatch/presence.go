@@ -97,7 +97,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
 	connected := !known || last.hub != hub || !last.started.Equal(started) || now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
 	if connected || hb.Version != "" {
-		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal}
+		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal, Problem: hb.Problem}
 		if !hb.Connected.IsZero() {
 			all := addHeartbeat(p.connected[agentID], hb, p.heartbeat, now)
 			p.connected[agentID] = all

@@ -39,6 +39,8 @@ type State map[string]any
 type Diff struct {
 	Expected State `json:"expected,omitempty"`
 	Observed State `json:"observed,omitempty"`
+	// Context has further observed attributes that a report of the difference shows.
+	Context State `json:"-"`
 	// Settle is set while the resource is in a transitional state, such as a service that starts. The difference
 	// counts as drift only when it has lasted this long.
 	Settle time.Duration `json:"-"`

@@ -19,14 +19,16 @@ import (
 const rewatchDelay = 50 * time.Millisecond
 
 // Watch calls changed(name) whenever one of the names may have been written, replaced, created, deleted, or had
-// its attributes changed, also because a directory or link that leads to it was replaced. It may call it too often. It returns nil
-// when ctx ends.
+// its attributes changed, also because a directory or link that leads to it was replaced or mounted. It may call it too often.
+// It returns nil when ctx ends.
 func (m *Machine) Watch(ctx context.Context, names []string, changed func(name string)) error {
 	inotify, err := fsnotify.NewWatcher()
 	if err != nil {
 		return fmt.Errorf("watch files: %w", err)
 	}
 	defer inotify.Close()
+	mounts, stop := watchMounts()
+	defer stop()
 	w := &watch{m: m, inotify: inotify, changed: changed, names: map[string][]string{}, dirs: map[string]os.FileInfo{}, moved: map[string]bool{}}
 	for _, name := range names {
 		w.names[path.Dir(name)] = append(w.names[path.Dir(name)], name)
@@ -42,6 +44,8 @@ func (m *Machine) Watch(ctx context.Context, names []string, changed func(name s
 			if err := w.updateWatches(); err != nil {
 				return err
 			}
+		case at := <-mounts:
+			w.event(fsnotify.Event{Name: at, Op: fsnotify.Create})
 		case e, ok := <-inotify.Events:
 			if !ok {
 				return errors.New("watch files: the kernel's event queue was closed")
@@ -84,6 +88,7 @@ type watch struct {
 }
 
 func (w *watch) event(e fsnotify.Event) {
+	e.Name = filepath.Clean(e.Name) // entries of the root directory begin with two slashes
 	for _, name := range w.entries[e.Name] {
 		w.changed(name)
 	}

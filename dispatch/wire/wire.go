@@ -145,7 +145,7 @@ type Alert struct {
 	Resource   string          `json:"resource"`
 	Origin     Origin          `json:"origin"`
 	Compliant  bool            `json:"compliant"`
-	Expected   json.RawMessage `json:"expected,omitempty"` // object with the same keys as Observed
+	Expected   json.RawMessage `json:"expected,omitempty"` // the attributes that differ; Observed may have more
 	Observed   json.RawMessage `json:"observed,omitempty"`
 	At         time.Time       `json:"at"`
 }
@@ -167,7 +167,12 @@ type Presence struct {
 	// that are used at the same time belong to two copies of an agent.
 	Connected time.Time     `json:"connected,omitzero"`
 	Age       time.Duration `json:"age,omitempty"`
+	// Problem says why the agent can neither run orders nor report drift, and what to do: one line of at most MaxProblem bytes.
+	Problem string `json:"problem,omitempty"`
 }
+
+// MaxProblem is the maximum length of Presence.Problem in bytes.
+const MaxProblem = 400
 
 // Enrol is the request of a machine to join an environment. It is signed with the key of the enrolment token.
 // Proof is a signature with the agent's key over the token's id, the agent's id and SealingKey: it shows that

@@ -12,6 +12,7 @@ type Transition struct {
 	Up      bool
 	Version string
 	Journal string // id of its journal; "": unknown
+	Problem string // why it cannot work; known if Version is
 	Copied  bool   // two machines run it with the same identity
 	Single  bool   // one machine runs it; if both are false, that is not known
 }
@@ -22,7 +23,7 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return true
 	}
 	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied && p.Version != t.Version
+	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem)
 }
 
 // Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one of the
@@ -34,6 +35,23 @@ func Copied(r state.Reader, agentID string) bool {
 
 // copiedText tells users why a host gets no changes.
 const copiedText = "two machines run the agent of this host, because one is a copy of the other: stop the copy, or run muster host separate"
+
+const problemText = "the agent cannot work: "
+
+// Problem returns why the agent of a host cannot work until a person steps in, or "".
+func Problem(r state.Reader, hostID string) string {
+	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok {
+		return ""
+	}
+	switch p, ok := state.Get[model.Presence](r, a.ID); {
+	case ok && p.Copied:
+		return copiedText
+	case ok && p.Up && p.Problem != "":
+		return problemText + p.Problem
+	}
+	return ""
+}
 
 // RecordPresence writes several transitions in one commit. It skips those that are recorded already.
 func RecordPresence(tx *state.Tx, ts []Transition) error {
@@ -52,6 +70,15 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 			text := copiedText
 			if p.Copied = t.Copied; !p.Copied {
 				text = "only one machine runs the agent of this host again; it gets changes"
+			}
+			if err := reportAgent(tx, t.AgentID, text); err != nil {
+				return err
+			}
+		}
+		if t.Version != "" && p.Problem != t.Problem {
+			text := problemText + t.Problem
+			if p.Problem = t.Problem; p.Problem == "" {
+				text = "the agent works again"
 			}
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
 				return err

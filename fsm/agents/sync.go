@@ -84,10 +84,10 @@ func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
 
 // WaitsFor returns why a host gets no orders even if its agent is connected, or "".
 func WaitsFor(r state.Reader, hostID string) string {
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if ok && Copied(r, a.ID) {
-		return copiedText
+	if why := Problem(r, hostID); why != "" {
+		return why
 	}
+	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok || AgentInSync(r, a.ID) {
 		return ""
 	}

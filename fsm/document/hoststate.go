@@ -33,8 +33,8 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 		}
 		return
 	}
-	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok && agents.Copied(r, a.ID) {
-		doc.State, doc.Reason = model.HostError, agents.WaitsFor(r, hostID)
+	if why := agents.Problem(r, hostID); why != "" {
+		doc.State, doc.Reason = model.HostError, why
 		return
 	}
 	if first := agents.FirstOpen(r, hostID); first != nil {

@@ -63,7 +63,8 @@ type Presence struct {
 	Up      bool      `json:"up"`
 	Since   time.Time `json:"since"`
 	Version string    `json:"version,omitempty"`
-	Copied  bool      `json:"copied,omitempty"` // two machines run the agent, with the same keys
+	Copied  bool      `json:"copied,omitempty"`  // two machines run the agent, with the same keys
+	Problem string    `json:"problem,omitempty"` // why the agent cannot work, in its own words
 }
 
 // Table names the table of presence.

@@ -233,9 +233,12 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
-	d, _, err := c.compare(id, p)
+	d, o, err := c.compare(id, p)
 	if err != nil {
 		return d, fmt.Errorf("user %s: %w", id, err)
+	}
+	if o.exists && !d.Empty() { // the contract shows these even if they are not stated
+		d.Context = resource.State{"dir": o.user.Home, "shell": o.user.Shell, "gecos": o.user.Gecos, "groups": append([]string{}, o.groups...)}
 	}
 	return d, nil
 }

@@ -27,3 +27,31 @@ func TestDriftIsSeenBelowReplacedDirectoryAndLink(t *testing.T) {
 		r.waitDrift(0)
 	}
 }
+
+func TestDriftIsSeenInRootDirectoryAndBelowNewMount(t *testing.T) {
+	r := start(t)
+	r.install(`{"name":"a","files":[{"name":"a","path":"/data/a"},{"name":"b","path":"/b"}]}`)
+	for _, c := range [][2]string{
+		{"mount -t tmpfs none /data", "touch /data/a"}, {"rm /data/a", "umount /data"},
+		{"mv /data /old", "mkdir /data; touch /data/a"}, {"rm /b", "touch /b"},
+	} {
+		r.sh(c[0])
+		r.waitDrift(1)
+		r.sh(c[1])
+		r.waitDrift(0)
+	}
+}
+
+func TestAgentWithFullStateDirectorySaysSo(t *testing.T) {
+	r := start(t)
+	r.sh(`systemctl stop muster-agent; cd /var/lib; cp -a muster-agent saved
+		mount -t tmpfs -o size=1m,mode=700 none muster-agent; cp -a saved/. muster-agent
+		cat /dev/zero > muster-agent/filler || true; systemctl start muster-agent`)
+	r.muster("host", "install", host, r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a"}]}`, "a", "text"))
+	r.waitMuster([]string{"change", "list", "--host", host, "-o", "json"}, "the agent cannot work", "no space left on device")
+	r.contains(r.muster("host", "show", host, "-o", "json"), "ERROR", "make room in its state directory")
+
+	r.sh("rm /var/lib/muster-agent/filler")
+	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.expect("cat /srv/a", "text")
+}

@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"maps"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// problemLifetime is longer than the delay before any failed write is repeated.
+const problemLifetime = resendMax + time.Minute
+
+// Purposes of writes to the state directory. That of an alert is the key of its resource.
+const (
+	writeOrder    = "order"
+	writeContents = "contents"
+	writeProgress = "progress"
+)
+
+// problems holds the failing writes to the state directory, by purpose: a nearly full disk takes some and refuses others. Heartbeats
+// report them, since all other reports need the journal. The zero value is ready for concurrent use.
+type problems struct {
+	mu     sync.Mutex
+	failed map[string]time.Time
+	text   string // of the first failure, so that the orchestrator commits one text
+}
+
+// record notes the outcome of a write and returns err.
+func (p *problems) record(purpose string, err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil {
+		delete(p.failed, purpose)
+		return nil
+	}
+	if len(p.failed) == 0 {
+		words := strings.FieldsFunc(err.Error(), func(c rune) bool { return !unicode.IsPrint(c) })
+		text := "make room in its state directory, or repair that file system (" + strings.Join(words, " ") + ")"
+		p.failed, p.text = map[string]time.Time{}, strings.ToValidUTF8(text[:min(len(text), wire.MaxProblem)], "")
+	}
+	p.failed[purpose] = time.Now()
+	return err
+}
+
+// current returns why the agent cannot work, or "". A failed write that is not repeated is no longer needed.
+func (p *problems) current() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.failed, func(_ string, at time.Time) bool { return time.Since(at) > problemLifetime })
+	if len(p.failed) == 0 {
+		return ""
+	}
+	return p.text
+}
