@@ -11,7 +11,7 @@ TEMPLATETIME ?= 60s
 LONG     ?= 10m
 RACE     ?= $(shell go list ./... | grep -v /internal/lab/)
 
-.PHONY: help build setup test test-short test-lab race check fuzz fuzz-templates torture bench demo clean
+.PHONY: help build setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-13s %s\n", $$1, $$2}'
@@ -54,6 +54,11 @@ torture: setup ## inject faults into clusters for LONG (10m) each: in one proces
 bench: build ## what Muster promises about speed, against etcd and bare Raft (12 minutes, on a machine that does nothing else); ONLY=SECTION runs a part
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin $(if $(ONLY),-only $(ONLY))
+
+bench-agent: build ## the agent against Puppet and CFEngine, which it installs as root (4 minutes, on a machine that does nothing else)
+	@scripts/setup-bench-agent
+	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@exec .cache/bench -bin bin -only converge -out bench/agent.json
 
 demo: build ## the main job on this machine, without root: three nodes, two agents (KEEP=1 leaves them running)
 	@mkdir -p .cache && go build -o .cache/demo ./internal/lab/demo

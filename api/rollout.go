@@ -10,8 +10,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// minRolloutPause is the shortest time between two reads of the pending changes, as thousands of hosts may report at once.
-const minRolloutPause = 50 * time.Millisecond
+// rolloutPause returns the shortest time between two reads of the pending changes, as thousands of hosts may report at once.
+func rolloutPause(pending int) time.Duration {
+	return time.Duration(min(pending, 50)) * time.Millisecond
+}
 
 // awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their progress. It ignores
 // hosts that the caller may not read. Since the write is done, an error only leaves out the header.
@@ -45,7 +47,7 @@ func (c *call) awaitRollout(index uint64) {
 			continue // read the final progress
 		}
 		select {
-		case <-time.After(min(max(minRolloutPause, 4*time.Since(began)), time.Second)):
+		case <-time.After(min(max(rolloutPause(s.Pending), 4*time.Since(began)), time.Second)):
 		case <-ctx.Done():
 		}
 	}

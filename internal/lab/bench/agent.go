@@ -2,13 +2,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
@@ -22,12 +23,9 @@ const (
 )
 
 const (
-	megabyte  = 1e6
-	files     = 200
-	agentHost = "idle"
-	agentApp  = "many"
-	limit     = 60 * time.Second
-	samples   = 5 // number of memory samples during the idle time; the median counts
+	megabyte = 1e6
+	limit    = 60 * time.Second
+	samples  = 5 // number of memory samples during the idle time; the median counts
 )
 
 const (
@@ -48,24 +46,17 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return fmt.Errorf("the built agent: %w", err)
 	}
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1})
+	s, err := startSite(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
-	a, err := startWatchingAgent(ctx, s, r.dir)
+	h, err := startHost(ctx, r, s, "idle", 200, 1)
 	if err != nil {
 		return err
 	}
-	idle := pick(r, 15*time.Second, time.Second)
-	if err := sleep(ctx, idle); err != nil {
-		return err
-	}
-	memory, processor, err := measure(ctx, a.Pid(), idle)
+	memory, processor, err := h.measureIdle(ctx, pick(r, 30*time.Second, time.Second))
 	if err != nil {
-		return err
-	}
-	if err := checkWatching(ctx, s, a); err != nil {
 		return err
 	}
 	r.add(Against(rowAgentSize, float64(info.Size())/megabyte, AtMost(binaryBudget)))
@@ -74,97 +65,121 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	return nil
 }
 
-// startWatchingAgent starts an agent, installs the application with the files, and checks each file.
-func startWatchingAgent(ctx context.Context, s *site.Site, dir string) (*site.Agent, error) {
-	c, err := s.Client(0)
+// startSite starts one node with an organization and an environment.
+func startSite(ctx context.Context, r *run) (*site.Site, error) {
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return nil, err
 	}
-	for _, op := range []client.Op{
-		{Name: "organizations.create", Body: map[string]string{"name": s.Org}},
-		{Name: "environments.create", Params: s.Params(), Body: map[string]string{"name": s.Env}},
-		{Name: "applications.create", Params: s.Params(), Body: application()},
-	} {
-		if err := c.Call(ctx, op, nil); err != nil {
-			return nil, fmt.Errorf("%s: %w", op.Name, err)
-		}
+	c, err := s.Client(0)
+	if err == nil {
+		err = errors.Join(
+			c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": s.Org}}, nil),
+			c.Call(ctx, client.Op{Name: "environments.create", Params: s.Params(), Body: map[string]string{"name": s.Env}}, nil))
 	}
-	for i := range files {
-		op := client.Op{Name: "files.content.set", Level: "application", Params: s.Params("app", agentApp, "file", fileName(i))}
-		if err := c.Upload(ctx, op, fileName(i), []byte(content(i))); err != nil {
-			return nil, fmt.Errorf("upload: %w", err)
-		}
+	if err != nil {
+		return nil, errors.Join(err, s.Stop())
+	}
+	return s, nil
+}
+
+// managedHost is a host whose agent keeps a set of files.
+type managedHost struct {
+	client       *client.Client
+	params       map[string]string
+	agent        *site.Agent
+	files        fileSet
+	installation time.Duration
+}
+
+// startHost starts an agent and installs count files, which are divided among applications.
+func startHost(ctx context.Context, r *run, s *site.Site, name string, count, applications int) (h *managedHost, err error) {
+	h = &managedHost{params: s.Params("host", name)}
+	if h.client, err = s.Client(0); err != nil {
+		return nil, err
+	}
+	if h.files, err = newFileSet(filepath.Join(r.dir, name), count); err != nil {
+		return nil, err
 	}
 	token, err := s.EnrolToken(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.StartAgent(site.AgentConfig{Host: agentHost, TokenFile: token, Root: filepath.Join(dir, agentHost, "root")})
-	if err != nil {
+	if h.agent, err = s.StartAgent(site.AgentConfig{Host: name, TokenFile: token}); err != nil {
 		return nil, err
+	}
+	r.log("uploading %d files", count)
+	var uploads errgroup.Group
+	uploads.SetLimit(4)
+	for i := range applications {
+		uploads.Go(func() error {
+			return h.upload(ctx, s, fmt.Sprint(name, i), i*count/applications, (i+1)*count/applications)
+		})
+	}
+	if err := uploads.Wait(); err != nil {
+		return nil, fmt.Errorf("upload: %w", err)
 	}
 	err = site.WaitFor(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
-		var h model.Host
-		err := c.Call(ctx, client.Op{Name: "hosts.show", Params: s.Params("host", agentHost)}, &h)
-		return h.State == model.HostReady, err
+		var host model.Host
+		err := h.client.Call(ctx, client.Op{Name: "hosts.show", Params: h.params}, &host)
+		return host.State == model.HostReady, err
 	})
+	r.log("installing %d files", count)
+	began := time.Now()
+	for i := 0; i < applications && err == nil; i++ {
+		err = h.change(ctx, "host.applications.create", map[string]string{"application": fmt.Sprint(name, i)})
+	}
 	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, a.Tail())
+		return nil, fmt.Errorf("%w\n%s", err, h.agent.Tail())
 	}
-	install := client.Op{Name: "host.applications.create", Params: s.Params("host", agentHost), Body: map[string]string{"application": agentApp}}
-	if err := c.Call(ctx, install, nil); err != nil {
-		return nil, err
-	}
-	wctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	changes, err := c.WaitChanges(wctx, s.Params("host", agentHost), -1, 100*time.Millisecond, nil)
-	if err != nil {
-		return nil, fmt.Errorf("wait for the files: %w\n%s", err, a.Tail())
-	}
-	for _, ch := range changes {
-		if ch.Failed() {
-			return nil, fmt.Errorf("change %d failed\n%s", ch.OrderNum, a.Tail())
-		}
-	}
-	for i := range files {
-		got, err := os.ReadFile(filepath.Join(a.Root, "srv", fileName(i)))
-		if err != nil {
-			return nil, err
-		}
-		if string(got) != content(i) {
-			return nil, fmt.Errorf("%s is not as described: %q", fileName(i), got)
-		}
-	}
-	return a, nil
+	h.installation = time.Since(began)
+	_, err = h.files.verify()
+	return h, err
 }
 
-// checkWatching checks that the agent watches the files: a change by hand must be reported.
-func checkWatching(ctx context.Context, s *site.Site, a *site.Agent) error {
-	if err := os.WriteFile(filepath.Join(a.Root, "srv", fileName(files-1)), []byte("by hand\n"), 0o600); err != nil {
-		return err
+// upload creates an application with some of the files.
+func (h *managedHost) upload(ctx context.Context, s *site.Site, app string, from, to int) error {
+	err := h.client.Call(ctx, client.Op{Name: "applications.create", Params: s.Params(), Body: h.files.application(app, from, to)}, nil)
+	for i := from; i < to && err == nil; i++ {
+		op := client.Op{Name: "files.content.set", Level: "application", Params: s.Params("app", app, "file", fileName(i))}
+		err = h.client.Upload(ctx, op, fileName(i), []byte(content(i)))
 	}
-	c, err := s.Client(0)
-	if err != nil {
-		return err
-	}
-	return site.WaitFor(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
-		es, err := client.List[model.ComplianceError](ctx, c, client.Op{Name: "host.compliance.list", Params: s.Params("host", agentHost)})
-		return len(es) == 1 && es[0].Name == fileName(files-1), err
-	})
+	return err
 }
 
-func fileName(i int) string { return fmt.Sprintf("f%03d", i) }
-
-// content returns about two kilobytes, different for each file.
-func content(i int) string { return strings.Repeat(fmt.Sprintf("line of %d\n", i), 150) }
-
-func application() map[string]any {
-	list := make([]map[string]any, files)
-	for i := range list {
-		list[i] = map[string]any{"name": fileName(i), "path": "/srv/" + fileName(i), "mode": "644",
-			"template": map[string]any{"name": fileName(i), "delimiter": map[string]string{"start": "${", "end": "}"}}}
+// change sends a request that causes one change, and waits until its success is recorded.
+func (h *managedHost) change(ctx context.Context, operation string, body any) error {
+	c, rollout := h.client.TrackRollout()
+	if err := c.Call(ctx, client.Op{Name: operation, Params: h.params, Body: body, Query: url.Values{"wait": {limit.String()}}}, nil); err != nil {
+		return err
 	}
-	return map[string]any{"name": agentApp, "files": list, "directories": json.RawMessage(`[{"name": "srv", "path": "/srv", "mode": "755"}]`)}
+	progress, err := rollout.Wait(ctx, time.Second, nil)
+	if err == nil && (progress.Processed != 1 || progress.Failed > 0) {
+		err = fmt.Errorf("%s: %+v", operation, progress)
+	}
+	return err
+}
+
+// tool returns the tool that applies the host again by a request.
+func (h *managedHost) tool() *tool {
+	return &tool{name: h.agent.Host, files: h.files, every: 1, times: map[int][]float64{}, apply: func(ctx context.Context) error {
+		return h.change(ctx, "host.compliance.rebuild", nil)
+	}}
+}
+
+// measureIdle measures the agent once its first checks are over. It then checks that the agent watches the files.
+func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memory, processor float64, err error) {
+	if err := sleep(ctx, idle/3); err != nil {
+		return 0, 0, err
+	}
+	memory, processor, err = measure(ctx, h.agent.Pid(), idle)
+	if err := errors.Join(err, h.files.damage(1)); err != nil {
+		return 0, 0, err
+	}
+	return memory, processor, site.WaitFor(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
+		es, err := client.List[model.ComplianceError](ctx, h.client, client.Op{Name: "host.compliance.list", Params: h.params})
+		return len(es) == 1 && es[0].Name == fileName(0), err
+	})
 }
 
 // sleep waits for d or the end of ctx.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,7 +26,7 @@ func main() {
 		os.Exit(childMain(os.Args[2:]))
 	}
 	var o options
-	only := flag.String("only", "", "sections to run, separated by commas; empty runs all of "+strings.Join(names(sections()), ", "))
+	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "folder with the built programs")
@@ -56,7 +57,7 @@ func (o *options) choose(only string) error {
 	if o.store != storeWAL && o.store != storeBolt {
 		return fmt.Errorf("unknown log store %q: use %s or %s", o.store, storeWAL, storeBolt)
 	}
-	if o.sections = sections(); only == "" {
+	if o.sections = slices.DeleteFunc(sections(), func(s section) bool { return s.onRequest }); only == "" {
 		return nil
 	}
 	o.sections = nil
@@ -72,8 +73,9 @@ func (o *options) choose(only string) error {
 
 // section is a part of the benchmark, in a file of its own.
 type section struct {
-	name     string
-	baseline string // column heading of the baseline
+	name      string
+	onRequest bool   // it runs only if it is named, since it needs other programs
+	baseline  string // column heading of the baseline
 	// rows are the results that the section has to add, in order. A missing result counts as one that misses
 	// its bar.
 	rows []expectedRow
@@ -87,7 +89,7 @@ type expectedRow struct {
 }
 
 func sections() []section {
-	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection()}
+	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection()}
 }
 
 func find(name string) (section, bool) {

@@ -66,7 +66,8 @@ func (b Bar) MarshalJSON() ([]byte, error) {
 	return json.Marshal(b.value)
 }
 
-// Row is one result. Ratio is Value divided by Baseline, and Bar applies to it. Without a baseline, Baseline
+// Row is one result. Ratio is Value divided by Baseline, or the inverse if the name says "times faster", and
+// Bar applies to it. Without a baseline, Baseline
 // and Ratio are 0 and Bar applies to Value.
 type Row struct {
 	Name     string  `json:"name"`
