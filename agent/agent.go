@@ -88,6 +88,7 @@ type Agent struct {
 	proxy     string
 	connected func()
 	binary    *upgrade.Binary
+	local     bool // it belongs to a Local, whose user does not wait for a full disk
 }
 
 // Open reads the state directory and returns an agent that does nothing until Run.

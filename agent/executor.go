@@ -427,6 +427,9 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 // retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at once if the journal
 // is broken.
 func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
+	if a.local {
+		return write()
+	}
 	for wait := writeRetryMin; ; wait = min(2*wait, writeRetryMax) {
 		err := a.problems.record(writeProgress, write())
 		if err == nil || errors.Is(err, journal.ErrBroken) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/executables"
@@ -19,13 +18,13 @@ import (
 
 // collections creates all collections of this agent for the machine, or for the directory root. The agent's own
 // state cannot be read through them.
-func collections(root, state string) (all []resource.Collection, closeAll func(), err error) {
+func collections(root, state string, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: root != "" && os.Geteuid() != 0})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
 	}
 	return []resource.Collection{
-		files.New(m, files.Options{Private: []string{state}, Contents: agent.ReadContent(state)}),
+		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
 		directories.New(m, directories.Options{}),
 		repos.New(m, repos.Options{}),
 		packages.New(m, packages.Options{}),

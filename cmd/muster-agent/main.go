@@ -35,6 +35,10 @@ Usage:
   muster-agent doctor [-o table|json]
       Test name, TCP, proxy, TLS, login and permission of the bus in turn, and say what to
       do. It works before the enrolment and beside a running agent, and fails if a check does.
+  muster-agent apply FILE|DIR [--set KEY=VALUE] [--dry-run] [--diff]
+      Apply an application to this machine once, without an orchestrator.
+  muster-agent check FILE|DIR [--set KEY=VALUE] [--diff]
+      Show how this machine differs from an application. It changes nothing.
   muster-agent version
       Print the version.
 
@@ -48,6 +52,7 @@ A trial without root, confined to a folder:
   muster-agent run --bus amqps://127.0.0.1:5671 --token-file t --state ./s --root ./machine
 
 Exit status: 0 stopped as asked; 1 failed, with the reason on standard error; 64 wrong usage.
+apply and check also report changes by their status: see their --help.
 `
 
 func main() {
@@ -68,10 +73,12 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
+	case "apply", "check":
+		err = applyCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, status, doctor, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }
@@ -85,11 +92,14 @@ func (e usageError) Error() string { return string(e) }
 var errHelp = errors.New("help was asked for")
 
 func exitCode(err error, stderr io.Writer) int {
+	var status exitStatus
 	var wrong usageError
 	var refused *agent.RefusedError
 	switch {
 	case err == nil, errors.Is(err, errHelp):
 		return exitOK
+	case errors.As(err, &status):
+		return int(status)
 	case errors.As(err, &wrong):
 		if wrong != "" {
 			fmt.Fprintln(stderr, "muster-agent:", string(wrong))

@@ -166,7 +166,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	if err := enrol(ctx, f, state, log); err != nil {
 		return err
 	}
-	collections, closeCollections, err := collections(f.root, state.Dir)
+	collections, closeCollections, err := collections(f.root, state.Dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}

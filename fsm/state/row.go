@@ -71,6 +71,9 @@ func Get[T any, P rowPtr[T]](r Reader, key string) (*T, bool) {
 
 // GetRow is Get for a table that is known only by name.
 func GetRow(r Reader, table, key string) (Row, bool) {
+	if s, ok := r.(*Static); ok {
+		return s.get(table, key)
+	}
 	def, rec := r.store().tables.defs[table], r.row(table, key)
 	if def == nil || rec == nil {
 		return nil, false

@@ -6,7 +6,7 @@ import (
 )
 
 // Static is a Reader of rows and contents that belong to no store. It lets a program plan without a cluster, and neither encodes nor
-// encrypts anything. It supports Get, Find, List, Keys and Content. It is safe for concurrent use once nothing is added.
+// encrypts anything. It supports Get, GetRow, Find, List, Keys and Content. It is safe for concurrent use once nothing is added.
 type Static struct {
 	rows     map[[2]string]*record  // by table and key
 	ranges   map[[2]string][]string // keys, by table and range
@@ -71,4 +71,12 @@ func (s *Static) unique(table, rng string) *record {
 		return all[0]
 	}
 	return nil
+}
+
+func (s *Static) get(table, key string) (Row, bool) {
+	rec := s.row(table, key)
+	if rec == nil {
+		return nil, false
+	}
+	return (*rec.cache.Load()).(Row), true
 }

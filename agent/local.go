@@ -1,0 +1,183 @@
+package agent
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Local runs a catalog that was planned on this machine. It uses the executor and the journal as an order does, but watches nothing. It
+// is not safe for concurrent use.
+type Local struct {
+	a       *Agent
+	dir     string
+	managed func() (map[string]string, error)
+	ex      *execution
+	pending bool // the journal has the order
+}
+
+// LocalOptions configures OpenLocal.
+type LocalOptions struct {
+	Log         *slog.Logger
+	Dir         string // of the journal; it must exist and belong to this process alone
+	Enrolled    string // state directory of the enrolled agent, if there is one; it is only read
+	Collections []resource.Collection
+	StepTimeout time.Duration
+}
+
+// OpenLocal opens or creates the journal.
+func OpenLocal(o LocalOptions) (*Local, error) {
+	a, err := Open(Options{
+		Log: o.Log, State: o.Dir, Collections: o.Collections, StepTimeout: o.StepTimeout,
+		// Nothing is signed or verified without a bus.
+		Identity: Identity{Agent: "local", Key: make(ed25519.PublicKey, ed25519.PublicKeySize)}, Key: make(ed25519.PrivateKey, ed25519.PrivateKeySize),
+	})
+	if err != nil {
+		return nil, err
+	}
+	a.local = true
+	return &Local{a: a, dir: o.Dir, managed: sync.OnceValues(func() (map[string]string, error) { return listWatched(o.Enrolled) })}, nil
+}
+
+// listWatched returns the applications of the resources that the agent of a state directory watches, by journal.Key.
+func listWatched(state string) (map[string]string, error) {
+	data, err := os.ReadFile(filepath.Join(state, expectedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	body, err := decodeStored(data)
+	out := map[string]string{}
+	for _, x := range body.Expectations {
+		out[journal.Key(x.Collection, x.Resource)] = x.Origin.Application
+	}
+	return out, err
+}
+
+// Close closes the journal.
+func (l *Local) Close() error { return l.a.Close() }
+
+// WriteFile atomically replaces a private file beside the journal.
+func (l *Local) WriteFile(name string, data []byte) error {
+	return writeFile(filepath.Join(l.dir, name), data, 0o600)
+}
+
+// Recover ends the catalog of a process that died, without running any more of it. It calls report with the result of each step.
+func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepResult) error) error {
+	p, ok := l.a.journal.Next()
+	if !ok {
+		return nil
+	}
+	if err := l.a.journal.Cancel(p.Order.ID); err != nil {
+		return err
+	}
+	steps, err := l.a.readCatalogs(p.Order.Catalogs)
+	if err != nil {
+		return errors.Join(fmt.Errorf("the last run was interrupted, and its steps are lost; check the machine and apply again: %w", err), l.finish(p.Order.ID))
+	}
+	ex := &execution{a: l.a, order: p.Order, begun: p.Begun, steps: steps}
+	for i, s := range steps {
+		r, ended := p.Ended[i]
+		if !ended {
+			if r, err = ex.runStep(ctx, i); err != nil {
+				return err
+			}
+		}
+		ex.record(r)
+		ex.failed = false // a step that changed nothing counts as cancelled, but the one that had begun must still be checked
+		if err := report(s.Step, r); err != nil {
+			return err
+		}
+	}
+	return l.finish(p.Order.ID)
+}
+
+// WantOf returns the attributes that a step passes to its collection.
+func WantOf(s wire.Step) json.RawMessage {
+	if s.Content == "" {
+		return s.Want
+	}
+	return withDigest(s.Want, s.Content)
+}
+
+// Begin starts a catalog. Call Pass or Run for each step in turn, and then Finish.
+func (l *Local) Begin(steps []wire.Step) {
+	l.ex = &execution{a: l.a, steps: make([]step, len(steps))}
+	for i, s := range steps {
+		s.Want, s.Content = WantOf(s), ""
+		l.ex.steps[i] = step{Step: s, num: i}
+	}
+}
+
+// Pass skips the next step, which has nothing to do.
+func (l *Local) Pass() { l.ex.record(wire.StepResult{Step: len(l.ex.results), Status: wire.StatusOK}) }
+
+// Run runs the next step. It fails the step if the enrolled agent watches its resource, since each would undo the work of the other. An
+// error means that the catalog cannot continue.
+func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
+	managed, err := l.managed()
+	if err != nil {
+		return wire.StepResult{}, fmt.Errorf("read which resources the enrolled agent manages: %w", err)
+	}
+	if !l.pending {
+		if err := l.accept(); err != nil {
+			return wire.StepResult{}, err
+		}
+	}
+	s := &l.ex.steps[len(l.ex.results)]
+	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
+		if d, err := l.a.collections[s.Collection].Check(ctx, s.Resource, s.Want); err != nil || !d.Empty() { // it may be restarted
+			s.Fail = fmt.Sprintf("the orchestrator manages it with application %q: change it there, or uninstall that application", app)
+		}
+	}
+	r, err := l.ex.runStep(ctx, s.num)
+	l.ex.record(r)
+	return r, err
+}
+
+// accept journals the catalog as an order. It is delayed until a step runs, so that a catalog with nothing to do writes nothing.
+func (l *Local) accept() error {
+	data, err := json.Marshal(l.ex.steps)
+	if err != nil {
+		return fmt.Errorf("encode the catalog: %w", err)
+	}
+	catalog := wire.Catalog{Digest: wire.Digest(data), Steps: len(l.ex.steps)}
+	if err := writeFile(l.a.contents.path(catalog.Digest), data, 0o600); err != nil { // synced, since it cannot be requested again
+		return err
+	}
+	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
+	l.pending = true
+	return l.a.journal.Accept(l.ex.order, l.a.clock.lastSeen())
+}
+
+// Finish ends the catalog.
+func (l *Local) Finish() error {
+	if !l.pending {
+		return nil
+	}
+	l.pending = false
+	return l.finish(l.ex.order.ID)
+}
+
+// finish leaves only what the next run needs. Above all it removes the output of programs, which may contain secrets.
+func (l *Local) finish(order string) error {
+	r, err := l.a.journal.Finish(wire.Result{Order: order})
+	if err != nil {
+		return err
+	}
+	return errors.Join(l.a.journal.Receipt([]uint64{r.Sequence}), l.a.journal.Compact(), l.a.contents.collect(nil))
+}

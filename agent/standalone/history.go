@@ -1,0 +1,73 @@
+package standalone
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+)
+
+const historyFile = "history.json"
+
+// history is what earlier runs of an application did. It decides which handlers are due. It contains no values, only their digests.
+type history struct {
+	Seed      string            `json:"seed"`                // key of the digests, and of the salts of passwords
+	Installed bool              `json:"installed,omitempty"` // a run has succeeded
+	Applied   map[string]string `json:"applied,omitempty"`   // settings of the last run that succeeded
+	Attempted map[string]string `json:"attempted,omitempty"` // settings of the last run
+	Done      []string          `json:"done,omitempty"`      // actions that succeeded with Attempted in runs that failed
+	Secret    []string          `json:"secret,omitempty"`    // sorted paths of the files that may contain secrets
+}
+
+// readHistory returns the history in a directory, or a new one.
+func readHistory(dir string) (h history, stored []byte, err error) {
+	file := filepath.Join(dir, historyFile)
+	stored, err = os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return history{Seed: rand.Text()}, nil, nil
+	} else if err != nil {
+		return h, nil, err
+	}
+	if err := json.Unmarshal(stored, &h); err != nil {
+		return h, nil, fmt.Errorf("%s is damaged; if you remove it, the _install handlers run again: %w", file, err)
+	}
+	return h, stored, nil
+}
+
+// attempt notes the settings of a run, and returns the keys whose handlers are due.
+func (h *history) attempt(doc *model.Application, settings []plan.Effective) (keys []string) {
+	now := map[string]string{}
+	for _, s := range settings {
+		mac := hmac.New(sha256.New, []byte(h.Seed))
+		mac.Write(model.ToJSON([]any{s.Key, s.Value}))
+		now[s.Key] = hex.EncodeToString(mac.Sum(nil))
+	}
+	if !maps.Equal(now, h.Attempted) {
+		h.Attempted, h.Done = now, nil
+	}
+	if !h.Installed {
+		return []string{"_install"}
+	}
+	for _, handler := range doc.Handlers {
+		for _, key := range handler.On {
+			if now[key] != h.Applied[key] {
+				keys = append(keys, key)
+			}
+		}
+	}
+	return keys
+}
+
+// actionKey identifies an action in history.Done.
+func actionKey(s wire.Step) string { return s.Action + " " + s.Collection + "/" + s.Resource }

@@ -1,0 +1,168 @@
+package standalone
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/ordered"
+)
+
+// local is the name of the organization and of the environment in templates.
+const local = "local"
+
+// description is the state of an orchestrator with one application on one host.
+type description struct {
+	rows     *state.Static
+	app      *model.ApplicationRow
+	context  *model.ContextRow
+	warnings []string
+}
+
+// load reads and validates an application with its contents.
+func load(path string, stdin io.Reader) (*description, error) {
+	file, err := findDocument(path)
+	if err != nil {
+		return nil, err
+	}
+	text, err := readInput(file, stdin)
+	if err != nil {
+		return nil, err
+	}
+	doc, err := parseApplication(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	hostname, err := os.Hostname()
+	if err != nil {
+		return nil, fmt.Errorf("read the host name: %w", err)
+	}
+	org := &model.OrganizationRow{ID: model.NewID(), Name: local}
+	env := &model.EnvironmentRow{Object: model.NewObject(org.ID, org.ID, local)}
+	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
+	d := &description{rows: state.NewStatic(), app: &model.ApplicationRow{Document: doc}}
+	d.app.Object, d.app.Files = model.NewObject(org.ID, org.ID, doc.Name), make(map[string]model.FileState, len(doc.Files))
+	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
+	d.rows.Add(org, env, host, d.app, d.context)
+	return d, d.loadContents(filepath.Dir(file))
+}
+
+// findDocument returns path, or the application's document if path is a folder.
+func findDocument(path string) (string, error) {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return path, nil // reading it reports the error
+	}
+	// The folder of an organization has a definition, too.
+	apps, _ := fs.Glob(os.DirFS(path), "applications/*/"+archive.Definition) // the pattern is valid
+	if len(apps) > 1 {
+		return "", fmt.Errorf("%s has %d applications: name one, such as %s", path, len(apps), filepath.Join(path, filepath.Dir(apps[0])))
+	}
+	for _, name := range append(apps, archive.Definition, "definition.yaml", "definition.yml") {
+		if _, err := os.Stat(filepath.Join(path, name)); !errors.Is(err, fs.ErrNotExist) {
+			return filepath.Join(path, name), nil
+		}
+	}
+	return "", fmt.Errorf("%s has no %s: name the export folder of an application, or its JSON or YAML file", path, archive.Definition)
+}
+
+// readInput reads a file, or stdin for "-".
+func readInput(file string, stdin io.Reader) ([]byte, error) {
+	if file == "-" {
+		return io.ReadAll(stdin)
+	}
+	return os.ReadFile(file)
+}
+
+// toJSON returns an object that is written as JSON or YAML as JSON.
+func toJSON(text []byte) ([]byte, error) {
+	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+		return text, nil
+	}
+	v, err := ordered.DecodeYAML(text)
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := v.(*ordered.Object); !ok {
+		return nil, errors.New("it is neither JSON nor YAML of one object: begin with a field")
+	}
+	return json.Marshal(v)
+}
+
+func parseApplication(text []byte) (doc model.Application, err error) {
+	if text, err = toJSON(text); err != nil {
+		return doc, err
+	}
+	if doc, err = model.Decode[model.Application](text); err != nil {
+		return doc, err
+	}
+	for _, u := range doc.Users {
+		if u.Password == archive.Mask {
+			return doc, fmt.Errorf("the export has masked the password of user %q: write its hash there, or remove the field", u.Name)
+		}
+	}
+	for _, r := range doc.Repositories {
+		if strings.Contains(r.Location, archive.Mask) {
+			return doc, fmt.Errorf("the export has masked the password of repository %q: write it there", r.Name)
+		}
+	}
+	return doc, doc.Validate()
+}
+
+// loadContents reads the contents that lie beside the document.
+func (d *description) loadContents(dir string) error {
+	doc := &d.app.Document
+	for i := range doc.Files {
+		f := &doc.Files[i]
+		source := filepath.Join(dir, archive.FilesFolder, archive.FileName(f.Name, ""))
+		content, err := os.ReadFile(source)
+		if errors.Is(err, fs.ErrNotExist) {
+			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source))
+			continue
+		} else if err != nil {
+			return err
+		}
+		if !utf8.Valid(content) { // the planner finds the mistakes of other templates
+			if err := plan.CheckTemplate(d.rows, d.app.OrgID, f, content); err != nil {
+				return err
+			}
+		}
+		d.app.Files[f.Name] = model.FileState{Content: d.rows.AddContent(content)}
+	}
+	if len(doc.Resources()) == 0 {
+		d.warnings = append(d.warnings, fmt.Sprintf("application %q declares no resources", doc.Name))
+	}
+	return nil
+}
+
+// dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another root.
+func (d *description) dropDeclaredOwners() {
+	doc, declared := &d.app.Document, map[string]bool{}
+	drop := func(names ...*string) {
+		for _, name := range names {
+			if declared[*name] {
+				*name = ""
+			}
+		}
+	}
+	for _, r := range doc.Resources() { // accounts come first
+		switch r := r.(type) {
+		case *model.UserResource, *model.GroupResource:
+			declared[r.Ref().Key] = true
+		case *model.File:
+			drop(&r.Owner, &r.Group)
+		case *model.Directory:
+			drop(&r.Owner, &r.Group)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package standalone
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestFolderMustHaveOneApplication(t *testing.T) {
+	for want, files := range map[string]fstest.MapFS{
+		"has no definition.json":         {"other.json": {}},
+		"applications/a/definition.json": {"definition.json": {}, "applications/a/definition.json": {}},
+		"has 2 applications":             {"applications/a/definition.json": {}, "applications/b/definition.json": {}},
+	} {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, files); err != nil {
+			t.Fatal(err)
+		}
+		got, err := findDocument(dir)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func FuzzParseApplication(f *testing.F) {
+	f.Add([]byte(`{"name":"a","files":[{"name":"f","path":"/f"}]}`))
+	f.Add([]byte("name: a\nfiles: [{name: ../f, path: /f}]"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		doc, err := parseApplication(text)
+		if err != nil {
+			return
+		}
+		for _, file := range doc.Files {
+			if strings.Contains(doc.Name+file.Name, "/") {
+				t.Errorf("%q or %q leads out of its folder", doc.Name, file.Name)
+			}
+		}
+	})
+}

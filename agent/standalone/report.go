@@ -1,0 +1,102 @@
+package standalone
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+)
+
+// maxCompared is the size in bytes of the largest file whose diff is shown.
+const maxCompared = 1 << 20
+
+// describe puts a difference into the words of a compliance error.
+func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
+	row := &model.ComplianceRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
+	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
+	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles && (missing || d.Observed["content"] != nil) {
+		f.diff = r.diff(ctx, s, missing)
+	}
+	return f
+}
+
+// diff returns the unified diff from a file on the machine to its description, or why there is none.
+func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
+	var found resource.Part
+	if reader, ok := r.collections[s.Collection].(resource.ContentReader); ok && !missing {
+		var err error
+		if found, err = reader.ReadContent(ctx, s.Resource, 0, maxCompared); err != nil {
+			return "no diff: " + err.Error()
+		}
+	}
+	if !missing && !found.End || len(r.contents[s.Content]) > maxCompared {
+		return "no diff: the file is too large"
+	}
+	if _, secret := slices.BinarySearch(r.history.Secret, s.Resource); secret {
+		return "no diff: the file contains secrets"
+	}
+	diff, _, note := plan.DiffFile(s.Resource, found.Data, r.contents[s.Content], missing)
+	if note != "" {
+		return "no diff: " + note
+	}
+	return diff
+}
+
+// mask replaces the secrets in a text.
+func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context.HostID, text)[0] }
+
+// print prints the outcome of a step.
+func (r *run) print(outcome string, s wire.Step, text string) {
+	name := s.Resource
+	if !strings.HasPrefix(name, "/") {
+		name = strings.TrimSuffix(s.Collection, "s") + " " + name
+	}
+	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") { // an error names its resource
+		text = rest
+	}
+	r.printText(outcome + " " + name + ": " + text)
+}
+
+// printOutput prints what the program of a step wrote. The error of a step has its standard error already.
+func (r *run) printOutput(result wire.StepResult) {
+	var out resource.Output
+	if json.Unmarshal(result.Output, &out) != nil {
+		return
+	}
+	if result.Error != "" {
+		out.Stderr = ""
+	}
+	for _, text := range []string{out.Stdout, out.Stderr} {
+		for line := range strings.Lines(r.mask(text)) {
+			r.printText("    " + line)
+		}
+	}
+}
+
+// printText prints lines without control characters, with which a file could take over the terminal.
+func (r *run) printText(text string) {
+	if text == "" {
+		return
+	}
+	fmt.Fprintln(r.Stdout, strings.Map(func(c rune) rune {
+		if unicode.IsControl(c) && c != '\n' && c != '\t' {
+			return unicode.ReplacementChar
+		}
+		return c
+	}, strings.TrimSuffix(strings.ReplaceAll(text, "\r\n", "\n"), "\n")))
+}
+
+func (r *run) printSummary() {
+	changed, s := "changed", r.summary
+	if r.DryRun {
+		changed = "would change"
+	}
+	fmt.Fprintf(r.Stdout, "%s: %d %s, %d unchanged, %d failed, %d skipped\n", r.app.Name, s.Changed, changed, s.Unchanged, s.Failed, s.Skipped)
+}

@@ -1,0 +1,104 @@
+package standalone
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/schema"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/ordered"
+)
+
+// Setting is a value for a parameter or another variable of the templates.
+type Setting struct {
+	Key    string
+	Value  string // as for `muster setting set`
+	Secret string // file with the value, which is then secret whatever its parameter says; "-" is standard input
+}
+
+// addSettings validates the settings and the defaults of parameters. Of several settings with one key, the last counts.
+func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
+	rows := map[string]*model.SettingRow{}
+	for _, s := range settings {
+		row, err := d.settingRow(s, stdin)
+		if err != nil {
+			return fmt.Errorf("setting %q: %w", s.Key, err)
+		}
+		rows[s.Key] = row
+	}
+	var checker schema.Checker
+	for _, p := range d.app.Document.Parameters {
+		value := p.Value
+		if row := rows[p.Key]; row != nil {
+			value = row.Value
+		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
+			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE", p.Name, p.Key)
+		}
+		s, err := schema.Compile(p.Schema)
+		if err != nil {
+			return fmt.Errorf("parameter %q: %w", p.Name, err)
+		}
+		if err := checker.Check(s, value); err != nil {
+			return fmt.Errorf("setting %q: the value does not match parameter %q: %w", p.Key, p.Name, err)
+		}
+	}
+	for _, row := range rows {
+		d.rows.Add(row)
+	}
+	return nil
+}
+
+func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow, error) {
+	if !d.mentions(s.Key) {
+		var keys []string
+		for _, p := range d.app.Document.Parameters {
+			keys = append(keys, p.Key)
+		}
+		return nil, fmt.Errorf("the application does not use it; its parameters are: %s", cmp.Or(strings.Join(keys, ", "), "none"))
+	}
+	row := &model.SettingRow{Owner: lookup.OwnerOf(d.context), Name: s.Key}
+	if s.Secret != "" {
+		text, err := readInput(s.Secret, stdin)
+		if err != nil { // without the name of the file, in case the secret was given in its place
+			return nil, fmt.Errorf("--secret takes the name of a file with the value: %w", cmp.Or(errors.Unwrap(err), err))
+		}
+		s.Value, row.Schema = strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r"), json.RawMessage(`{"secret":true}`)
+	}
+	if !utf8.ValidString(s.Value) {
+		return nil, errors.New("the value is not UTF-8")
+	}
+	row.Value = model.ToJSON(ordered.ParseValue(s.Value))
+	if p := d.app.Document.Parameter(s.Key); p != nil {
+		if declared, err := model.ParseSchema(p.Schema); err == nil && declared.Type == "string" {
+			row.Value = model.ToJSON(s.Value)
+		}
+		if s.Secret == "" && model.ParseSecrecy(p.Schema) != nil {
+			d.warnings = append(d.warnings, fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
+		}
+	}
+	return row, nil
+}
+
+// mentions reports whether a key appears in a parameter, a handler or a file. Any other key is probably misspelled.
+func (d *description) mentions(key string) bool {
+	doc := &d.app.Document
+	if doc.Parameter(key) != nil || slices.ContainsFunc(doc.Handlers, func(h model.Handler) bool { return h.Triggers(key) }) {
+		return true
+	}
+	for _, f := range d.app.Files {
+		if content, _ := state.Content(d.rows, d.app.OrgID, f.Content); bytes.Contains(content, []byte(key)) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,125 @@
+package standalone
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// finding is what a step has to do.
+type finding struct {
+	sentence string // "": nothing
+	diff     string
+	err      error // of the check
+}
+
+// runSteps checks each step, and runs it if it has something to do, unless this is a dry run.
+func (r *run) runSteps(ctx context.Context) error {
+	due, err := journal.ListRestartsDue(r.dir)
+	if err != nil {
+		return err
+	}
+	changed, changedCollections := make([]bool, len(r.steps)), map[string]bool{}
+	for i, s := range r.steps {
+		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] || slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
+		skipping := !r.DryRun && r.summary.Failed > 0
+		var f finding
+		if !skipping {
+			f = r.check(ctx, s, restart)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("stopped before step %d of %d: %w", i+1, len(r.steps), context.Cause(ctx))
+		case errors.Is(f.err, resource.ErrUnavailable):
+			r.summary.Skipped++
+			r.print("skipped", s, resource.ErrUnavailable.Error())
+			r.pass()
+		case !r.DryRun && (skipping || restart || f.sentence != "" || f.err != nil): // the executor keeps account of pending restarts
+			if changed[i], err = r.runStep(ctx, s, f); err != nil {
+				return err
+			}
+		case f.err != nil && !mayBeProvided(s, changedCollections):
+			r.summary.Failed++
+			r.print("failed", s, "cannot be checked: "+r.mask(f.err.Error()))
+		case f.err != nil || f.sentence != "":
+			if f.err != nil {
+				f.sentence = "can be checked only after the changes above: " + r.mask(f.err.Error())
+			}
+			r.summary.Changed++
+			changed[i], changedCollections[s.Collection] = true, true
+			r.print("would change", s, f.sentence)
+			r.printText(f.diff)
+		default:
+			r.summary.Unchanged++
+			r.pass()
+		}
+	}
+	return nil
+}
+
+// mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file or the unit of a service.
+func mayBeProvided(s wire.Step, changed map[string]bool) bool {
+	return changed[model.TypeGroups] || changed[model.TypeUsers] || changed[model.TypeRepositories] || changed[model.TypePackages] ||
+		s.Collection == model.TypeServices && changed[model.TypeFiles]
+}
+
+func (r *run) pass() {
+	if !r.DryRun {
+		r.executor.Pass()
+	}
+}
+
+// check compares a step with the machine.
+func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
+	c := r.collections[s.Collection]
+	if s.Verb == wire.VerbAct {
+		if r.Confined && s.Collection == model.TypeServices {
+			return finding{err: resource.ErrUnavailable}
+		}
+		return finding{sentence: s.Action + " (handler)"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
+	defer cancel()
+	d, err := c.Check(ctx, s.Resource, agent.WantOf(s))
+	switch {
+	case err != nil:
+		return finding{err: err}
+	case !d.Empty():
+		return r.describe(ctx, s, d)
+	case restart:
+		if found, err := c.Read(ctx, s.Resource); err == nil && found["running"] == true {
+			return finding{sentence: "restart, since files of the application changed"}
+		}
+	}
+	return finding{}
+}
+
+// runStep runs a step and prints its outcome.
+func (r *run) runStep(ctx context.Context, s wire.Step, f finding) (changed bool, err error) {
+	result, err := r.executor.Run(ctx)
+	switch {
+	case err != nil:
+		return false, err
+	case result.Status == wire.StatusSkipped:
+		r.summary.Skipped++
+	case result.Status != wire.StatusOK:
+		r.summary.Failed++
+		r.print("failed", s, r.mask(result.Error))
+	case result.Changed:
+		r.summary.Changed++
+		r.print("changed", s, cmp.Or(f.sentence, "applied"))
+		r.printText(f.diff)
+	default:
+		r.summary.Unchanged++
+	}
+	r.printOutput(result)
+	return result.Changed, r.noteAction(s, result)
+}

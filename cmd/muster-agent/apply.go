@@ -1,0 +1,161 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/standalone"
+)
+
+// Exit codes of apply and check. Those of apply add up.
+const (
+	exitChanges     = 2
+	exitStepsFailed = 4
+)
+
+// exitStatus ends a command that has printed its outcome.
+type exitStatus int
+
+func (e exitStatus) Error() string { return fmt.Sprint("exit status ", int(e)) }
+
+const applyUsage = `Usage:
+  muster-agent apply FILE|DIR [flags]   make this machine as an application describes it
+  muster-agent check FILE|DIR [flags]   show what apply would do; the same as --dry-run
+
+No orchestrator is needed. FILE is an application in JSON or YAML, as for "muster
+application create -f"; - is standard input. DIR is its export folder, with
+definition.json. The template of each file is files/NAME beside the document.
+The _install handlers run the first time, others when their settings have changed.
+
+Examples:
+  muster-agent check ./web --set port=8080 --diff
+  muster-agent apply ./web --set port=8080 --secret password=/root/web.password
+  muster-agent apply ./web --root ./trial
+
+Exit status of apply: 0 nothing to change; 2 changed; 4 a step failed; 6 changed,
+and a step failed; 1 error, such as invalid input. Of check and --dry-run: 0 nothing
+to change; 2 something would change; 1 error. Wrong usage is 64.
+
+Flags:
+`
+
+// parseApply parses the command line of apply or check. Flags may follow the argument.
+func parseApply(name string, args []string, stderr io.Writer) (o standalone.Options, root string, err error) {
+	fs := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
+	fs.SetOutput(stderr)
+	fs.Usage = func() { fmt.Fprint(stderr, applyUsage); fs.PrintDefaults() }
+	var values, secrets list
+	fs.Var(&values, "set", "`KEY=VALUE` of a setting: a text, or a number, boolean, list or object in JSON; may be repeated")
+	fs.Var(&secrets, "secret", "`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
+	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
+	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
+	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but handlers' programs run unconfined")
+	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default /var/lib/muster-agent (below --root), for other users than root ~/.local/state/muster-agent")
+	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
+	var paths []string
+	for {
+		if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
+			return o, "", errHelp
+		} else if err != nil {
+			return o, "", usageError("")
+		}
+		if fs.NArg() == 0 {
+			break
+		}
+		paths, args = append(paths, fs.Arg(0)), fs.Args()[1:]
+	}
+	if len(paths) != 1 {
+		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export folder")
+	}
+	if o.StepTimeout <= 0 {
+		return o, "", usageError("--step-timeout must be positive")
+	}
+	fs.Visit(func(f *flag.Flag) {
+		if f.Name == "root" && root == "" { // an unset variable must not turn a trial into the real thing
+			err = usageError("--root is empty: name a folder, or leave the flag out")
+		}
+	})
+	if err != nil {
+		return o, "", err
+	}
+	o.Path, o.DryRun = paths[0], o.DryRun || name == "check"
+	o.Settings, err = parseSettings(values, secrets, o.Path == "-")
+	return o, root, err
+}
+
+// parseSettings parses the values of --set and --secret. Its errors do not repeat them.
+func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.Setting, err error) {
+	for _, text := range values {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok || key == "" {
+			return nil, usageError("--set takes KEY=VALUE, such as --set port=8080")
+		}
+		out = append(out, standalone.Setting{Key: key, Value: value})
+	}
+	for _, text := range secrets {
+		key, file, _ := strings.Cut(text, "=")
+		if key == "" || file == "" {
+			return nil, usageError("--secret takes KEY=FILE, such as --secret password=/root/password")
+		}
+		if file == "-" && stdinUsed {
+			return nil, usageError("standard input can be read only once: name a file in place of one -")
+		}
+		stdinUsed = stdinUsed || file == "-"
+		out = append(out, standalone.Setting{Key: key, Secret: file})
+	}
+	return out, nil
+}
+
+// standaloneState returns the default of --state.
+func standaloneState(root string) string {
+	if home, err := os.UserHomeDir(); err == nil && root == "" && os.Geteuid() != 0 {
+		return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent")
+	}
+	return filepath.Join(root, "/var/lib/muster-agent")
+}
+
+func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
+	o, root, err := parseApply(name, args, stderr)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(root); root != "" && o.DryRun && errors.Is(err, os.ErrNotExist) { // a dry run does not create it
+		if root, err = os.MkdirTemp("", "muster-empty-"); err != nil {
+			return err
+		}
+		defer os.Remove(root)
+	}
+	o.State, o.Confined = cmp.Or(o.State, standaloneState(root)), root != "" && root != "/"
+	o.Log, o.Stdin, o.Stdout, o.Stderr = newLog(stderr, slog.LevelWarn), os.Stdin, stdout, stderr
+	o.Collections = func(contents func(string) ([]byte, error)) ([]resource.Collection, func(), error) {
+		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
+			return nil, nil, fmt.Errorf("--root: %w", err)
+		}
+		return collections(root, o.State, contents)
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // most of what a run allocates is needed until it ends
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	summary, err := standalone.Apply(ctx, o)
+	switch {
+	case err != nil:
+		return err
+	case summary.Failed > 0 && o.DryRun:
+		return exitStatus(exitFailed)
+	}
+	return exitStatus(min(summary.Changed, 1)*exitChanges + min(summary.Failed, 1)*exitStepsFailed)
+}

@@ -1,0 +1,17 @@
+package plan
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Converge plans to apply all resources of an application, and then to run its handlers for any of the keys.
+func Converge(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	p.applyAll()
+	p.handlers(keys...)
+	return p.draft
+}
