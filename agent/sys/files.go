@@ -114,32 +114,59 @@ var ErrTooLarge = errors.New("the file is too large to compare its content")
 
 // Digest returns the SHA-256 of a regular file's content in hexadecimal.
 func (m *Machine) Digest(ctx context.Context, name string) (string, error) {
-	f, err := m.Open(name)
-	if err != nil {
-		return "", err
+	_, digest, err := m.Inspect(ctx, name, MaxDigest)
+	return digest, err
+}
+
+// Inspect returns what Lstat and Digest do for a regular file, but follows the path once. It fails with ErrTooLarge beyond limit bytes.
+func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info Info, digest string, err error) {
+	if err := m.checkHook(OpStat, name); err != nil {
+		return info, "", err
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return "", err
+	var st unix.Stat_t
+	regular := func(err error) error {
+		if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
+			return ErrNotRegular
+		}
+		return err
 	}
-	h, read := sha256.New(), int64(0)
-	buf := make([]byte, min(max(info.Size(), 512), 64<<10))
-	for max(read, info.Size()) <= MaxDigest {
-		n, err := f.Read(buf)
+	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
+		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil { // opening a device may have an effect
+			return err
+		}
+		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd) //nolint:errcheck // nothing was written
+		if err = regular(unix.Fstat(fd, &st)); err == nil {
+			digest, err = digestOf(ctx, fd, st.Size, limit)
+		}
+		return err
+	})
+	return infoOf(&st), digest, err
+}
+
+// digestOf hashes an open file, which may grow beyond size meanwhile.
+func digestOf(ctx context.Context, fd int, size, limit int64) (string, error) {
+	h := sha256.New()
+	var buf [16 << 10]byte
+	for read := int64(0); max(read, size) <= limit; {
+		n, err := unix.Read(fd, buf[:])
+		switch {
+		case errors.Is(err, unix.EINTR):
+			continue
+		case err != nil:
+			return "", err
+		case n == 0:
+			return hex.EncodeToString(h.Sum(nil)), nil
+		case ctx.Err() != nil:
+			return "", ctx.Err()
+		}
 		h.Write(buf[:n])
 		read += int64(n)
-		switch {
-		case errors.Is(err, io.EOF):
-			return hex.EncodeToString(h.Sum(nil)), nil
-		case err == nil:
-			err = ctx.Err()
-		}
-		if err != nil {
-			return "", fmt.Errorf("read %s: %w", name, err)
-		}
 	}
-	return "", fmt.Errorf("%s: %w", name, ErrTooLarge)
+	return "", ErrTooLarge
 }
 
 // WriteFile atomically replaces name by a regular file: it writes and syncs a temporary file in the same

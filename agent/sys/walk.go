@@ -46,7 +46,7 @@ func (m *Machine) newWalk() (*walk, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: string(OpOpen), Path: m.root, Err: err}
 	}
-	w := &walk{m: m}
+	w := &walk{m: m, dirs: make([]directory, 0, 8)}
 	return w, w.push(fd, "/")
 }
 

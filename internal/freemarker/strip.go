@@ -19,6 +19,9 @@ type stripper struct {
 
 // strip drops white space of the text pieces. It panics with *Error when a line holds too much.
 func strip(src *source, pieces []*piece, on, stripText bool) {
+	if len(pieces) == 1 && pieces[0].kind == pieceText && !stripText && !allBlank(pieces[0].text) {
+		return // plain text stays as it is
+	}
 	b := &outliner{lines: linesOf(src.text), pieces: pieces, stripText: stripText}
 	root := b.file()
 	if root == nil {

@@ -27,6 +27,7 @@ type System interface {
 	WriteFile(name string, content []byte, a sys.Attr) error
 	MkdirAll(name string) error
 	Remove(name string) error
+	Inspect(ctx context.Context, name string, limit int64) (sys.Info, string, error)
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 	OpenContent(name string) (f *os.File, real string, err error)
 }
@@ -190,6 +191,12 @@ const maxShown = 64 << 20
 
 func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
+	if w.digest != "" { // most files are small and have the right content
+		if i, have, err := c.sys.Inspect(ctx, id, 1<<20); err == nil && have == w.digest {
+			w.stated.Compare(c.sys, i, &d)
+			return d, i, nil
+		}
+	}
 	i, there, err := c.lstat(id)
 	if err != nil {
 		return d, i, err
