@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -67,6 +68,7 @@ type Agent struct {
 	collections  map[string]resource.Collection
 	journal      *journal.Journal
 	store        *store
+	ledger       *ownership.Ledger
 	contents     *contents
 	clock        *clock
 	locks        *locks
@@ -118,6 +120,9 @@ func Open(o Options) (*Agent, error) {
 	}
 	var err error
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
+		return nil, err
+	}
+	if a.ledger, err = ownership.Open(filepath.Join(o.State, originalsDir), a.log); err != nil {
 		return nil, err
 	}
 	if a.journal, err = journal.Open(o.State, journal.Options{Log: a.log, Disk: o.Disk}); err != nil {

@@ -16,7 +16,7 @@ func cancelled(ctx context.Context, call caller, s step, begun *journal.Begun, r
 	took, err := false, error(nil)
 	if s.Verb == wire.VerbAct {
 		took, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
-	} else {
+	} else if s.Verb == wire.VerbApply {
 		var d resource.Diff
 		d, err = call.check(ctx, s.Resource, s.Want)
 		took = d.Empty()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
@@ -67,6 +68,10 @@ type execution struct {
 	expired bool
 	closed  string // why the orchestrator has closed the order
 
+	owned    *ownership.Change
+	failures int // steps with an error
+	remarks  int // releases with an output
+
 	mu      sync.Mutex
 	results []wire.StepResult // of the steps that have ended
 }
@@ -82,6 +87,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	defer release(-1, true)
 	holding()
 	defer ex.reportProgress(ctx)()
+	ex.recordOriginals(ctx, p)
 	log := a.log.With("order", p.Order.ID, "change", p.Order.ChangeNum)
 	for i := range p.Order.Steps() {
 		r, ended := p.Ended[i]
@@ -231,14 +237,14 @@ func (ex *execution) record(r wire.StepResult) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	ex.results = append(ex.results, r)
-	ex.failed = ex.failed || r.Status != wire.StatusOK
+	ex.failed = ex.failed || ex.endsOrder(r)
 }
 
 // changed reports whether a step changed something.
 func (ex *execution) changed(num int) bool {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	return num < len(ex.results) && ex.results[num].Changed
+	return num >= 0 && num < len(ex.results) && ex.results[num].Changed
 }
 
 // maxDetails is the maximum size of the texts in a result in bytes. The output of later steps is left out.
@@ -282,6 +288,9 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 // finish stores the expectations and journals the result, which the outbox then sends.
 func (ex *execution) finish(ctx context.Context) error {
 	a := ex.a
+	if err := ex.saveOriginals(ctx); err != nil {
+		return err
+	}
 	a.store.keepCatalogs(ex.order.Catalogs)
 	if err := a.retryWrite(ctx, a.store.save); err != nil {
 		return err
@@ -328,6 +337,9 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	if debt == nil && begun == nil && !r.Changed && (r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
 		return r, nil
 	}
+	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
+		return r, err
+	}
 	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt) })
 }
 
@@ -373,6 +385,8 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 		return nil
 	case s.Verb == wire.VerbApply:
 		return ex.apply(ctx, call, s, begun, r)
+	case s.Verb == wire.VerbRelease:
+		return ex.release(ctx, call, s, begun, r)
 	case s.Verb == wire.VerbAct:
 		return ex.act(ctx, call, s, begun, r)
 	}
@@ -383,7 +397,7 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 // restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this order changed files
 // of the service but the service's step failed or was not reached.
 func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDebt {
-	if len(s.Restart) == 0 {
+	if len(s.Restart) == 0 && (s.Verb != wire.VerbRelease || s.Action != "") {
 		return nil
 	}
 	key := journal.Key(s.Collection, s.Resource)

@@ -121,6 +121,7 @@ func (l *Local) Begin(steps []wire.Step) {
 		s.Want, s.Content = WantOf(s), ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
+	l.ex.owned = l.ex.newChange() // without Begin it records nothing: there is no uninstall
 }
 
 // Pass skips the next step, which has nothing to do.

@@ -171,6 +171,8 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	switch q.Subject {
 	case wire.SubjectFile:
 		return a.answerFile(ctx, q, limit)
+	case wire.SubjectPreview:
+		return a.answerPreview(ctx, q, limit)
 	case wire.SubjectSensor:
 		return a.answerSensor(ctx, q, limit)
 	}

@@ -25,6 +25,7 @@ const (
 	caFile       = "ca.pem"
 	expectedFile = "expected.json"
 	contentsDir  = "contents"
+	originalsDir = "originals" // describes the machine, so it outlives an enrolment
 )
 
 // ErrInUse is returned by OpenState if another agent uses the directory.

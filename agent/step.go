@@ -31,6 +31,12 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			note = stepNote{Changes: true}
 		}
 	} else {
+		if ex.owned.Records(s.num) {
+			if err := call.guard(ctx, "record", func(ctx context.Context) error { return ex.owned.Reach(ctx, s.num) }); err != nil {
+				fail(r, err)
+				return nil
+			}
+		}
 		d, err := call.check(ctx, s.Resource, s.Want)
 		if err == nil && d.Empty() && !restart {
 			return nil
@@ -40,11 +46,13 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			st, err := call.read(ctx, s.Resource)
 			note.Running = err == nil && st["running"] == true
 		}
+		ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })
 		if err := ex.begin(ctx, s, note); err != nil {
 			return err
 		}
 	}
-	d, err := call.apply(ctx, s.Resource, s.Want)
+	d, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
 	r.Changed = !d.Empty() || begun != nil && note.Changes
 	if err != nil {
 		fail(r, err)
@@ -124,8 +132,11 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 	return nil
 }
 
-// begin journals that the step is about to run.
+// begin journals that the step is about to run, after the records of what it may change.
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
+	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
+		return err
+	}
 	var raw json.RawMessage
 	if note != nil {
 		data, err := json.Marshal(note)
@@ -150,8 +161,12 @@ func (k caller) guard(ctx context.Context, what string, f func(ctx context.Conte
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {
-			k.log.Error("a collection panicked", "collection", k.c.Name(), "call", what, "panic", p, "stack", string(debug.Stack()))
-			err = fmt.Errorf("a bug in the agent's collection %s: %v", k.c.Name(), p)
+			name := "(one of several)"
+			if k.c != nil {
+				name = k.c.Name()
+			}
+			k.log.Error("a collection panicked", "collection", name, "call", what, "panic", p, "stack", string(debug.Stack()))
+			err = fmt.Errorf("a bug in the agent's collection %s: %v", name, p)
 		}
 	}()
 	err = f(ctx)

@@ -74,6 +74,8 @@ func (c *call) dryRun() (reply, error) {
 	}
 	if at.org != nil {
 		c.addDrift(view, at, &plan)
+		c.endComputation() // waiting for agents needs no processor
+		c.addPredictions(view, at, &plan)
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
 	return encode(http.StatusOK, plan)

@@ -183,8 +183,8 @@ func TestDryRunShowsThePlan(t *testing.T) {
 		t.Errorf("a setting: %+v", tasks)
 	}
 	gone := s.plan("DELETE", web1+"/applications/web?dry_run=true", "")
-	if d := diffs(gone); !strings.HasPrefix(d, "--- a/etc/nginx/site.conf\n+++ /dev/null\n@@ -1,4 +0,0 @@\n-head\n") {
-		t.Errorf("uninstalling: %s", d)
+	if d := diffs(gone); d != "" || !strings.Contains(gone.Hosts[0].Warning, "the machine cannot be asked") {
+		t.Errorf("uninstalling: %+v", gone)
 	}
 	for _, p := range []model.Plan{install, set, gone} {
 		if b, err := json.Marshal(p); err != nil || bytes.Contains(b, []byte("s3cret")) {

@@ -85,7 +85,11 @@ func contextEndpoints() map[string]endpoint {
 			return c.context(tx, at, row, err)
 		}),
 		"host.applications.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], c.trigger())
+			t := c.trigger()
+			if t.Purge = c.flag("purge", false); c.query.Has("purge") && t.Purge != c.flag("purge", true) {
+				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done", c.query.Get("purge"))
+			}
+			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], t)
 		}),
 		// A rendered file has masks for what the caller may not see.
 		"host.applications.files.show": reading(auth.ReadSecret, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {

@@ -21,6 +21,8 @@ type Agents interface {
 	ReadFile(ctx context.Context, hostID, path string, offset int64) (FilePart, error)
 	// Sensor returns the current state of a resource of a host's machine, as JSON.
 	Sensor(ctx context.Context, hostID, collection, name string) (json.RawMessage, error)
+	// Preview returns what each of the tasks would do to a host's machine.
+	Preview(ctx context.Context, hostID string, tasks []model.Task) ([]Prediction, error)
 }
 
 // FilePart is a part of a file of a machine.

@@ -52,6 +52,17 @@ func (f *fakeAgents) ReadFile(ctx context.Context, _, path string, offset int64)
 	return part, nil
 }
 
+func (f *fakeAgents) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.asked++
+	out := make([]api.Prediction, len(tasks))
+	for i := range out {
+		out[i].Effect = "removed"
+	}
+	return out, f.err
+}
+
 func (f *fakeAgents) Sensor(_ context.Context, _, collection, name string) (json.RawMessage, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -202,4 +213,25 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 	if got := s.readings(); len(got) != 0 {
 		t.Errorf("refused reads were recorded: %v", got)
 	}
+}
+
+func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
+	agents := &fakeAgents{}
+	s := newSite(t, withAgents(agents)).seed()
+	at := web1 + "/applications/web"
+	s.play([]exchange{
+		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
+		{"DELETE", at + "?purge=perhaps", "", 400, "give true or false"},
+		{"DELETE", at + "?dry_run=true", "", 200, `"effect":"removed"`},
+		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},
+		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},
+	})
+	s.do("POST", "/organizations/", `{"name": "elsewhere"}`)
+	s.user("outsider", "admin", "elsewhere")
+	asked := agents.asked
+	if a := s.raw("DELETE", at+"?dry_run=true", "", "Authorization", basicAuth("outsider", "outsider-password")); a.status != 404 || agents.asked != asked {
+		t.Errorf("another organization got %d %s", a.status, a.body)
+	}
+	agents.err = model.Errorf(model.Conflict, "the agent of the host is down")
+	s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, "cannot be asked: the agent of the host is down"}})
 }

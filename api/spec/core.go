@@ -75,7 +75,7 @@ func coreHosts() []Row {
 
 func coreContexts() []Row {
 	contexts := typeRows("context", "")
-	contexts[4].Query = "trigger_* flags" // for the deletion
+	contexts[4].Query = "trigger_* flags, purge" // for the deletion
 	return slices.Concat(contexts, []Row{
 		{GET, "{H}/platform/", "host.platform.show", 200, "secret_only, no_secret, obfuscate", "", "PlatformContext"},
 		{POST, "{H}/platform/", "host.platform.set", 201, "", "PlatformContext", "PlatformContext"},

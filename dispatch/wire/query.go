@@ -26,8 +26,9 @@ type Subject string
 
 // The subjects.
 const (
-	SubjectFile   Subject = "file"   // part of a file's content
-	SubjectSensor Subject = "sensor" // current value of a sensor
+	SubjectFile    Subject = "file"    // part of a file's content
+	SubjectSensor  Subject = "sensor"  // current value of a sensor
+	SubjectPreview Subject = "preview" // what steps would do; Answer.Part has a Prediction for each, from Compress
 )
 
 // Question is the content of a Query.
@@ -37,6 +38,7 @@ type Question struct {
 	Name       string  `json:"name"`                 // absolute path of the file, or id of the sensor within its collection
 	Offset     int64   `json:"offset,omitempty"`     // of the part of the file, in bytes
 	Limit      int     `json:"limit,omitempty"`      // maximum length of the part in bytes, up to MaxPart
+	Steps      []byte  `json:"steps,omitempty"`      // of a preview, from Compress
 }
 
 // MaxPart is the maximum part of a file in one answer, and MaxValue the maximum JSON value of a sensor, in bytes.

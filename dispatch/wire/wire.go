@@ -84,6 +84,7 @@ type Step struct {
 	Restart     []int           `json:"restart,omitempty"` // for services: restart if one of these steps of the catalog, from 0, changed something
 	Monitor     *bool           `json:"monitor,omitempty"` // true: start watching for drift; false: stop; nil: leave as it is
 	Watch       json.RawMessage `json:"watch,omitempty"`   // state to watch for, if it is not Want
+	Purge       bool            `json:"purge,omitempty"`   // for VerbRelease: also remove what was there before
 	Origin      Origin          `json:"origin"`
 	Fail        string          `json:"fail,omitempty"` // if set, the step fails with this text: its template could not be rendered
 }
@@ -93,10 +94,14 @@ type Verb string
 
 // The verbs.
 const (
-	VerbApply  Verb = "apply"  // bring the resource into the state Want
-	VerbAct    Verb = "act"    // run Action once
-	VerbForget Verb = "forget" // stop watching the resource, change nothing
+	VerbApply   Verb = "apply"   // bring the resource into the state Want
+	VerbAct     Verb = "act"     // run Action once
+	VerbForget  Verb = "forget"  // stop watching the resource, change nothing
+	VerbRelease Verb = "release" // put back what the agent found before it managed the resource
 )
+
+// ActionStop is the Action of a VerbRelease that only stops a service. Another step without an action completes the release.
+const ActionStop = "stop"
 
 // Origin names the part of an application that a step comes from, as in section 4.4 of the API contract.
 // Alerts repeat it.

@@ -159,6 +159,25 @@ func (s *shelf) compare(id string, raw json.RawMessage) (d resource.Diff, next r
 	return d, next, false, nil
 }
 
+// Record implements resource.Restorer.
+func (s *shelf) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, there := s.items[id]
+	return resource.Original{Exists: there}, nil
+}
+
+// Restore implements resource.Restorer. A simulated machine begins empty, so there are no attributes to restore.
+func (s *shelf) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+	switch {
+	case !r.Added && !r.Purge:
+		return resource.Unchanged(), nil
+	case r.Stop:
+		return resource.Plan{Effect: resource.Stopped, Do: resource.Applying(s, id, resource.State{"running": false})}, nil
+	}
+	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(s, id, resource.State{"ensure": resource.Absent})}, nil
+}
+
 // Act implements resource.Actor for services: a restart of one that runs changes nothing on paper.
 func (s *shelf) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
 	if s.name != "services" {

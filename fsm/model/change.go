@@ -38,6 +38,7 @@ type Task struct {
 	Restart    []int           `json:"restart,omitempty"`
 	Monitor    *bool           `json:"monitor,omitempty"`
 	Watch      json.RawMessage `json:"watch,omitempty"`
+	Purge      bool            `json:"purge,omitempty"`
 	Origin     Origin          `json:"origin"`
 	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
 	Secret     bool            `json:"secret,omitempty"` // Fail, or the content, depends on secrets

@@ -29,6 +29,10 @@ type PlanHost struct {
 	// Machine lists the files of platform and distribution that would be rendered for a new machine.
 	Machine []PlanTask   `json:"machine,omitempty"`
 	Changes []PlanChange `json:"changes"`
+	// Warning says why the effects of the tasks are unknown or uncertain, for instance because the agent is down.
+	Warning string `json:"warning,omitempty"`
+	// ID is the id of the host.
+	ID string `json:"-"`
 }
 
 // PlanChange is a change that would be queued.
@@ -36,6 +40,8 @@ type PlanChange struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
 	Tasks       []PlanTask `json:"tasks"`
+	// Planned has the same tasks as the agent would get them; nil if there is no machine yet.
+	Planned []Task `json:"-"`
 }
 
 // PlanTask is a step of a change that would be queued.
@@ -45,8 +51,12 @@ type PlanTask struct {
 	Application string `json:"application,omitempty"`
 	Collection  string `json:"collection"`
 	Resource    string `json:"resource"`
-	Action      string `json:"action"`          // apply, forget, render, or an action: restart, reload, run
-	Error       string `json:"error,omitempty"` // why the file cannot be rendered, so that the step would fail
+	Action      string `json:"action"`          // apply, release, forget, render, or an action: stop, restart, reload, run
+	Error       string `json:"error,omitempty"` // why the step would fail: its file cannot be rendered, or the agent would refuse it
+	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped, stays or absent.
+	Effect string `json:"effect,omitempty"`
+	// Detail says what is restored, what else is removed, or why the resource stays.
+	Detail string `json:"detail,omitempty"`
 	// Diff is a unified diff from the current to the new rendered file, with secrets masked.
 	Diff string `json:"diff,omitempty"`
 	// Note says why there is no diff, or what it omits.

@@ -13,9 +13,6 @@ type Resource interface {
 	// Apply returns the title of the task that applies the resource, and the wanted attributes. Attributes that depend on the
 	// host, such as the content of a file, are added when the change is planned.
 	Apply() (title string, want map[string]any)
-	// Remove returns title and wanted attributes of the task for a resource that no application declares any more. A nil want
-	// leaves the resource on the machine, unwatched, since it may contain data.
-	Remove() (title string, want map[string]any)
 	// validate reports mistakes to c.
 	validate(c *checker)
 }
@@ -56,16 +53,10 @@ func present(attributes map[string]any) map[string]any {
 	return want
 }
 
-func absent() map[string]any { return map[string]any{"ensure": "absent"} }
-
 func (g *GroupResource) Ref() ResourceRef { return ResourceRef{TypeGroups, g.Name, g.Name} }
 
 func (g *GroupResource) Apply() (string, map[string]any) {
 	return "Create group " + g.Name, present(map[string]any{"gid": g.GID})
-}
-
-func (g *GroupResource) Remove() (string, map[string]any) {
-	return "Stop watching group " + g.Name, nil
 }
 
 func (u *UserResource) Ref() ResourceRef { return ResourceRef{TypeUsers, u.Name, u.Name} }
@@ -86,8 +77,6 @@ func (u *UserResource) Login() string {
 	return u.LoginGroup
 }
 
-func (u *UserResource) Remove() (string, map[string]any) { return "Stop watching user " + u.Name, nil }
-
 func (r *Repository) Ref() ResourceRef { return ResourceRef{TypeRepositories, r.Name, r.Name} }
 
 func (r *Repository) Apply() (string, map[string]any) {
@@ -98,15 +87,9 @@ func (r *Repository) Apply() (string, map[string]any) {
 	return "Add repository " + r.Name, present(map[string]any{"location": location})
 }
 
-func (r *Repository) Remove() (string, map[string]any) {
-	return "Remove repository " + r.Name, absent()
-}
-
 func (p *Package) Ref() ResourceRef { return ResourceRef{TypePackages, p.Name, p.Name} }
 
 func (p *Package) Apply() (string, map[string]any) { return "Install package " + p.Name, present(nil) }
-
-func (p *Package) Remove() (string, map[string]any) { return "Remove package " + p.Name, absent() }
 
 func (d *Directory) Ref() ResourceRef {
 	return ResourceRef{TypeDirectories, path.Clean(d.Path), d.Name}
@@ -116,17 +99,11 @@ func (d *Directory) Apply() (string, map[string]any) {
 	return "Create directory " + d.Path, present(map[string]any{"owner": d.Owner, "group": d.Group, "mode": d.Mode})
 }
 
-func (d *Directory) Remove() (string, map[string]any) {
-	return "Stop watching directory " + d.Name, nil
-}
-
 func (f *File) Ref() ResourceRef { return ResourceRef{TypeFiles, f.Path, f.Name} }
 
 func (f *File) Apply() (string, map[string]any) {
 	return "Update file " + f.Name, present(map[string]any{"owner": f.Owner, "group": f.Group, "mode": f.Mode})
 }
-
-func (f *File) Remove() (string, map[string]any) { return "Remove file " + f.Name, absent() }
 
 func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s.Name} }
 
@@ -136,14 +113,7 @@ func (s *Service) Apply() (string, map[string]any) {
 	case s.Enabled == nil:
 		return "Keep service " + s.Name + " as it is", map[string]any{}
 	case !*s.Enabled:
-		return s.Remove()
+		return "Stop and disable service " + s.Name, map[string]any{"enabled": false, "running": false}
 	}
 	return "Enable and start service " + s.Name, map[string]any{"enabled": true, "running": true}
-}
-
-func (s *Service) Remove() (string, map[string]any) {
-	if s.Enabled == nil {
-		return "Stop watching service " + s.Name, nil
-	}
-	return "Stop and disable service " + s.Name, map[string]any{"enabled": false, "running": false}
 }

@@ -287,7 +287,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	for _, task := range w.change(h).Tasks {
 		did = append(did, task.Description+" "+string(task.Want))
 	}
-	want := []string{`Stop and disable service s {"enabled":false,"running":false}`, `Remove package gone {"ensure":"absent"}`}
+	want := []string{"Stop service s unless it ran before ", "Remove or restore package gone ", "Remove or restore service s "}
 	if !slices.Equal(did, want) {
 		t.Errorf("got %q, want %q", did, want)
 	}

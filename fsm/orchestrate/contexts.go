@@ -131,7 +131,10 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	if err != nil {
 		return err
 	}
-	draft, owner := plan.Uninstall(tx, ctx, t.Handlers), lookup.OwnerOf(ctx)
+	if err := catchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+		return err
+	}
+	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)
 	return withLinkHandlers(tx, owner, nil, func() error {
 		for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 			if c.AppID == ctx.AppID {

@@ -161,7 +161,7 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 	})
 	w.finish(hosts[0])
 	w.planAll()
-	if s := w.steps(hosts[0]); s != "apply packages nginx" {
+	if s := w.steps(hosts[0]); s != "release packages nginx" {
 		t.Errorf("after the package went, a host has %s", s)
 	}
 }

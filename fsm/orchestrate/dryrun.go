@@ -81,7 +81,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			return err
 		}
 		o := plan.HostPlan{Before: tx.Before(), After: tx, Host: p.host, See: see, Budget: &budget, Renderers: map[string]*plan.Renderer{}}
-		doc := model.PlanHost{Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
+		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[p.host.ID])
 		if i := machines[p.host.ID]; i != nil {
 			var err error

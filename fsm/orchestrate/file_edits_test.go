@@ -88,7 +88,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		w.content(app, "a", "x")
 		h := w.host("h1", "web")
 		w.do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.org, app, "a") })
-		if c := w.change(h); len(c.Tasks) != 1 || c.Tasks[0].Resource != "/a" || !strings.Contains(string(c.Tasks[0].Want), "absent") {
+		if c := w.change(h); len(c.Tasks) != 1 || c.Tasks[0].Resource != "/a" || c.Tasks[0].Verb != "release" {
 			t.Errorf("tasks %+v", c.Tasks)
 		}
 	})

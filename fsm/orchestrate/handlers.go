@@ -10,6 +10,7 @@ import (
 type Trigger struct {
 	Handlers bool // run the handlers of applications
 	Force    bool // apply everything, even without a difference
+	Purge    bool // an uninstall also removes what was there before the application
 }
 
 // withHandlers runs write, which changes keys of an owner. For each application on a host it queues one change with the handlers for keys

@@ -141,18 +141,19 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	without := plan.Uninstall(view, ctx, false)
+	without := plan.Uninstall(view, ctx, false, false)
 	uninstall(true)
-	const rest = "apply services off, apply files /a, apply files /run.sh, forget directories /d, forget groups g"
-	if got := w.steps(h); got != "act executables /run.sh run, "+rest {
+	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, release files /a, " +
+		"release directories /d, apply services on restart[3 4 5], release groups g, release services off restart[3 4 5]"
+	if got := w.steps(h); got != "act executables /run.sh run, "+strings.ReplaceAll(rest, "3 4 5", "4 5 6") {
 		t.Errorf("got\n%s", got)
 	}
 	if got := taskLine(t, without.Tasks); got != rest {
 		t.Errorf("without handlers: got\n%s", got)
 	}
 	for _, task := range w.change(h).Tasks[1:] {
-		if task.Monitor == nil || *task.Monitor {
-			t.Errorf("%s is still watched", task.Resource)
+		if task.Monitor == nil || *task.Monitor != (task.Origin.Application == "other") {
+			t.Errorf("only the remaining application is watched, but: %+v", task)
 		}
 	}
 	w.refused(model.NotFound, "not installed", func(tx *state.Tx) error {
@@ -186,18 +187,15 @@ func TestRepositories(t *testing.T) {
 		_, err := orchestrate.UpdateApplication(tx, w.org, appID, []byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), orchestrate.Trigger{})
 		return err
 	})
-	if got := w.steps(h); got != "apply repos r" {
+	if got := w.steps(h); got != "apply repos shared, apply repos r" {
 		t.Errorf("after an edit: %s", got)
 	}
 	w.finish(h)
 	w.do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.org, h, "debs", orchestrate.Trigger{})
 	})
-	if got := w.steps(h); !strings.HasSuffix(got, "apply packages p, apply repos r") {
+	if got := w.steps(h); !strings.Contains(got, "release packages p, release repos r") {
 		t.Errorf("uninstalled: %s", got)
-	}
-	if got := string(w.change(h).Tasks[5].Want); got != `{"ensure":"absent"}` {
-		t.Errorf("repository r wants %s", got)
 	}
 }
 
@@ -325,12 +323,12 @@ func TestChangedApplicationIsApplied(t *testing.T) {
 		t.Errorf("nothing differs, and files change in their collection only: %s", got)
 	}
 	update(`{"packages":[{"name":"q"}],"users":[]}`, orchestrate.Trigger{})
-	if got := w.steps(h); got != "apply packages q, apply packages p, forget users u" {
+	if got := w.steps(h); got != "release packages p, apply packages q, release users u" {
 		t.Errorf("got %s", got)
 	}
 	w.finish(h)
-	update(`{}`, orchestrate.Trigger{Force: true})
-	if got := w.steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") {
+	update(`{"directories":[]}`, orchestrate.Trigger{Force: true})
+	if got := w.steps(h); !strings.HasPrefix(got, "release directories /d, apply groups g, apply packages q") {
 		t.Errorf("by force: %s", got)
 	}
 }

@@ -239,13 +239,38 @@ func TestSharedResourcesSurviveInAnyOrder(t *testing.T) {
 			w.finish(h)
 			return steps
 		}
-		if got := off(order[0]); got != "" {
+		if got := off(order[0]); got != "apply groups g, apply users u, apply packages p, apply directories /d, apply files /shared, apply services s restart[4]" {
 			t.Errorf("%s went and took along %s", order[0], got)
 		}
-		const all = "apply services s, apply files /shared, apply packages p, forget directories /d, forget users u, forget groups g"
+		const all = "release services s stop, release files /shared, release packages p, release users u, release directories /d, " +
+			"release groups g, release services s restart[1]"
 		if got := off(order[1]); got != all {
 			t.Errorf("the last one took along %s", got)
 		}
+	}
+}
+
+func TestRetryOfUninstallLeavesWhatIsDeclaredAgain(t *testing.T) {
+	w := newWorld(t)
+	w.app(`{"name":"one","packages":[{"name":"p"},{"name":"q"}]}`)
+	w.app(`{"name":"two","packages":[{"name":"p"}]}`)
+	h := w.host("h1", "one")
+	w.do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, w.org, h, "one", orchestrate.Trigger{})
+	})
+	failed := w.change(h).OrderNum
+	w.partly(h, 0)
+	w.do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "two"})
+		return err
+	})
+	w.finish(h)
+	w.do(func(tx *state.Tx) error {
+		_, err := orchestrate.RetryChange(tx, w.org, h, failed, false)
+		return err
+	})
+	if got := w.steps(h); got != "release packages q" {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 		t.Errorf("ssh is stated, off no longer: %s", got)
 	}
 	update(`{"services":[{"name":"ssh"},{"name":"null"}]}`)
-	if got := w.steps(h); got != "apply services ssh, forget services off" {
+	if got := w.steps(h); got != "release services off stop, apply services ssh, release services off" {
 		t.Errorf("ssh is no longer stated, off was removed: %s", got)
 	}
 	w.finish(h)
@@ -59,7 +59,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 	w.do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.org, h, "a", orchestrate.Trigger{})
 	})
-	if got := w.steps(h); got != "apply services null, forget services ssh" && got != "forget services ssh, apply services null" {
+	if got := w.steps(h); got != "release services null stop, release services ssh stop, release services null, release services ssh" {
 		t.Errorf("uninstalled: %s", got)
 	}
 }

@@ -61,13 +61,17 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 }
 
 // Retry plans the unsuccessful tasks of a change again; skipInterrupted leaves out the interrupted one. Files are rendered again.
-// A service is restarted if its files were written before the change failed.
+// A service is restarted if its files were written before the change failed. A resource that is declared again is not released.
 func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	d := Draft{Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")", Contents: map[int][]byte{}, Retries: old.ID}
 	now := map[int]int{} // new orderNum by old
+	_, declared := declarations(r, h.ID, "")
 	for i := range old.Tasks {
 		t := old.Tasks[i]
 		if t.Status == model.TaskOK || skipInterrupted && t.Interrupted {
+			continue
+		}
+		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; ok && t.Verb == VerbRelease {
 			continue
 		}
 		again := resetTask(t, len(d.Tasks))
@@ -87,7 +91,7 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		if hasContent {
 			d.Contents[again.OrderNum] = content
 		}
-		if written {
+		if written && t.Verb != VerbRelease { // the agent knows whether a released service keeps running
 			d.Tasks = append(d.Tasks, restartOf(again, len(d.Tasks)))
 		}
 	}

@@ -70,6 +70,9 @@ func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && 
 // not see, it describes the file with masks instead.
 func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}}
+	if !o.NewMachine {
+		out.Planned = c.Tasks
+	}
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		doc := model.PlanTask{
@@ -105,9 +108,6 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	is, has, err := o.text(o.After, "after", t)
 	if err != nil {
 		return "", "not shown: " + err.Error()
-	}
-	if t.Monitor != nil && !*t.Monitor { // it is removed, although another application declares it
-		is, has = nil, false
 	}
 	diff, note = o.differ(t.Resource, was, is, had, has)
 	if diff == "" && had && has && !t.Secret && bytes.Equal(was, is) {

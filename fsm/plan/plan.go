@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -15,9 +14,12 @@ import (
 const (
 	collectionExecutables = "executables"
 
-	VerbApply  = "apply"
-	verbAct    = "act"
-	verbForget = "forget"
+	VerbApply   = "apply"
+	verbAct     = "act"
+	verbForget  = "forget"
+	VerbRelease = "release"
+
+	actionStop = "stop"
 )
 
 // Draft is a change before it is queued: its tasks, and the rendered contents of files by task.
@@ -137,78 +139,8 @@ func RunHandlers(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
 	return p.draft
 }
 
-// Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false; then its services
-// are stopped and disabled, and its files, packages and repositories removed, except those that another application of the host
-// declares. Users, groups and directories stay on the machine, unwatched.
-func Uninstall(r state.Reader, ctx *model.ContextRow, handlers bool) Draft {
-	p := newPlanner(r, ctx)
-	if p == nil {
-		return Draft{}
-	}
-	p.draft.Description = "Uninstall application " + p.app.Name
-	if handlers {
-		p.handlers("_uninstall")
-	}
-	p.remove(inRemovalOrder(p.app.Document.Resources()), p.declaredElsewhere())
-	return p.draft
-}
-
-// inRemovalOrder sorts resources for removal: each collection before those that it may need, and last what stays on the machine.
-func inRemovalOrder(all []model.Resource) []model.Resource {
-	last := map[string]int{} // by collection
-	for i, r := range all {
-		last[r.Ref().Type] = i
-	}
-	stays := func(r model.Resource) int {
-		if _, want := r.Remove(); want == nil {
-			return 1
-		}
-		return 0
-	}
-	slices.SortStableFunc(all, func(a, b model.Resource) int {
-		return cmp.Or(stays(a)-stays(b), last[b.Ref().Type]-last[a.Ref().Type])
-	})
-	return all
-}
-
 // resourceKey identifies a resource of a machine.
 type resourceKey struct{ collection, resource string }
-
-func keyOf(r model.Resource) resourceKey { return resourceKey{r.Ref().Type, r.Ref().Key} }
-
-// declaredElsewhere returns the resources that other applications of the host declare.
-func (p *planner) declaredElsewhere() map[resourceKey]bool {
-	out := map[resourceKey]bool{}
-	for _, ctx := range state.List[model.ContextRow](p.r, model.ContextsOf(p.host.ID)) {
-		a, ok := state.Get[model.ApplicationRow](p.r, ctx.AppID)
-		if !ok || ctx.ID == p.ctx.ID {
-			continue
-		}
-		for _, r := range a.Document.Resources() {
-			out[keyOf(r)] = true
-		}
-	}
-	return out
-}
-
-// remove plans the removal of resources, except those in kept.
-func (p *planner) remove(resources []model.Resource, kept map[resourceKey]bool) {
-	for _, r := range resources {
-		if kept[keyOf(r)] {
-			continue
-		}
-		if s, ok := r.(*model.Service); ok {
-			r = serviceOn(p.ctx, s)
-		}
-		title, want := r.Remove()
-		t := p.task(r.Ref(), verbForget, title)
-		if want != nil {
-			t.Verb, t.Want = VerbApply, model.ToJSON(want)
-		}
-		t.Monitor = new(bool)
-		p.add(t)
-	}
-}
 
 // task returns a new task for the current application.
 func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {

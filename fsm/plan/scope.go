@@ -255,7 +255,7 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 	is := Apply(r, ctx)
 	if s.Write.Force {
-		return is
+		return difference(r, ctx, &was.Document, Draft{}, is)
 	}
 	return difference(r, ctx, &was.Document, Apply(s.before, ctx), is)
 }
@@ -268,21 +268,29 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 	for i := range before.Tasks {
 		was[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
-	out := Draft{Description: is.Description, Contents: map[int][]byte{}, Secrets: is.Secrets}
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	out := &p.draft
+	out.Description, out.Secrets = is.Description, is.Secrets
+	removal := p.beginRemoval(p.dropped(doc), false)
 	now := map[int]int{}
 	for i, t := range is.Tasks {
 		key := doneKey(&t)
 		old, ok := was[key]
-		delete(was, key)
 		t.Restart = slices.Clone(t.Restart)
 		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
 		same := ok && bytes.Equal(old.Want, t.Want) && old.Content == t.Content && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
 		same = same && (!t.Secret && !old.Secret || before.templates[key] == is.templates[key])
-		if same && len(t.Restart) == 0 {
-			continue
-		}
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
+		}
+		if t.Collection == model.TypeServices && mayRun(serviceOn(ctx, p.app.Document.Service(t.Origin.Name))) {
+			t.Restart = append(t.Restart, removal.files...)
+		}
+		if same && len(t.Restart) == 0 {
+			continue
 		}
 		now[i], t.OrderNum = len(out.Tasks), len(out.Tasks)
 		out.Tasks = append(out.Tasks, t)
@@ -290,23 +298,8 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 			out.Contents[t.OrderNum] = c
 		}
 	}
-	p := newPlanner(r, ctx)
-	kept := p.declaredElsewhere()
-	for _, res := range p.app.Document.Resources() {
-		kept[keyOf(res)] = true
-	}
-	var removed []model.Resource
-	for _, old := range slices.Backward(before.Tasks) { // remove services before their files and packages
-		if _, left := was[doneKey(&old)]; left {
-			removed = append(removed, doc.Resource(old.Origin.Type, old.Origin.Name))
-		}
-	}
-	p.remove(removed, kept)
-	for _, t := range p.draft.Tasks {
-		t.OrderNum = len(out.Tasks)
-		out.Tasks = append(out.Tasks, t)
-	}
-	return out
+	removal.finish()
+	return p.draft
 }
 
 // HandlerKeys returns the keys for which the host's applications have handlers.

@@ -10,6 +10,7 @@ import (
 	"path"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -18,7 +19,9 @@ import (
 type System interface {
 	posix.System
 	posix.Setter
-	Lstat(name string) (sys.Info, error)
+	dpkg.System
+	Users() ([]sys.User, error)
+	Digest(ctx context.Context, name string) (string, error)
 	Mkdir(name string, a sys.Attr) error
 	MkdirAll(name string) error
 	Remove(name string) error
@@ -30,10 +33,13 @@ type Options struct{}
 
 // Collection implements resource.Collection and resource.Watcher. It never removes a directory that is not
 // empty.
-type Collection struct{ sys System }
+type Collection struct {
+	sys      System
+	packages *dpkg.Database
+}
 
 // New returns the collection for a machine.
-func New(s System, _ Options) *Collection { return &Collection{sys: s} }
+func New(s System, _ Options) *Collection { return &Collection{sys: s, packages: dpkg.New(s)} }
 
 // Name returns "directories".
 func (c *Collection) Name() string { return "directories" }

@@ -14,6 +14,7 @@ import (
 	"path"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/dpkg"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -22,7 +23,9 @@ import (
 type System interface {
 	posix.System
 	posix.Setter
-	Lstat(name string) (sys.Info, error)
+	dpkg.System
+	Readlink(name string) (string, sys.Info, error)
+	Symlink(target, name string, a sys.Attr) error
 	Digest(ctx context.Context, name string) (string, error)
 	WriteFile(name string, content []byte, a sys.Attr) error
 	MkdirAll(name string) error
@@ -48,10 +51,11 @@ type Collection struct {
 	sys         System
 	privateDirs []string
 	contents    func(digest string) ([]byte, error)
+	packages    *dpkg.Database
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection { return &Collection{s, o.Private, o.Contents} }
+func New(s System, o Options) *Collection { return &Collection{s, o.Private, o.Contents, dpkg.New(s)} }
 
 // Name returns "files".
 func (c *Collection) Name() string { return "files" }

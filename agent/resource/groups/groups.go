@@ -17,6 +17,8 @@ import (
 // System is the part of the machine that the collection uses.
 type System interface {
 	Confined() bool
+	Lstat(name string) (sys.Info, error)
+	Users() ([]sys.User, error)
 	Groups() ([]sys.Group, error)
 	LockAccounts(ctx context.Context) (func(), error)
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"strings"
 	"time"
@@ -20,21 +19,13 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/aptsource"
 )
 
 // System is the part of the machine that the collection uses.
-type System interface {
-	apt.Runner
-	Confined() bool
-	Lstat(name string) (sys.Info, error)
-	Open(name string) (*os.File, error)
-	WriteFile(name string, content []byte, a sys.Attr) error
-	MkdirAll(name string) error
-	Remove(name string) error
-	Watch(ctx context.Context, names []string, changed func(name string)) error
-}
+type System = files.System
 
 // Options configures New.
 type Options struct {

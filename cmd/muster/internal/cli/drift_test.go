@@ -28,6 +28,10 @@ func (machineFiles) Sensor(context.Context, string, string, string) (json.RawMes
 	return nil, model.Errorf(model.NotFound, "no sensors")
 }
 
+func (machineFiles) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
+	return make([]api.Prediction, len(tasks)), nil
+}
+
 // drifts records what the agent of web1 reports about a resource of the application web.
 func (sh *shell) drifts(collection, name, expected, observed string) {
 	sh.t.Helper()

@@ -38,7 +38,14 @@ func hostCommands() []command {
 		{use: "clone HOST", short: "Copy one; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
 		{use: "install HOST APPLICATION", short: "Install an application on a host", route: "host.applications.create", extra: 1, waits: waitsForHost, request: attach("application"),
 			flags: fileFlag("document of the context (settings, services) in JSON or YAML")},
-		{use: "uninstall HOST APPLICATION", short: "Uninstall an application from a host", route: "host.applications.delete", waits: waitsForHost},
+		{use: "uninstall HOST APPLICATION", short: "Uninstall an application from a host", route: "host.applications.delete", waits: waitsForHost,
+			flags: func(f *pflag.FlagSet) {
+				f.Bool("purge", false, "also remove packages and files and stop services that were there before, and delete the packages' configuration")
+			},
+			long: "Uninstall an application, and put back what the agent found before it: what the application added is removed, and what it\n" +
+				"changed is restored. Packages that were there, data in directories, and what other applications declare stay.\n" +
+				"--dry-run asks the machine, and lists what would be removed, what would be restored and what would stay.",
+			example: "  muster host uninstall web1 shop --dry-run\n  muster host uninstall web1 shop --wait\n  muster host uninstall web1 shop --purge --dry-run"},
 		{use: "run HOST APPLICATION HANDLER", short: "Run a handler of an application", route: "host.applications.handler.run", waits: waitsForHost},
 		{use: "update-file HOST APPLICATION FILE", short: "Write a file to the host again", route: "host.applications.files.update", waits: waitsForHost},
 		{use: "restart-service HOST APPLICATION SERVICE", short: "Restart a service", route: "host.applications.services.restart", waits: waitsForHost},

@@ -57,6 +57,9 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 				writePlanTask(b, &t)
 			}
 		}
+		if h.Warning != "" {
+			fmt.Fprintf(b, "  warning: %s\n", oneLine(h.Warning))
+		}
 	}
 	if p.LeftOut > 0 {
 		fmt.Fprintf(b, "\nand %d more hosts\n", p.LeftOut)
@@ -70,6 +73,9 @@ func writePlanTask(b *strings.Builder, t *model.PlanTask) {
 	fmt.Fprintf(b, "  %d. %s\n", t.OrderNum, oneLine(t.Description))
 	if t.Error != "" {
 		fmt.Fprintf(b, "     would fail: %s\n", oneLine(t.Error))
+	}
+	if t.Effect != "" {
+		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(t.Effect+": "+t.Detail, ": ")))
 	}
 	if t.Drift != "" {
 		fmt.Fprintf(b, "     on the machine: %s\n", oneLine(t.Drift))

@@ -97,3 +97,27 @@ func (a agentAPI) Sensor(ctx context.Context, hostID, collection, name string) (
 	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectSensor, Collection: collection, Name: name})
 	return out.Value, err
 }
+
+// Preview implements api.Agents.
+func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task) ([]api.Prediction, error) {
+	steps := make([]wire.Step, len(tasks))
+	for i, t := range tasks {
+		steps[i] = wire.Step{
+			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Action: t.Action, Want: t.Want, Restart: t.Restart, Purge: t.Purge,
+		}
+	}
+	data, err := wire.Compress(steps)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectPreview, Steps: data, Limit: wire.MaxPreview})
+	if err != nil {
+		return nil, err
+	}
+	all, err := wire.Decompress[wire.Prediction](answer.Part, len(steps))
+	out := make([]api.Prediction, len(all))
+	for i, p := range all {
+		out[i] = api.Prediction(p)
+	}
+	return out, err
+}

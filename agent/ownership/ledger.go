@@ -1,0 +1,270 @@
+// Package ownership records what the agent found before it managed a resource, and plans how to put that back. DESIGN.md explains the
+// rules.
+package ownership
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Files in the ledger's directory. All others are copies, named by their digests.
+const (
+	recordsFile = "records"
+	tempFile    = "new"
+)
+
+// key identifies a resource.
+type key struct {
+	Collection string `json:"collection"`
+	ID         string `json:"id"`
+}
+
+func keyOf(collection, id string) key {
+	if collection == "services" {
+		id = strings.TrimSuffix(id, ".service")
+	}
+	return key{collection, id}
+}
+
+// record is one line of the file. A later line for the same resource replaces it.
+type record struct {
+	key
+	resource.History
+	Order string `json:"order"` // that made the record
+	// Undeclared marks what no application declares: a parent directory, or what was in use when it was released.
+	Undeclared bool `json:"undeclared,omitempty"`
+}
+
+// Ledger keeps records and copies in a directory. One goroutine may change it while others read.
+type Ledger struct {
+	dir      string
+	pending  []key    // records that are not in the file yet
+	unsynced []string // copies that are not on disk yet
+	rewrite  bool     // the file has lines that no longer count, or a torn end
+	missing  bool     // there is no file yet
+	garbage  bool     // there may be copies without a record
+
+	mu      sync.Mutex
+	records map[key]*record
+}
+
+// Open reads a ledger; its directory is created with the first record. Damaged records are logged and ignored, so their resources stay on the machine.
+func Open(dir string, log *slog.Logger) (*Ledger, error) {
+	l := &Ledger{dir: dir, records: map[key]*record{}, garbage: true}
+	data, err := os.ReadFile(l.path(recordsFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		err, l.missing = nil, true
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the original state of resources: %w", err)
+	}
+	for line := range bytes.Lines(data) {
+		r, ok := decode(line)
+		if !ok {
+			log.Warn("ignored an incomplete or damaged record of the original state of a resource", "file", l.path(recordsFile))
+			l.rewrite = true
+			continue
+		}
+		l.records[r.key] = r
+	}
+	return l, nil
+}
+
+func (l *Ledger) path(name string) string { return filepath.Join(l.dir, name) }
+
+// appendLine appends the CRC-32 of a record's JSON, and the JSON.
+func appendLine(to, body []byte) []byte {
+	return fmt.Appendf(to, "%08x %s\n", crc32.ChecksumIEEE(body), body)
+}
+
+func decode(line []byte) (*record, bool) {
+	_, body, _ := bytes.Cut(bytes.TrimSuffix(line, []byte("\n")), []byte(" "))
+	r := &record{}
+	return r, bytes.Equal(appendLine(nil, body), line) && json.Unmarshal(body, r) == nil
+}
+
+func (l *Ledger) get(k key) (record, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if r := l.records[k]; r != nil {
+		return *r, true
+	}
+	return record{key: k}, false
+}
+
+func (l *Ledger) put(r record) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.records[r.key], l.pending = &r, append(l.pending, r.key)
+}
+
+func (l *Ledger) delete(k key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.records[k] != nil {
+		delete(l.records, k)
+		l.rewrite, l.garbage = true, true
+	}
+}
+
+// list returns the sorted ids of a collection's records.
+func (l *Ledger) list(collection string) (ids []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for k := range l.records {
+		if k.Collection == collection {
+			ids = append(ids, k.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// Keep implements resource.Copies. The copy is on disk after the next Sync.
+func (l *Ledger) Keep(content io.Reader) (string, error) {
+	if err := os.MkdirAll(l.dir, 0o700); err != nil {
+		return "", err
+	}
+	f, err := os.OpenFile(l.path(tempFile), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return "", err
+	}
+	defer os.Remove(f.Name())
+	sum := sha256.New()
+	_, err = io.Copy(io.MultiWriter(f, sum), content)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", err
+	}
+	digest := hex.EncodeToString(sum.Sum(nil))
+	l.unsynced, l.garbage = append(l.unsynced, digest), true
+	if _, err := l.Copy(digest); err == nil { // a power failure must not damage the copy of another record
+		return digest, nil
+	}
+	return digest, os.Rename(f.Name(), l.path(digest))
+}
+
+// Copy implements resource.Copies.
+func (l *Ledger) Copy(digest string) ([]byte, error) {
+	if err := wire.CheckDigest(digest); err != nil {
+		return nil, err
+	}
+	data, err := os.ReadFile(l.path(digest))
+	if err == nil && wire.Digest(data) != digest {
+		err = fmt.Errorf("%s is damaged", l.path(digest))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the copy of the original: %w", err)
+	}
+	return data, nil
+}
+
+// Sync writes what has changed: first the copies, then the records that name them. It may be repeated after an error.
+func (l *Ledger) Sync() error {
+	if len(l.pending) == 0 && !l.rewrite {
+		return nil
+	}
+	l.rewrite, l.missing = l.rewrite || l.missing, false
+	err := errors.Join(os.MkdirAll(l.dir, 0o700), l.syncCopies())
+	if err == nil {
+		err = l.writeRecords()
+	}
+	if l.rewrite = err != nil; err != nil {
+		return fmt.Errorf("record the original state of resources: %w", err)
+	}
+	l.pending, l.unsynced = nil, nil
+	return nil
+}
+
+// manyCopies is the number of copies from which one sync of the file system is faster than one for each.
+const manyCopies = 100
+
+func (l *Ledger) syncCopies() error {
+	if len(l.unsynced) == 0 {
+		return nil
+	}
+	if len(l.unsynced) >= manyCopies {
+		return flush(l.dir, unix.Syncfs)
+	}
+	for _, digest := range l.unsynced {
+		if err := flush(l.path(digest), unix.Fsync); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return flush(l.dir, unix.Fsync)
+}
+
+func flush(name string, sync func(fd int) error) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(sync(int(f.Fd())), f.Close())
+}
+
+// writeRecords appends the pending records, or replaces the file.
+func (l *Ledger) writeRecords() error {
+	keys, name, mode := l.pending, recordsFile, os.O_APPEND
+	if l.rewrite {
+		keys, name, mode = nil, tempFile, os.O_CREATE|os.O_TRUNC
+		for k := range l.records {
+			keys = append(keys, k)
+		}
+	}
+	var data []byte
+	for _, k := range keys {
+		body, err := json.Marshal(l.records[k])
+		if err != nil {
+			return err
+		}
+		data = appendLine(data, body)
+	}
+	f, err := os.OpenFile(l.path(name), os.O_WRONLY|mode, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || !l.rewrite {
+		return err
+	}
+	if err := os.Rename(f.Name(), l.path(recordsFile)); err != nil {
+		return err
+	}
+	return errors.Join(flush(l.dir, unix.Fsync), flush(filepath.Dir(l.dir), unix.Fsync))
+}
+
+// Collect deletes the copies that no record names. Call it after Sync.
+func (l *Ledger) Collect() error {
+	if !l.garbage || l.missing {
+		return nil
+	}
+	keep := map[string]bool{recordsFile: true}
+	for _, r := range l.records {
+		keep[r.Copy] = true
+	}
+	entries, err := os.ReadDir(l.dir)
+	for _, e := range entries {
+		if !keep[e.Name()] {
+			err = errors.Join(err, os.Remove(l.path(e.Name())))
+		}
+	}
+	l.garbage, l.unsynced = err != nil, nil
+	return err
+}

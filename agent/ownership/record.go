@@ -1,0 +1,228 @@
+package ownership
+
+import (
+	"context"
+	"encoding/json"
+	"path"
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Collections whose resources also come into being with other resources.
+const (
+	directories = "directories"
+	packages    = "packages"
+)
+
+// Change records and releases the resources of one order or dry run. It is not safe for concurrent use.
+type Change struct {
+	ledger      *Ledger
+	collections map[string]resource.Collection
+	order       string
+	steps       []*wire.Step
+
+	journaled int          // last step that had begun before the agent was started again, or -1
+	first     map[key]int  // first step of each resource that this order records
+	dirs      map[key]bool // parent directories that were examined; true if this order makes them
+
+	releases map[key]int   // step that releases a resource or a parent directory
+	parents  map[int][]key // parent directories by that step, the deepest first
+	effects  map[key]resource.Effect
+	unwanted map[string][]string // ids by collection
+	inUse    map[key]bool
+	once     map[string]func() (any, error)
+}
+
+// Change returns the Change for the steps of an order. The order of a dry run is "".
+func (l *Ledger) Change(collections map[string]resource.Collection, order string, steps []*wire.Step) *Change {
+	c := &Change{
+		ledger: l, collections: collections, order: order, steps: steps, first: map[key]int{}, dirs: map[key]bool{},
+		releases: map[key]int{}, parents: map[int][]key{}, effects: map[key]resource.Effect{}, inUse: map[key]bool{},
+		unwanted: map[string][]string{}, once: map[string]func() (any, error){},
+	}
+	c.indexReleases()
+	return c
+}
+
+func (c *Change) key(step int) key { return keyOf(c.steps[step].Collection, c.steps[step].Resource) }
+
+// manages reports whether a step applies a resource for an application, and its collection can restore it.
+func (c *Change) manages(s *wire.Step) bool {
+	_, ok := c.collections[s.Collection].(resource.Restorer)
+	return ok && s.Verb == wire.VerbApply && s.Monitor != nil && *s.Monitor && s.Fail == ""
+}
+
+// observe describes a resource as it is now.
+func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (resource.Original, error) {
+	restorer, ok := c.collections[k.Collection].(resource.Restorer)
+	if !ok {
+		return resource.Original{}, resource.ErrUnavailable
+	}
+	return restorer.Record(ctx, k.ID, want, c.ledger)
+}
+
+// Begin records all resources of the order that have no record, since one step may change the resource of another. journaled is the last
+// step that an earlier run of the order began, or -1.
+func (c *Change) Begin(ctx context.Context, journaled int) {
+	c.journaled = journaled
+	for i, s := range c.steps {
+		if !c.manages(s) {
+			continue
+		}
+		r, known := c.ledger.get(c.key(i))
+		if _, again := c.first[r.key]; again {
+			continue
+		}
+		if !known || r.Order == c.order {
+			c.first[r.key] = i
+		}
+		switch {
+		case !known:
+			_ = c.record(ctx, i, "") // Reach tries again, and returns the error
+		case r.Undeclared:
+			r.Undeclared = false
+			c.ledger.put(r)
+		case r.Order == c.order:
+			c.recordParents(ctx, r.Dir)
+		}
+	}
+}
+
+// record records the resource of a step, or updates what this order has recorded: a resource may have appeared, for instance with the
+// package pkg, and a content may have been edited. It does nothing once the agent may have changed the resource.
+func (c *Change) record(ctx context.Context, step int, pkg string) error {
+	r, known := c.ledger.get(c.key(step))
+	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || r.Exists && r.Copy == "" {
+		return nil
+	}
+	now, err := c.observe(ctx, r.key, c.steps[step].Want)
+	if err != nil || known && reflect.DeepEqual(now, r.Original) {
+		return err
+	}
+	if now.Exists && !r.Exists {
+		r.Package = pkg
+	}
+	r.Original, r.Added, r.Order, r.Stated = now, r.Added || !now.Exists, c.order, stated(r.Stated, c.steps[step].Want)
+	c.ledger.put(r)
+	c.recordParents(ctx, r.Dir)
+	return nil
+}
+
+// recordParents records a directory and those above it, as far as they are missing.
+func (c *Change) recordParents(ctx context.Context, dir string) {
+	for ; len(dir) > 1; dir = path.Dir(dir) {
+		r, known := c.ledger.get(key{directories, dir})
+		if _, seen := c.dirs[r.key]; seen {
+			return
+		}
+		if c.dirs[r.key] = known && r.Order == c.order; known {
+			continue
+		}
+		var err error
+		if r.Original, err = c.observe(ctx, r.key, nil); err != nil || r.Exists {
+			return
+		}
+		r.Added, r.Undeclared, r.Order, c.dirs[r.key] = true, true, c.order, true
+		c.ledger.put(r)
+	}
+}
+
+// stated returns names with the attributes of want added.
+func stated(names []string, want json.RawMessage) []string {
+	var attributes map[string]json.RawMessage
+	_ = json.Unmarshal(want, &attributes) // the collection refuses an invalid want
+	for name := range attributes {
+		if name != "ensure" && !slices.Contains(names, name) {
+			names = append(slices.Clip(names), name)
+		}
+	}
+	return names
+}
+
+// Records reports whether the order makes the record of a step's resource.
+func (c *Change) Records(step int) bool {
+	first, ok := c.first[c.key(step)]
+	return ok && first == step
+}
+
+// Reach brings the record up to date when a step's turn has come. After an error the step must not run.
+func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
+
+// BeforeApply notes that a step is going to change its resource. Call Ledger.Sync before it does.
+func (c *Change) BeforeApply(ctx context.Context, step int) {
+	if r, ok := c.ledger.get(c.key(step)); ok {
+		if all := stated(r.Stated, c.steps[step].Want); len(all) > len(r.Stated) {
+			r.Stated = all
+			c.ledger.put(r)
+		}
+	}
+	c.recordAppeared(ctx, step, "")
+}
+
+// AfterApply records the resources that the package of a step has brought.
+func (c *Change) AfterApply(ctx context.Context, step int) {
+	c.recordAppeared(ctx, step, c.steps[step].Resource)
+}
+
+// recordAppeared examines the missing resources of later steps, before and after a step that installs a package.
+func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
+	if c.steps[step].Collection != packages {
+		return
+	}
+	for k, first := range c.first {
+		if r, _ := c.ledger.get(k); first > step && !r.Exists && k.Collection != packages {
+			_ = c.record(ctx, first, pkg) // Reach tries again
+		}
+	}
+	for k, made := range c.dirs {
+		if r, _ := c.ledger.get(k); made && r.Undeclared && !r.Exists {
+			if now, err := c.observe(ctx, k, nil); err == nil && now.Exists {
+				r.Original, r.Package = now, pkg
+				c.ledger.put(r)
+			}
+		}
+	}
+}
+
+// End deletes the records of released resources, and of those on which a failed order had no effect: what somebody puts there later is
+// not the agent's. results has all steps.
+func (c *Change) End(ctx context.Context, results []wire.StepResult) {
+	for k, step := range c.first {
+		if results[step].Status == wire.StatusOK {
+			continue
+		}
+		if results[step].Status == wire.StatusSkipped {
+			_ = c.record(ctx, step, "") // the same error follows
+		}
+		r, _ := c.ledger.get(k)
+		now, err := c.observe(ctx, k, c.steps[step].Want)
+		untouched := err == nil && reflect.DeepEqual(now, r.Original) || err != nil && results[step].Status == wire.StatusSkipped
+		if untouched && !(r.Added && r.Exists) {
+			c.ledger.delete(k)
+		}
+	}
+	for k, step := range c.releases {
+		r, known := c.ledger.get(k)
+		switch {
+		case !known || results[step].Status != wire.StatusOK:
+		case k != c.key(step):
+			c.dirs[k] = true
+		case r.Added && (c.inUse[k] || k.Collection == directories): // a later step may have made the directory again
+			r.Undeclared, r.Stated = true, nil
+			c.ledger.put(r)
+			c.dirs[k] = k.Collection == directories
+		default:
+			c.ledger.delete(k)
+		}
+	}
+	for k, examine := range c.dirs {
+		if r, _ := c.ledger.get(k); examine && r.Undeclared {
+			if now, err := c.observe(ctx, k, nil); err != nil || !now.Exists {
+				c.ledger.delete(k)
+			}
+		}
+	}
+}

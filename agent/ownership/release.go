@@ -1,0 +1,140 @@
+package ownership
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// indexReleases finds the steps that release resources. A parent directory that the agent made goes with the last of them below it.
+func (c *Change) indexReleases() {
+	for i, s := range c.steps {
+		if s.Verb == wire.VerbRelease && s.Action == "" {
+			r, _ := c.ledger.get(c.key(i))
+			if c.releases[r.key] = i; r.Added || s.Purge {
+				c.unwanted[s.Collection] = append(c.unwanted[s.Collection], r.ID)
+			}
+		}
+	}
+	for i, s := range slices.Backward(c.steps) {
+		if s.Verb != wire.VerbRelease {
+			continue
+		}
+		r, _ := c.ledger.get(c.key(i))
+		for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
+			parent, _ := c.ledger.get(key{directories, dir})
+			if _, taken := c.releases[parent.key]; parent.Undeclared && !taken {
+				c.releases[parent.key], c.parents[i] = i, append(c.parents[i], parent.key)
+			}
+		}
+	}
+}
+
+// Release plans a step that releases a resource, from the machine as it is now. It changes nothing.
+func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
+	k := c.key(step)
+	p, err := c.plan(ctx, k, step)
+	if err != nil {
+		return p, err
+	}
+	plans, also := []resource.Plan{p}, p.Also
+	for _, parent := range c.parents[step] {
+		if !p.Effect.Gone() {
+			c.effects[parent] = resource.Stays
+		} else if up, err := c.plan(ctx, parent, step); err == nil && up.Effect == resource.Removed {
+			plans, also = append(plans, up), append(also, parent.ID+"/")
+		}
+	}
+	if len(also) > 0 {
+		p.Detail = strings.TrimPrefix(p.Detail+", with "+strings.Join(also, ", "), ", ")
+	}
+	if plans = slices.DeleteFunc(plans, func(p resource.Plan) bool { return p.Do == nil }); len(plans) == 0 {
+		return p, nil
+	}
+	p.Do = func(ctx context.Context) error {
+		for _, p := range plans {
+			if err := p.Do(c.WithPeers(ctx, k.Collection)); err != nil {
+				c.effects[k] = resource.Stays
+				return err
+			}
+		}
+		return nil
+	}
+	return p, nil
+}
+
+// plan asks the collection what happens to the resource of a step, or to one of its parents.
+func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, error) {
+	c.effects[k] = resource.Stays // also ends a cycle of questions
+	s := c.steps[step]
+	r, known := c.ledger.get(k)
+	restorer, ok := c.collections[k.Collection].(resource.Restorer)
+	if !ok || !known && !s.Purge {
+		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
+	}
+	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
+		History: r.History, Purge: s.Purge, Stop: s.Action == wire.ActionStop, Copies: c.ledger, Change: c,
+	})
+	if err == nil {
+		c.effects[k], c.inUse[k] = p.Effect, p.InUse
+		for _, id := range p.Also {
+			c.effects[keyOf(k.Collection, id)] = resource.Removed
+		}
+	}
+	return p, err
+}
+
+// WithPeers returns a context that has the resource.Peers of a collection.
+func (c *Change) WithPeers(ctx context.Context, collection string) context.Context {
+	return resource.WithPeers(ctx, func() resource.Peers {
+		return resource.Peers{Removed: c.Unwanted(collection), Declared: c.Recorded(collection)}
+	})
+}
+
+// Effect implements resource.Change.
+func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
+	k := keyOf(collection, id)
+	step, ok := c.releases[k]
+	if !ok && collection == packages { // it may go with another one
+		for _, other := range c.Unwanted(packages) {
+			c.Effect(ctx, packages, other)
+		}
+	}
+	if ok && c.effects[k] == "" {
+		_, _ = c.plan(ctx, k, step) // the resource stays, and its own step reports the error
+	}
+	return cmp.Or(c.effects[k], resource.Stays)
+}
+
+// Unwanted implements resource.Change.
+func (c *Change) Unwanted(collection string) []string { return c.unwanted[collection] }
+
+// Recorded implements resource.Change.
+func (c *Change) Recorded(collection string) []string { return c.ledger.list(collection) }
+
+// Wanted implements resource.Change.
+func (c *Change) Wanted(collection, id, attribute string) string {
+	var want map[string]any
+	for _, s := range c.steps {
+		if s.Resource == id && s.Collection == collection && s.Verb == wire.VerbApply {
+			_ = json.Unmarshal(s.Want, &want) // the collection refuses an invalid want
+		}
+	}
+	text, _ := want[attribute].(string)
+	return text
+}
+
+// Once implements resource.Change.
+func (c *Change) Once(name string, compute func() (any, error)) (any, error) {
+	if c.once[name] == nil {
+		c.once[name] = sync.OnceValues(compute)
+	}
+	return c.once[name]()
+}

@@ -1,0 +1,146 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/ownership"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// maxReleaseTexts limits the releases of an order that fail without ending it, and those that report why their resource stays.
+const maxReleaseTexts = 50
+
+// guard calls collections with a timeout, and turns a panic into an error.
+func (ex *execution) guard(ctx context.Context, f func(ctx context.Context)) {
+	_ = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "record", func(ctx context.Context) error { // a panic is logged
+		f(ctx)
+		return nil
+	})
+}
+
+func (ex *execution) newChange() *ownership.Change {
+	steps := make([]*wire.Step, len(ex.steps))
+	for i := range ex.steps {
+		steps[i] = &ex.steps[i].Step
+	}
+	return ex.a.ledger.Change(ex.a.collections, ex.order.ID, steps)
+}
+
+// recordOriginals records the resources that the order is the first to manage. They are on disk before a step begins.
+func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
+	journaled := -1
+	if p.Begun != nil {
+		journaled = p.Begun.Step
+	}
+	for i := range p.Ended {
+		journaled = max(journaled, i)
+	}
+	ex.owned = ex.newChange()
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.Begin(ctx, journaled) })
+}
+
+// saveOriginals brings the records up to date when all steps have ended.
+func (ex *execution) saveOriginals(ctx context.Context) error {
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) })
+	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
+		return err
+	}
+	if err := ex.a.ledger.Collect(); err != nil {
+		ex.a.log.Warn("could not delete copies of original files", "error", err)
+	}
+	return nil
+}
+
+// endsOrder reports whether the steps after a result are skipped. A resource that cannot be restored does not keep the others from it.
+func (ex *execution) endsOrder(r wire.StepResult) bool {
+	if r.Status != wire.StatusError || ex.steps == nil || ex.expired {
+		return r.Status != wire.StatusOK
+	}
+	ex.failures++
+	s := ex.steps[r.Step]
+	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
+}
+
+// release puts back what the agent found. It restarts a service that keeps running if its files changed. After a crash the step is planned
+// again.
+func (ex *execution) release(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
+	var p resource.Plan
+	err := call.guard(ctx, "restore", func(ctx context.Context) (err error) {
+		p, err = ex.owned.Release(ctx, s.num)
+		return err
+	})
+	r.Changed = begun != nil
+	if err == nil && p.Do != nil {
+		if err := ex.begin(ctx, s, nil); err != nil {
+			return err
+		}
+		err = call.guard(ctx, "restore", p.Do)
+		r.Changed = r.Changed || err == nil
+	}
+	if err != nil {
+		fail(r, err)
+		return nil
+	}
+	if p.InUse && ex.remarks < maxReleaseTexts {
+		ex.remarks++
+		r.Output = asJSON(resource.Output{Stdout: "stays: " + p.Detail}, r)
+	}
+	if !p.Running || !ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource)) {
+		return nil
+	}
+	return ex.restart(ctx, call, s, begun, stepNote{Restarting: begun != nil}, r)
+}
+
+// answerPreview predicts the steps of a dry run, with the code that would run them.
+func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
+	steps, err := wire.Decompress[wire.Step](q.Steps, maxSteps)
+	if err != nil {
+		return errorAnswer(err)
+	}
+	var part []byte
+	err = caller{log: a.log, limit: limit}.guard(ctx, "preview", func(ctx context.Context) error {
+		out, err := a.predict(ctx, steps)
+		if err == nil {
+			part, err = wire.Compress(out)
+		}
+		return err
+	})
+	if err != nil {
+		return errorAnswer(err)
+	}
+	return wire.Answer{Part: part}
+}
+
+func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Prediction, error) {
+	list := make([]*wire.Step, len(steps))
+	for i := range steps {
+		list[i] = &steps[i]
+	}
+	change, out, changes := a.ledger.Change(a.collections, "", list), make([]wire.Prediction, len(steps)), map[int]bool{}
+	for i, s := range steps {
+		var p resource.Plan
+		c, err := a.collection(s.Collection)
+		if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
+			err = previewer.Preview(change.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+		} else if err == nil && s.Verb == wire.VerbRelease {
+			p, err = change.Release(ctx, i)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case err != nil:
+			out[i].Error = fmt.Sprintf("%.1000s", err)
+			continue
+		case p.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return changes[n] }):
+			p.Detail = strings.TrimPrefix(p.Detail+"; restarted, since its files change", "; ")
+		}
+		out[i], changes[i] = wire.Prediction{Effect: string(p.Effect), Detail: p.Detail}, p.Do != nil
+	}
+	return out, nil
+}

@@ -1,0 +1,244 @@
+// Package dpkg finds the packages that files and directories belong to. It reads dpkg's database itself, since a program for each of
+// 10,000 files would take minutes. On a machine without dpkg nothing belongs to a package.
+package dpkg
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// System is the part of the machine that the package uses.
+type System interface {
+	apt.Runner
+	Confined() bool
+	Lstat(name string) (sys.Info, error)
+	Open(name string) (*os.File, error)
+	ReadDir(name string) ([]string, error)
+}
+
+const (
+	statusFile = "/var/lib/dpkg/status"
+	infoDir    = "/var/lib/dpkg/info"
+)
+
+// File is a file or directory of a package.
+type File struct {
+	Package  string // with ":arch" if dpkg needs that
+	Path     string // as the package names it
+	MD5      string // of the package's version; "" if unknown
+	Conffile bool
+}
+
+// Removed reports whether a change removes the package.
+func (f File) Removed(ctx context.Context, c resource.Change) bool {
+	name, _, _ := strings.Cut(f.Package, ":")
+	return c.Effect(ctx, "packages", name).Gone() || c.Effect(ctx, "packages", f.Package).Gone()
+}
+
+// Database is dpkg's database. It is safe for concurrent use.
+type Database struct {
+	sys System
+
+	mu        sync.Mutex
+	status    sys.Info // of the file from which conffiles was read
+	conffiles map[string]File
+}
+
+// New returns the database of a machine.
+func New(s System) *Database { return &Database{sys: s} }
+
+// lines calls f with each line of a file. A missing file has none.
+func (d *Database) lines(name string, f func(line string)) error {
+	file, err := d.sys.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer file.Close()
+	s := bufio.NewScanner(file)
+	for s.Buffer(nil, 1<<20); s.Scan(); {
+		f(s.Text())
+	}
+	return s.Err()
+}
+
+// Conffile returns the configuration file at a path, or the zero File. Those of a removed package count until it is purged: dpkg does not
+// write them again when the package returns.
+func (d *Database) Conffile(name string) (File, error) {
+	status, err := d.sys.Lstat(statusFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return File{}, nil
+	} else if err != nil {
+		return File{}, err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if status != d.status {
+		all := map[string]File{}
+		if err := d.lines(statusFile, statusParser(all)); err != nil {
+			return File{}, err
+		}
+		d.status, d.conffiles = status, all
+	}
+	return d.conffiles[name], nil
+}
+
+// statusParser returns a function that takes the lines of the status file and adds their configuration files to all.
+func statusParser(all map[string]File) func(line string) {
+	var pkg, field string
+	return func(line string) {
+		if !strings.HasPrefix(line, " ") {
+			var value string
+			if field, value, _ = strings.Cut(line, ":"); field == "Package" {
+				pkg = strings.TrimSpace(value)
+			}
+			return
+		}
+		// A flag such as "obsolete" after the digest says that the package no longer has the file.
+		if at := strings.LastIndexByte(line, ' '); field == "Conffiles" && at > 1 && len(line[at+1:]) == 32 {
+			all[line[1:at]] = File{Package: pkg, Path: line[1:at], MD5: line[at+1:], Conffile: true}
+		}
+	}
+}
+
+// merged returns the place of a path on a machine whose /bin, /sbin and /lib are links into /usr.
+func merged(name string) string {
+	for _, dir := range []string{"/bin/", "/sbin/", "/lib/", "/lib64/"} {
+		if strings.HasPrefix(name, dir) {
+			return "/usr" + name
+		}
+	}
+	return name
+}
+
+// Owners returns the packages that have a path which a change releases. It reads their lists once for each change.
+func (d *Database) Owners(c resource.Change, name string) ([]File, error) {
+	all, err := c.Once("dpkg", func() (any, error) {
+		return d.owners(slices.Concat(c.Recorded("files"), c.Recorded("directories"), c.Unwanted("files"), c.Unwanted("directories")))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("find its package: %w", err)
+	}
+	return all.(map[string][]File)[merged(name)], nil
+}
+
+func (d *Database) owners(paths []string) (map[string][]File, error) {
+	all := map[string][]File{}
+	for _, p := range paths {
+		all[merged(p)] = nil
+	}
+	lists, err := d.sys.ReadDir(infoDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	slices.Sort(lists)
+	for _, list := range lists {
+		pkg, ok := strings.CutSuffix(list, ".list")
+		if !ok {
+			continue
+		}
+		err := d.lines(path.Join(infoDir, list), func(line string) {
+			if others, ok := all[merged(line)]; ok {
+				all[merged(line)] = append(others, File{Package: pkg, Path: line})
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// File returns the package's file at a path which a change releases, or the zero File.
+func (d *Database) File(c resource.Change, name string) (File, error) {
+	if f, err := d.Conffile(name); err != nil || f.Conffile {
+		return f, err
+	}
+	owners, err := d.Owners(c, name)
+	if len(owners) == 0 {
+		return File{}, err
+	}
+	f := owners[0]
+	err = d.lines(path.Join(infoDir, f.Package+".md5sums"), func(line string) {
+		if sum, name, _ := strings.Cut(line, "  "); "/"+name == f.Path {
+			f.MD5 = sum
+		}
+	})
+	return f, err
+}
+
+// Unpack gets the installed version of a file's package from apt, and calls use with the path of a temporary copy of the file.
+func (d *Database) Unpack(ctx context.Context, f File, use func(name string) error) error {
+	if d.sys.Confined() {
+		return resource.ErrUnavailable
+	}
+	dir, err := os.MkdirTemp("/var/tmp", "muster-package-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	run := func(argv ...string) (string, error) {
+		r, err := d.sys.Run(ctx, sys.Command{Argv: argv, Dir: dir})
+		if err == nil && r.ExitCode != 0 {
+			err = fmt.Errorf("%s failed: %s", argv[0], apt.ErrorText(r))
+		}
+		line, _, _ := strings.Cut(r.Stdout, "\n")
+		return line, err
+	}
+	version, err := run("dpkg-query", "-W", `-f=${binary:Package}=${Version}\n`, "--", f.Package)
+	if err != nil {
+		return err
+	}
+	if _, err := run("apt-get", "-q", "download", "--", version); err != nil {
+		return err
+	}
+	archives, err := d.sys.ReadDir(dir)
+	if err != nil || len(archives) != 1 {
+		return errors.Join(fmt.Errorf("apt-get did not download %s", version), err)
+	}
+	if _, err := run("dpkg-deb", "--extract", "./"+archives[0], "tree"); err != nil {
+		return err
+	}
+	return use(path.Join(dir, "tree", f.Path))
+}
+
+// RemovedPaths returns a function that reports whether dpkg will remove a path, with a package that the change has yet to remove.
+func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(name string) bool, error) {
+	all, err := r.Change.Once("dpkg removes", func() (any, error) {
+		paths := map[string]bool{}
+		for _, pkg := range r.Change.Unwanted("packages") {
+			if d.sys.Confined() || r.Change.Effect(ctx, "packages", pkg) != resource.Removed {
+				continue
+			}
+			// It prints nothing for a package that is gone.
+			list, err := d.sys.Run(ctx, sys.Command{Argv: []string{"dpkg-query", "--listfiles", "--", pkg}, Limit: 16 << 20})
+			if err != nil {
+				return nil, err
+			}
+			for line := range strings.SplitSeq(list.Stdout, "\n") {
+				paths[merged(line)] = true
+			}
+		}
+		return paths, nil
+	})
+	return func(name string) bool {
+		if !all.(map[string]bool)[merged(name)] {
+			return false
+		}
+		f, err := d.Conffile(name)
+		return err == nil && (!f.Conffile || r.Purge)
+	}, err
+}

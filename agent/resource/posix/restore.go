@@ -1,0 +1,52 @@
+package posix
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// AttrOf returns the attributes with which a file or directory can be made again.
+func AttrOf(s System, i sys.Info) sys.Attr {
+	if s.Unprivileged() {
+		return sys.Attr{Perm: i.Perm, UID: -1, GID: -1}
+	}
+	return sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
+}
+
+// Changes names the attributes of to that differ from those of from: "owner root", "mode 0644".
+func Changes(s System, from, to sys.Attr) []string {
+	var out []string
+	if from.UID != to.UID {
+		out = append(out, "owner "+s.UserName(to.UID))
+	}
+	if from.GID != to.GID {
+		out = append(out, "group "+s.GroupName(to.GID))
+	}
+	if from.Perm != to.Perm {
+		out = append(out, "mode "+FormatMode(to.Perm))
+	}
+	return out
+}
+
+// Remaining returns a recorded file or directory that still belongs to an account after a change, or "". attribute is "owner" or "group".
+func Remaining(ctx context.Context, c resource.Change, lstat func(string) (sys.Info, error), attribute, account string, number int) string {
+	for _, collection := range []string{"directories", "files"} {
+		for _, name := range c.Recorded(collection) {
+			i, err := lstat(name)
+			has := i.UID
+			if attribute == "group" {
+				has = i.GID
+			}
+			if err != nil || int(has) != number || c.Effect(ctx, collection, name) != resource.Stays {
+				continue
+			}
+			if to := c.Wanted(collection, name, attribute); to == "" || to == account || to == strconv.Itoa(number) {
+				return name
+			}
+		}
+	}
+	return ""
+}

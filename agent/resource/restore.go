@@ -1,0 +1,130 @@
+package resource
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"slices"
+)
+
+// Restorer is a collection that can put a resource back as it was before an application managed it. Resources of other collections stay
+// on the machine. Both methods change nothing, and may run at the same time as other calls for the id.
+type Restorer interface {
+	// Record describes a resource before want is applied to it.
+	Record(ctx context.Context, id string, want json.RawMessage, copies Copies) (Original, error)
+	// Restore plans what happens to a resource that no application declares any more. If the plan is interrupted, it is made again.
+	Restore(ctx context.Context, id string, r Release) (Plan, error)
+}
+
+// Copies stores the original contents of resources.
+type Copies interface {
+	// Keep stores a content and returns its SHA-256.
+	Keep(content io.Reader) (digest string, err error)
+	// Copy returns a stored content.
+	Copy(digest string) ([]byte, error)
+}
+
+// Original is a resource as the agent found it. It never leaves the machine.
+type Original struct {
+	Exists bool            `json:"exists,omitempty"`
+	State  json.RawMessage `json:"state,omitempty"` // in a format of the collection
+	Copy   string          `json:"copy,omitempty"`  // digest from Copies.Keep
+	Dir    string          `json:"dir,omitempty"`   // a directory that Apply creates with its parents if it is missing
+}
+
+// Found returns the Original of an existing resource.
+func Found(state any) (Original, error) {
+	data, err := json.Marshal(state)
+	return Original{Exists: true, State: data}, err
+}
+
+// Decode reads the state that was given to Found. It does nothing if there is none.
+func (o Original) Decode(state any) error {
+	if len(o.State) == 0 {
+		return nil
+	}
+	return json.Unmarshal(o.State, state)
+}
+
+// History is what the agent knows about the origin of a resource.
+type History struct {
+	Original
+	// Added says that the resource did not exist when its first change began. If it Exists too, an earlier step of that change made it.
+	Added bool `json:"added,omitempty"`
+	// Package is the package whose installation made the resource, or "".
+	Package string `json:"package,omitempty"`
+	// Stated lists the attributes that applications have stated.
+	Stated []string `json:"stated,omitempty"`
+}
+
+// States reports whether an application has stated an attribute.
+func (h History) States(attribute string) bool { return slices.Contains(h.Stated, attribute) }
+
+// Release is the request to give up a resource.
+type Release struct {
+	History      // zero if nothing was recorded, which requires Purge
+	Purge   bool // also remove what was there before
+	Stop    bool // only stop the resource; another Release follows when its files are restored
+	Copies  Copies
+	Change  Change
+}
+
+// Change describes the other steps of the change that releases a resource. Its answers are the same in a dry run.
+type Change interface {
+	// Effect returns what the change does to a resource, or Stays if it does not release it.
+	Effect(ctx context.Context, collection, id string) Effect
+	// Unwanted lists the resources that the change removes unless they are still needed.
+	Unwanted(collection string) []string
+	// Recorded lists the resources that applications declare or have left behind.
+	Recorded(collection string) []string
+	// Wanted returns the text that a step of the change applies to an attribute, or "".
+	Wanted(collection, id, attribute string) string
+	// Once returns the result of the change's first call with this key.
+	Once(key string, compute func() (any, error)) (any, error)
+}
+
+// Effect is what happens to a released resource.
+type Effect string
+
+// The effects.
+const (
+	Removed  Effect = "removed"
+	Restored Effect = "restored"
+	Stopped  Effect = "stopped"
+	Stays    Effect = "stays"
+	Missing  Effect = "absent" // it does not exist
+)
+
+// Gone reports whether the resource does not exist afterwards.
+func (e Effect) Gone() bool { return e == Removed || e == Missing }
+
+// Plan is the result of Restore.
+type Plan struct {
+	Effect Effect
+	Detail string // for people: what is restored, or why the resource stays
+	// Also lists other resources of the collection that are removed with this one.
+	Also []string
+	// InUse says that the resource should be removed, but is still needed. The agent keeps its record.
+	InUse bool
+	// Running says that the resource keeps running, so that it must be restarted if its files change.
+	Running bool
+	// Do carries the plan out. It is nil if there is nothing to do.
+	Do func(ctx context.Context) error
+}
+
+// Unchanged returns the plan for a resource that is as the agent found it.
+func Unchanged() Plan { return Plan{Effect: Stays, Detail: "it was there before"} }
+
+// InUse returns the plan for a resource that is still needed.
+func InUse(why string) Plan { return Plan{Effect: Stays, Detail: why, InUse: true} }
+
+// Applying returns a Plan.Do that applies attributes.
+func Applying(c Collection, id string, want State) func(context.Context) error {
+	return func(ctx context.Context) error {
+		raw, err := json.Marshal(want)
+		if err == nil {
+			_, err = c.Apply(ctx, id, raw)
+		}
+		return err
+	}
+}

@@ -1,0 +1,116 @@
+package users
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// account is the recorded state of a user.
+type account struct {
+	sys.User
+	Groups   []string
+	Hash     string
+	HasHome  bool // the home directory exists
+	HasGroup bool // a group with the user's name exists
+}
+
+// Record implements resource.Restorer.
+func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage, _ resource.Copies) (resource.Original, error) {
+	w, err := parse(id, raw)
+	if c.sys.Confined() {
+		err = resource.ErrUnavailable
+	}
+	if err != nil {
+		return resource.Original{}, fmt.Errorf("user %s: %w", id, err)
+	}
+	a, exists, err := c.account(ctx, id)
+	if err != nil {
+		return resource.Original{}, fmt.Errorf("user %s: %w", id, err)
+	}
+	o, err := resource.Found(a)
+	if o.Exists = exists; !exists && (plan{Want: w}).managesHome() {
+		o.Dir = cmp.Or(w.Home, "/home/"+id)
+	}
+	return o, err
+}
+
+func (c *Collection) account(ctx context.Context, id string) (a account, exists bool, err error) {
+	o, err := c.observe(id)
+	hash, hashErr := c.sys.PasswordHash(id)
+	_, hasGroup, groupErr := c.sys.LookupGroup(ctx, id)
+	a = account{User: o.user, Groups: o.groups, Hash: hash, HasGroup: hasGroup}
+	if sys.CheckPath(a.Home) == nil {
+		_, err := c.sys.Lstat(a.Home)
+		a.HasHome = err == nil
+	}
+	return a, o.exists, errors.Join(err, hashErr, groupErr)
+}
+
+// Restore implements resource.Restorer. A user that was there is never removed. One that was added stays while it owns data, unless it is
+// purged: the next user with its number would get the data.
+func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	if c.sys.Confined() {
+		return resource.Plan{}, resource.ErrUnavailable
+	}
+	var was account
+	is, exists, err := c.account(ctx, id)
+	if err = errors.Join(err, r.Decode(&was)); err != nil || !exists {
+		return resource.Plan{Effect: resource.Missing}, err
+	}
+	if !r.Added || r.Package != "" {
+		return c.planAttributes(id, r, was, is)
+	}
+	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, is.UID); name != "" && !r.Purge {
+		return resource.InUse("it owns " + name), nil
+	}
+	keepGroup := was.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
+	return resource.Plan{Effect: resource.Removed, Do: func(ctx context.Context) error {
+		if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`)); err != nil || !keepGroup || !is.HasGroup {
+			return err
+		}
+		// userdel also deletes a login group with the user's name. With --force, an existing group is left alone.
+		return c.tool(ctx, nil, "groupadd", "--force", "--gid", strconv.Itoa(is.GID), "--", id)
+	}}, nil
+}
+
+// planAttributes plans to restore the attributes that applications have stated. Others, such as a password that the user chose, stay.
+func (c *Collection) planAttributes(id string, r resource.Release, was, is account) (resource.Plan, error) {
+	all, err := c.sys.Groups()
+	was.Groups = slices.DeleteFunc(was.Groups, func(name string) bool {
+		return !slices.ContainsFunc(all, func(g sys.Group) bool { return g.Name == name })
+	})
+	differs := map[string]bool{
+		"uid": was.UID != is.UID, "group": was.GID != is.GID, "groups": !slices.Equal(was.Groups, is.Groups), "home": was.Home != is.Home,
+		"shell": was.Shell != is.Shell, "gecos": was.Gecos != is.Gecos, "passwordHash": was.Hash != is.Hash,
+	}
+	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.States(attribute) })
+	if err != nil || len(differs) == 0 {
+		return resource.Unchanged(), err
+	}
+	var d resource.Diff
+	for attribute := range differs {
+		d.Add(strings.Replace(attribute, "home", "dir", 1), nil, nil)
+	}
+	p := plan{gid: was.GID, groups: was.Groups, Want: Want{
+		UID: &was.UID, Home: was.Home, Shell: was.Shell, Gecos: was.Gecos, PasswordHash: was.Hash, CreateHome: &was.HasHome,
+	}}
+	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(slices.Sorted(maps.Keys(differs)), ", "), Do: func(ctx context.Context) error {
+		unlock, err := c.sys.LockAccounts(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		return c.modify(ctx, id, p, is.User, d)
+	}}, nil
+}

@@ -1,0 +1,81 @@
+package sys
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// Stat describes an open file.
+func Stat(f *os.File) (Info, error) {
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return Info{}, &fs.PathError{Op: string(OpStat), Path: f.Name(), Err: err}
+	}
+	return infoOf(&st), nil
+}
+
+// ReadDir returns the names in a directory, unsorted. It does not follow a final link.
+func (m *Machine) ReadDir(name string) (names []string, err error) {
+	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
+		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		f := os.NewFile(uintptr(fd), name)
+		defer f.Close()
+		names, err = f.Readdirnames(0)
+		return unwrapPathError(err)
+	})
+	return names, err
+}
+
+// Readlink returns the target and the attributes of a symbolic link.
+func (m *Machine) Readlink(name string) (target string, i Info, err error) {
+	err = m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+		buf := make([]byte, unix.PathMax)
+		n, err := unix.Readlinkat(fd, "", buf)
+		target, i = string(buf[:max(n, 0)]), infoOf(st)
+		return err
+	})
+	return target, i, err
+}
+
+// Symlink atomically replaces name by a symbolic link with the owner and group of a.
+func (m *Machine) Symlink(target, name string, a Attr) error {
+	const temp = ".muster-link"
+	return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
+		_ = unix.Unlinkat(dir.fd, temp, 0) // of an interrupted call
+		if err := unix.Symlinkat(target, dir.fd, temp); err != nil {
+			return err
+		}
+		err := chownLink(dir, temp, a)
+		if err == nil {
+			err = unix.Renameat(dir.fd, temp, dir.fd, base)
+		}
+		if err != nil {
+			return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
+		}
+		return unix.Fsync(dir.fd)
+	})
+}
+
+// chownLink sets the owner of a new link, unless the owner of the directory has replaced it by something else.
+func chownLink(dir directory, base string, a Attr) error {
+	fd, err := unix.Openat(dir.fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd) //nolint:errcheck // nothing was written
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return err
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFLNK || !trusted(st.Uid) {
+		return fmt.Errorf("%w: a link in %s was replaced while it was created", ErrUnsafePath, dir.name)
+	}
+	return unix.Fchownat(fd, "", a.UID, a.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
+}

@@ -1,0 +1,105 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of the questions of one dry run.
+const (
+	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
+	previewsAtOnce = 16
+)
+
+// Prediction says what a task would do to a machine, with the fields of model.PlanTask.
+type Prediction struct{ Effect, Detail, Error string }
+
+// addPredictions asks agents what the tasks of a dry run would remove, restore and refuse. Only they know what was there before.
+func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
+	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running := make(chan struct{}, previewsAtOnce)
+	for i := range p.Hosts {
+		h := &p.Hosts[i]
+		tasks, shown := tasksToPredict(h)
+		if len(tasks) == 0 {
+			continue
+		}
+		visible := c.sees(r, at).Secrets(plan.HostSecrets(r, h.ID))
+		running <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-running }()
+			err := errors.New("files of the machine may contain secrets that you may not see")
+			if visible {
+				err = c.predict(ctx, r, h.ID, tasks, shown)
+			}
+			if err != nil {
+				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " + err.Error()
+			} else if len(state.Keys[model.Change](r, model.OpenChangesOf(h.ID))) > 0 {
+				h.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
+			}
+		})
+	}
+}
+
+// tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none unless one releases a
+// resource or concerns a package. Contents and passwords are left out.
+func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanTask) {
+	needed := false
+	for _, change := range h.Changes {
+		first := len(tasks)
+		for i, t := range change.Planned {
+			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages
+			q := model.Task{Collection: t.Collection, Resource: t.Resource, Verb: t.Verb, Action: t.Action, Purge: t.Purge}
+			if t.Collection != model.TypeUsers {
+				q.Want = t.Want
+			}
+			if t.Verb == plan.VerbRelease {
+				q.Restart = slices.Clone(t.Restart)
+			}
+			for j := range q.Restart {
+				q.Restart[j] += first
+			}
+			tasks, shown = append(tasks, q), append(shown, &change.Tasks[i])
+		}
+	}
+	if !needed {
+		return nil, nil
+	}
+	return tasks, shown
+}
+
+func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask) error {
+	if c.srv.cfg.Agents == nil {
+		return errors.New("this server does not talk to agents")
+	}
+	all, err := c.srv.cfg.Agents.Preview(ctx, hostID, tasks)
+	if err != nil {
+		return err
+	}
+	if len(all) != len(tasks) {
+		return errors.New("the answer of the agent does not fit the question")
+	}
+	var failed []*model.PlanTask
+	var texts []string
+	for i, p := range all {
+		if shown[i].Effect, shown[i].Detail = p.Effect, p.Detail; p.Error != "" {
+			failed, texts = append(failed, shown[i]), append(texts, p.Error)
+		}
+	}
+	if len(texts) > 0 {
+		for i, text := range plan.MaskTexts(r, hostID, texts...) {
+			failed[i].Error = text
+		}
+	}
+	return nil
+}

@@ -1,0 +1,200 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false. The agent then puts back what
+// it found; with purge it also removes what was there before. What another application declares is applied as that one describes it.
+func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draft {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	p.draft.Description = "Uninstall application " + p.app.Name
+	if purge {
+		p.draft.Description = "Uninstall and purge application " + p.app.Name
+	}
+	if handlers {
+		p.handlers("_uninstall")
+		clear(p.done) // another application may describe the same files
+	}
+	p.beginRemoval(p.app.Document.Resources(), purge).finish()
+	return p.draft
+}
+
+// sharedKey is the same for all spellings of a resource.
+func sharedKey(collection, id string) resourceKey {
+	if collection == model.TypeServices {
+		id = strings.TrimSuffix(id, ".service")
+	}
+	return resourceKey{collection, id}
+}
+
+// declaration is a resource of an application on a host.
+type declaration struct {
+	ctx *model.ContextRow
+	model.Resource
+}
+
+// declarations returns the resources of a host's applications but one, in the order in which they are applied, and their positions there.
+// Of several applications with one resource the first counts, as in Rebuild.
+func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
+	at = map[resourceKey]int{}
+	for _, ctx := range ContextsByPosition(r, hostID) {
+		a, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+		if !ok || ctx.ID == exceptContext {
+			continue
+		}
+		for _, res := range inOrder(&a.Document) {
+			key := sharedKey(res.Ref().Type, res.Ref().Key)
+			if _, ok := at[key]; !ok {
+				at[key], all = len(all), append(all, declaration{ctx, res})
+			}
+		}
+	}
+	return all, at
+}
+
+// removal plans what happens to resources that an application no longer declares. It has two halves; the tasks of an edit go between them.
+type removal struct {
+	p       *planner
+	purge   bool
+	later   []model.ResourceRef // released by finish
+	others  []declaration       // of the other applications
+	shared  map[int]bool        // positions in others of the resources that these take over
+	files   []int               // tasks that release files or hand them over
+	written map[string][]int    // tasks that hand files over, by the context that gets them
+}
+
+// beginRemoval stops services, and releases what may be in the way of new resources. resources are in the order of Application.Resources.
+func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal {
+	m := &removal{p: p, purge: purge, shared: map[int]bool{}, written: map[string][]int{}}
+	if len(resources) == 0 {
+		return m
+	}
+	var at map[resourceKey]int
+	m.others, at = declarations(p.r, p.host.ID, p.ctx.ID)
+	var own []model.ResourceRef
+	for _, r := range slices.Backward(resources) {
+		ref := r.Ref()
+		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
+			own = append(own, ref)
+		} else if m.shared[i] = true; m.others[i].Ref().Key != ref.Key {
+			p.forget(ref)
+		}
+	}
+	for _, ref := range own {
+		if ref.Type == model.TypeServices {
+			t := m.task(ref)
+			t.Action, t.Description = actionStop, "Stop service "+ref.Key
+			if !purge {
+				t.Description += " unless it ran before"
+			}
+			p.add(t)
+		}
+	}
+	m.handOver(false)
+	// Accounts go when nothing refers to them any more. A directory may contain their homes, and files of packages.
+	last := []string{model.TypeUsers, model.TypeDirectories, model.TypeGroups, model.TypeServices}
+	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
+		if a.Type == model.TypeDirectories && b.Type == a.Type {
+			return cmp.Compare(b.Key, a.Key) // each before its parent
+		}
+		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
+	})
+	for len(own) > 0 && (own[0].Type == model.TypeDirectories || !slices.Contains(last, own[0].Type)) {
+		if num := p.add(m.task(own[0])); own[0].Type == model.TypeFiles {
+			m.files = append(m.files, num)
+		}
+		own = own[1:]
+	}
+	m.later = own
+	return m
+}
+
+// finish releases the remaining resources. Services that keep running are restarted if files have changed.
+func (m *removal) finish() {
+	m.handOver(true)
+	for _, ref := range m.later {
+		t := m.task(ref)
+		if ref.Type == model.TypeServices {
+			t.Restart = slices.Clone(m.files)
+		}
+		m.p.add(t)
+	}
+}
+
+// handOver applies shared resources as the remaining applications describe them: either the services, or all others.
+func (m *removal) handOver(services bool) {
+	p := m.p
+	defer p.setContext(p.ctx)
+	for i, d := range m.others {
+		written := m.written[d.ctx.ID]
+		if (d.Ref().Type == model.TypeServices) != services || !m.shared[i] && (!services || len(written) == 0) {
+			continue
+		}
+		if p.ctx != d.ctx {
+			p.setContext(d.ctx)
+		}
+		if p.files = nil; services && m.shared[i] {
+			p.files = m.files
+		} else if services {
+			p.files = written
+		}
+		num := len(p.draft.Tasks)
+		if p.apply(d.Resource); num == len(p.draft.Tasks) {
+			continue
+		}
+		if m.shared[i] {
+			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
+		}
+		if d.Ref().Type == model.TypeFiles {
+			m.files, m.written[d.ctx.ID] = append(m.files, num), append(written, num)
+		}
+	}
+}
+
+func (m *removal) task(ref model.ResourceRef) model.Task {
+	title := "Remove or restore "
+	if m.purge {
+		title = "Purge "
+	}
+	t := m.p.task(ref, VerbRelease, title+noun(ref))
+	t.Monitor, t.Purge = new(bool), m.purge
+	return t
+}
+
+// forget plans to stop watching a resource that is now declared under another spelling.
+func (p *planner) forget(ref model.ResourceRef) {
+	t := p.task(ref, verbForget, "Stop watching "+noun(ref))
+	t.Monitor = new(bool)
+	p.add(t)
+}
+
+// dropped returns the resources of an earlier document that the application no longer declares.
+func (p *planner) dropped(was *model.Application) (out []model.Resource) {
+	spelling := map[resourceKey]string{}
+	for _, r := range p.app.Document.Resources() {
+		spelling[sharedKey(r.Ref().Type, r.Ref().Key)] = r.Ref().Key
+	}
+	for _, r := range was.Resources() {
+		if is, ok := spelling[sharedKey(r.Ref().Type, r.Ref().Key)]; !ok {
+			out = append(out, r)
+		} else if is != r.Ref().Key {
+			p.forget(r.Ref())
+		}
+	}
+	return out
+}
+
+// noun names a resource with its kind: "file /etc/hosts".
+func noun(ref model.ResourceRef) string {
+	irregular := map[string]string{model.TypeDirectories: "directory", model.TypeRepositories: "repository"}
+	return cmp.Or(irregular[ref.Type], strings.TrimSuffix(ref.Type, "s")) + " " + ref.Key
+}
