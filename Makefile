@@ -8,10 +8,11 @@ LDFLAGS  := -s -w -X main.version=$(VERSION)
 GOBUILD  := CGO_ENABLED=0 go build -trimpath -ldflags '$(LDFLAGS)'
 FUZZTIME ?= 10s
 TEMPLATETIME ?= 60s
+SERVER_ARCHS ?= amd64 arm64
 LONG     ?= 10m
 RACE     ?= $(shell go list ./... | grep -v /internal/lab/)
 
-.PHONY: help build setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo clean
+.PHONY: help build packages setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-13s %s\n", $$1, $$2}'
@@ -20,6 +21,12 @@ build: ## static bin/muster and bin/muster-agent
 	@mkdir -p bin
 	$(GOBUILD) -o bin/muster ./cmd/muster
 	$(GOBUILD) -o bin/muster-agent ./cmd/muster-agent
+
+packages: ## deb and rpm packages of agent and server in dist/, for amd64 and arm64; SERVER_ARCHS=amd64 builds one server only
+	@rm -rf dist .cache/packages
+	for a in amd64 arm64; do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-agent-linux-$$a ./cmd/muster-agent; done
+	for a in $(SERVER_ARCHS); do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-linux-$$a ./cmd/muster; done
+	deploy/build-packages '$(VERSION)' .cache/packages dist
 
 setup: ## install what tests of real components need (root on Debian or Ubuntu; elsewhere says what is missing)
 	@scripts/setup-tests
@@ -65,4 +72,4 @@ demo: build ## the main job on this machine, without root: three nodes, two agen
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
 
 clean: ## remove what the other targets made
-	rm -rf bin bench .cache
+	rm -rf bin dist bench .cache

@@ -46,8 +46,9 @@ type Options struct {
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil does nothing.
 	Refused func(ctx context.Context) error
-	// Connected is called when the bus has confirmed the first heartbeat of a connection. Nil does nothing.
-	Connected func()
+	// Connected is called when the bus has confirmed the first heartbeat of a connection, and with false when that
+	// connection ends. Nil does nothing.
+	Connected func(up bool)
 	// Proxy is the proxy for the bus, as in bus.Config.
 	Proxy string
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
@@ -88,7 +89,7 @@ type Agent struct {
 
 	stateDir  string
 	proxy     string
-	connected func()
+	connected func(bool)
 	binary    *upgrade.Binary
 	local     bool // it belongs to a Local, whose user does not wait for a full disk
 }
@@ -178,6 +179,15 @@ func (a *Agent) Close() error { return a.journal.Close() }
 
 // Counts returns how many orders are unfinished and how many messages are unconfirmed.
 func (a *Agent) Counts() journal.Counts { return a.journal.Counts() }
+
+// Probe blocks while the agent cannot accept an order or use its journal or its expected resources, as after a
+// deadlock or on a hanging disk. It waits neither for the bus nor for a running step.
+func (a *Agent) Probe() {
+	a.acceptMu.Lock()
+	defer a.acceptMu.Unlock()
+	a.journal.Fence()
+	a.store.list("")
+}
 
 // NextLogin returns a number above that of every earlier login. It is at least the machine's time, so that it
 // also rises after the journal was lost. When the disk is full, the machine's time alone is used, so that the

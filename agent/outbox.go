@@ -256,7 +256,8 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 		return err
 	}
 	if a.connected != nil {
-		a.connected()
+		a.connected(true)
+		defer a.connected(false)
 	}
 	for {
 		select {

@@ -83,6 +83,8 @@ type Config struct {
 	// EnrolToken creates an enrolment token for a number of agents, and returns the
 	// text for the agents; nil: the route answers 501.
 	EnrolToken func(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error)
+	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is none.
+	InstallLine func(r *http.Request, token string) (line string, warnings []string)
 
 	// Machines asks the drivers that create machines; nil: provisioning is refused.
 	Machines Machines

@@ -1,11 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -28,15 +31,17 @@ func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 }
 
 func enrolEndpoints() map[string]endpoint {
+	create := creating(auth.Manage, holdsSecrets, createEnrolToken)
+	create.hostNeed = auth.ReadSecret // a machine chooses its name, and gets the secrets of the host with that name
 	return map[string]endpoint{
 		"enroltokens.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			docs := []spec.EnrolToken{}
 			for _, t := range state.List[model.EnrolToken](r, model.EnrolTokensOf(at.env.ID)) {
-				docs = append(docs, enrolToken(at, t))
+				docs = append(docs, enrolToken(r, at, t))
 			}
 			return list(docs), nil
 		}),
-		"enroltokens.create": creating(auth.Manage, holdsSecrets, createEnrolToken),
+		"enroltokens.create": create,
 		"enroltokens.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			t, ok := state.Get[model.EnrolToken](tx, c.params["id"])
 			if !ok || t.EnvID != at.env.ID {
@@ -56,30 +61,38 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if doc.Uses == 0 {
-		doc.Uses = 1
+	uses := 1
+	if doc.Uses != nil {
+		uses = *doc.Uses
 	}
-	if doc.Uses < 1 || doc.Uses > maxTokenUses {
-		return nil, model.Errorf(model.Invalid, "uses: give a number from 1 to %d", maxTokenUses)
+	if uses < 0 || uses > maxTokenUses {
+		return nil, model.Errorf(model.Invalid, "uses: give a number from 1 to %d, or 0 for any number", maxTokenUses)
 	}
 	life, err := tokenLife(doc.Expires, 24*time.Hour)
 	if err != nil {
 		return nil, err
 	}
-	id, token, err := c.srv.cfg.EnrolToken(tx, at.org.ID, at.env.ID, doc.Uses, tx.Now().Add(life))
+	id, token, err := c.srv.cfg.EnrolToken(tx, at.org.ID, at.env.ID, uses, tx.Now().Add(life))
 	if err != nil {
 		return nil, err
 	}
-	row, ok := state.Get[model.EnrolToken](tx, id)
-	if !ok {
-		return nil, model.Errorf(model.Internal, "enrolment token %s was not stored", id)
+	row, err := orchestrate.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
+	if err != nil {
+		return nil, err
 	}
-	answer := enrolToken(at, row)
+	answer := enrolToken(tx, at, row)
 	answer.Token = token
+	if c.srv.cfg.InstallLine != nil {
+		answer.Line, answer.Warnings = c.srv.cfg.InstallLine(c.req, token)
+	}
 	return answer, nil
 }
 
-func enrolToken(at scope, t *model.EnrolToken) spec.EnrolToken {
-	return spec.EnrolToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
-		Expires: model.FormatTime(t.Expires)}
+func enrolToken(r state.Reader, at scope, t *model.EnrolToken) spec.EnrolToken {
+	doc := spec.EnrolToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
+		Expires: model.FormatTime(t.Expires), Labels: t.Labels}
+	for _, id := range t.AppIDs {
+		doc.Applications = append(doc.Applications, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
+	}
+	return doc
 }

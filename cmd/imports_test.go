@@ -46,6 +46,7 @@ func rules() []rule {
 	return []rule{
 		{[]string{"fsm/model"}, nil, nil, "the nouns import nothing of ours"},
 		{[]string{"internal/freemarker"}, nil, nil, "the template engine imports nothing of ours"},
+		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
 		{[]string{"fsm/schema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
@@ -74,7 +75,7 @@ func rules() []rule {
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/schema", "internal/freemarker", "internal/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "internal/ordered"}, "client commands start no server"},
-		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "dispatch", "drivers", "agent", "fsm", "internal"}, "a server needs no client commands"},
+		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal"}, "a server needs no client commands"},
 	}
 }
 

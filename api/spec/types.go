@@ -110,11 +110,13 @@ type Preview struct {
 
 // EnrolTokenRequest is the body that creates an enrolment token.
 type EnrolTokenRequest struct {
-	Uses    int    `json:"uses"`    // how many agents may enrol with it; default 1
-	Expires string `json:"expires"` // from now: "24h" (the default), "30m"
+	Uses         *int              `json:"uses,omitempty"`         // how many agents may enrol with it; default 1; 0 is any number
+	Expires      string            `json:"expires"`                // from now: "24h" (the default), "30m"
+	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
+	Applications []string          `json:"applications,omitempty"` // installed on its hosts
 }
 
-// EnrolToken is an enrolment token. Token is only in the answer to its creation.
+// EnrolToken is an enrolment token. Token, Line and Warnings are only in the answer to its creation.
 type EnrolToken struct {
 	ID           string `json:"id"`
 	Organization string `json:"organization"`
@@ -123,6 +125,11 @@ type EnrolToken struct {
 	Used         int    `json:"used"`
 	Expires      string `json:"expires"`
 	Token        string `json:"token,omitempty"`
+
+	Labels       map[string]string `json:"labels,omitempty"`
+	Applications []string          `json:"applications,omitempty"`
+	Line         string            `json:"line,omitempty"`     // shell command that installs the agent; it contains the token
+	Warnings     []string          `json:"warnings,omitempty"` // why the line may not work
 }
 
 // Backup is a scheduled snapshot on a node's disk. If Error is set, the last snapshot failed, and the other fields describe the

@@ -44,6 +44,9 @@ Usage:
 
 "muster-agent COMMAND --help" explains the flags of a command.
 
+An installed agent needs no flags: they are keys of /etc/muster-agent/agent.yaml. To remove it
+with its keys and state: apt-get purge muster-agent, or dnf or zypper remove muster-agent.
+
 A first start, as root:
   muster-agent run --bus amqps://muster.example.com:5671 \
       --token-file /root/web.token --state /var/lib/muster-agent

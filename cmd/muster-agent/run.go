@@ -173,12 +173,14 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	defer closeCollections()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	id := *state.Identity
 	a, err := agent.Open(agent.Options{
-		Log: log, State: state.Dir, Identity: *state.Identity, Key: state.Key, Collections: collections,
+		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
 		Proxy: f.proxy, Binary: binary,
-		Connected: func() {
-			if upgrade.OnTrial() {
+		Connected: func(up bool) {
+			service.Ready(serviceStatus(up, id))
+			if up && upgrade.OnTrial() {
 				upgrade.Pass()
 				time.AfterFunc(trialRun, stop)
 			}
@@ -194,6 +196,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	if err != nil {
 		return err
 	}
+	service.SetProbe(a.Probe)
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
 	err = serve(ctx, f, a, log)
@@ -202,6 +205,14 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	}
 	log.Info("the agent has stopped")
 	return err
+}
+
+// serviceStatus returns the line that systemctl status shows. install.sh waits for the word "Connected".
+func serviceStatus(connected bool, id agent.Identity) string {
+	if !connected {
+		return "Not connected to the bus; muster-agent doctor says why"
+	}
+	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s", id.Host, id.Environment, id.Organization)
 }
 
 // serve runs the agent. When ctx ends, it stops the work after the running step, then the connection, so that

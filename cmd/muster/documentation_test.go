@@ -36,12 +36,12 @@ func TestDocumentationIsChecked(t *testing.T) {
 				checkLine(t, root, b.String(), line)
 			}
 		case "yaml": // TestPrintedSettingsStart
-			if b.File != "/etc/muster.yaml" {
-				t.Errorf("%s: the first line does not say that this is for /etc/muster.yaml", b)
+			if b.File != "/etc/muster/server.yaml" {
+				t.Errorf("%s: the first line does not say that this is for /etc/muster/server.yaml", b)
 			}
 		case "ini", "haproxy": // internal/lab/e2e TestPrintedConfigurationsStart, which needs to know each file
 			if b.File == "" {
-				t.Errorf("%s: the first line does not name the file, like # /etc/muster.yaml", b)
+				t.Errorf("%s: the first line does not name the file, like # /etc/muster/server.yaml", b)
 			}
 		default:
 			t.Errorf("%s: no test checks blocks of the kind %q", b, b.Kind)

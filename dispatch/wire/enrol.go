@@ -70,6 +70,9 @@ func isSHA256(s string) bool {
 // ErrVersion and never contain the text.
 func ParseEnrolToken(text string) (EnrolToken, error) {
 	var t EnrolToken
+	if _, rest, ok := strings.Cut(text, " MUSTER_ENROL_TOKEN="); ok { // the whole line of muster enrol-token create
+		text, _, _ = strings.Cut(rest, " ")
+	}
 	text = strings.TrimSpace(text)
 	if len(text) > maxToken {
 		return t, fmt.Errorf("enrolment token: %w: %d bytes, the limit is %d", ErrMalformed, len(text), maxToken)

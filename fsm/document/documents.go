@@ -62,7 +62,7 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	doc := model.Host{
 		UUID: h.ID, Version: h.Version, Name: h.Name, Description: h.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
+		Labels: h.Labels, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
 	}
 	setState(r, &doc, h.ID)
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {

@@ -114,6 +114,8 @@ type EnrolToken struct {
 	Expires   time.Time `json:"expires,omitzero"` // zero: never
 	Created   time.Time `json:"created"`
 	Creator   string    `json:"creator"`
+	Labels    Labels    `json:"labels,omitempty"` // of its hosts
+	AppIDs    []string  `json:"appIds,omitempty"` // installed on its hosts, in this order
 
 	HostID     string `json:"hostId,omitempty"`     // only for the machine of this host; "": for new hosts of the environment
 	InstanceID string `json:"instanceId,omitempty"` // that machine

@@ -24,6 +24,7 @@ type Host struct {
 	Environment  string    `json:"environment"`
 	Platform     *string   `json:"platform"`
 	Distribution *string   `json:"distribution"`
+	Labels       Labels    `json:"labels,omitempty"`
 	Applications []string  `json:"applications"`
 	Settings     []Setting `json:"settings"`
 	State        HostState `json:"state,omitempty"`
@@ -35,6 +36,7 @@ type Host struct {
 type HostRow struct {
 	Object
 	Description string `json:"description,omitempty"`
+	Labels      Labels `json:"labels,omitempty"`
 }
 
 // Table names the table of hosts.

@@ -151,6 +151,9 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	if e.Again { // the agent's journal would refuse the orders of a new host, which are numbered from 1
 		return nil, model.Errorf(model.Gone, "this agent was deleted: enrol the machine with new keys")
 	}
+	if err := applyTokenDefaults(tx, token, host.ID); err != nil {
+		return nil, err
+	}
 	token.Used++
 	if err := state.Put(tx, token); err != nil {
 		return nil, err

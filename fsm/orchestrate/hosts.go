@@ -15,7 +15,10 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
-	h := &model.HostRow{Object: model.NewObject(orgID, envID, doc.Name), Description: doc.Description}
+	h := &model.HostRow{Object: model.NewObject(orgID, envID, doc.Name), Description: doc.Description, Labels: doc.Labels}
+	if err := h.Labels.Validate(); err != nil {
+		return nil, err
+	}
 	if err := checkNameFree(tx, h); err != nil {
 		return nil, err
 	}
@@ -50,7 +53,7 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 
 func isSet(name *string) bool { return name != nil && *name != "" }
 
-// UpdateHost changes name and description, and moves the host if the environment changes (contract section 3.3). Errors: NotFound, Invalid,
+// UpdateHost changes name, description and labels, and moves the host if the environment changes (contract section 3.3). Errors: NotFound, Invalid,
 // Conflict (the name is taken there).
 func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRow, error) {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
@@ -59,6 +62,16 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	h, _ := state.Edit[model.HostRow](tx, hostID)
 	n, err := model.Merge(named{h.Name, h.Description}, patch)
 	if err != nil {
+		return nil, err
+	}
+	type labelled struct {
+		Labels model.Labels `json:"labels"`
+	}
+	l, err := model.Merge(labelled{h.Labels}, patch)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.Labels.Validate(); err != nil {
 		return nil, err
 	}
 	move, err := model.Decode[struct {
@@ -82,7 +95,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if moved {
 		keys = plan.HandlerKeys(tx, hostID)
 	}
-	h.Name, h.Description, h.OwnerID = n.Name, n.Description, env.ID
+	h.Name, h.Description, h.Labels, h.OwnerID = n.Name, n.Description, l.Labels, env.ID
 	h.Version++
 	if !renamed && !moved {
 		return h, state.Put(tx, h)
@@ -147,7 +160,7 @@ func freeHostName(r state.Reader, envID, base string) string {
 // copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
-		Name: name, Description: from.Description, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, Labels: from.Labels, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

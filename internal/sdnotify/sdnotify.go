@@ -19,7 +19,7 @@ const sendTimeout = 5 * time.Second
 type Service struct {
 	log    *slog.Logger
 	socket string
-	probe  atomic.Pointer[func() error]
+	probe  atomic.Pointer[func()]
 }
 
 // Start returns the service, and feeds its watchdog until stop is called.
@@ -32,9 +32,9 @@ func Start(log *slog.Logger) (s *Service, stop func()) {
 	return s, stop
 }
 
-// SetProbe makes the watchdog depend on probe: if it blocks or keeps failing, systemd restarts the process. So it must
-// test nothing outside the process.
-func (s *Service) SetProbe(probe func() error) { s.probe.Store(&probe) }
+// SetProbe makes the watchdog depend on probe: if it blocks, systemd restarts the process. So it must
+// not wait for the network.
+func (s *Service) SetProbe(probe func()) { s.probe.Store(&probe) }
 
 // Ready reports that the start is complete, with the line that systemctl status shows. It may be repeated.
 func (s *Service) Ready(status string) {
@@ -51,10 +51,7 @@ func (s *Service) feedWatchdog(ctx context.Context, every time.Duration) {
 		case <-tick.C:
 		}
 		if probe := s.probe.Load(); probe != nil {
-			if err := (*probe)(); err != nil {
-				s.log.Warn("the process failed its own check; systemd restarts it if this continues", "error", err)
-				continue
-			}
+			(*probe)()
 		}
 		s.send("WATCHDOG=1")
 	}

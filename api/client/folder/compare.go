@@ -118,6 +118,10 @@ func fields(local, server *Object) []Field {
 		switch {
 		case local.embeds(key) && b != nil:
 			out = append(out, itemFields(key, server.Doc, local.Doc)...)
+		case key == "labels" && local.Type.Name == "host": // replaced as a whole, and no key has a special meaning
+			if !equal(a, b) && (a != nil || !isEmpty(b)) {
+				out = append(out, newField(Field{Name: key}, a, b))
+			}
 		case local.sent(key) && !matches(a, b):
 			shownA, shownB := local.withoutSecrets(key, a), local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))

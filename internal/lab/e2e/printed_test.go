@@ -33,29 +33,26 @@ type printedRig struct {
 }
 
 // TestPrintedConfigurationsStart sets up a Debian machine with the configuration files and commands of the documentation, without
-// any change: a node and an agent as systemd services, and HAProxy. The machine has the names and addresses that the pages use.
+// any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and addresses that the pages use.
 func TestPrintedConfigurationsStart(t *testing.T) {
 	guest.Require(t)
 	bin := programs(t)
 	at := time.Now()
 	debs := guest.NewRepo(t)
-	debs.Fetch(t, "haproxy")
+	debs.Fetch(t, "haproxy", "curl")
 	r := &printedRig{t: t, guest: guest.Boot(t, guest.Options{Hostname: "n1"}), blocks: pages.Written(t, repository)}
 	t.Cleanup(r.logs)
 	debs.Use(t, r.guest)
-	for _, name := range []string{"muster", "muster-agent"} {
-		r.guest.Put(t, filepath.Join(bin, name), "/root/bin/"+name, 0o755)
+	if err := site.Pack(t.Context(), repository, "1.0.0", r.guest.Root+"/root/dist", bin+"/muster", bin+"/muster-agent"); err != nil {
+		t.Fatal(err)
 	}
 	r.sh(`printf '127.0.0.1 localhost n1 n1.example.com n2.example.com n3.example.com\n' > /etc/hosts
 ip addr add 10.0.0.1/32 dev lo
 printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
-apt-get -q update && apt-get install -y -q -o Dpkg::Options::=--force-unsafe-io --no-install-recommends haproxy
+apt-get -q update && apt-get install -y -q -o Dpkg::Options::=--force-unsafe-io --no-install-recommends haproxy curl
 rm /usr/sbin/policy-rc.d`)
-	start := map[string]func(pages.Block){
-		"/etc/systemd/system/muster.service":       r.startNode,
-		"/etc/haproxy/haproxy.cfg":                 r.startHAProxy,
-		"/etc/systemd/system/muster-agent.service": r.startAgent,
-	}
+	r.startNode()
+	start := map[string]func(pages.Block){"/etc/haproxy/haproxy.cfg": r.startHAProxy}
 	t.Logf("%-50s %6.2f s", "installed", time.Since(at).Seconds())
 	started := 0
 	for _, b := range r.blocks {
@@ -76,6 +73,7 @@ rm /usr/sbin/policy-rc.d`)
 	if started != len(start) {
 		t.Errorf("%d configurations were started, expected %d", started, len(start))
 	}
+	r.startAgent()
 }
 
 // sh runs a script in the guest, which must succeed, and returns its output.
@@ -134,19 +132,10 @@ func (r *printedRig) logs() {
 	}
 }
 
-// verify runs systemd-analyze verify, which prints unknown options, too.
-func (r *printedRig) verify(unit pages.Block) {
-	r.t.Helper()
-	if out := r.sh("systemd-analyze verify --man=no " + unit.File + " 2>&1"); strings.Contains(out, filepath.Base(unit.File)) {
-		r.t.Errorf("%s: %s", unit, out)
-	}
-}
-
-func (r *printedRig) startNode(unit pages.Block) {
-	config := pages.File(r.t, repository, "/etc/muster.yaml")
+func (r *printedRig) startNode() {
+	r.page("apt-get install -y ./dist/muster_")
+	config := pages.File(r.t, repository, "/etc/muster/server.yaml")
 	r.write(config.File, config.Text)
-	r.page("install -m 755 bin/muster ")
-	r.verify(unit)
 	r.page("systemctl enable --now muster\n")
 	r.wait("the node", "muster organization create acme")
 	if user := strings.TrimSpace(r.sh("stat -c %U /var/lib/muster/admin-password")); user != "muster" {
@@ -170,12 +159,9 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 	r.sh("haproxy -c -f tls.cfg")
 }
 
-func (r *printedRig) startAgent(unit pages.Block) {
-	r.sh(`install -m 755 bin/muster-agent /usr/local/bin/
-muster environment create Prod -O acme
-muster enrol-token create -O acme -E Prod > /etc/muster-agent.token`)
-	r.verify(unit)
-	r.sh("systemctl enable --now muster-agent")
+func (r *printedRig) startAgent() {
+	r.sh(`muster environment create Prod -O acme
+muster enrol-token create -O acme -E Prod --api http://n2.example.com/api | sh`)
 	r.wait("the agent", "muster host show n1 -O acme -E Prod -o jsonpath={.state} | grep READY")
 }
 

@@ -16,7 +16,7 @@ type Block struct {
 	Page string // path below the repository's root
 	Line int    // of the opening fence
 	Kind string // info string of the fence: sh, yaml, ini
-	File string // path in the first line, if that is a comment like "# /etc/muster.yaml"
+	File string // path in the first line, if that is a comment like "# /etc/muster/server.yaml"
 	Text string
 }
 
@@ -53,7 +53,7 @@ func Written(t testing.TB, root string) []Block {
 	return all
 }
 
-// File returns the block for a file, such as /etc/muster.yaml.
+// File returns the block for a file, such as /etc/muster/server.yaml.
 func File(t testing.TB, root, path string) Block {
 	t.Helper()
 	for _, b := range Written(t, root) {

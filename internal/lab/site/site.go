@@ -276,7 +276,7 @@ func (s *Site) EnrolToken(ctx context.Context, uses int) (string, error) {
 		return "", err
 	}
 	var tok spec.EnrolToken
-	op := client.Op{Name: "enroltokens.create", Params: s.Params(), Body: spec.EnrolTokenRequest{Uses: uses, Expires: "24h"}}
+	op := client.Op{Name: "enroltokens.create", Params: s.Params(), Body: spec.EnrolTokenRequest{Uses: &uses, Expires: "24h"}}
 	if err := c.Call(ctx, op, &tok); err != nil {
 		return "", fmt.Errorf("make an enrolment token: %w", err)
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -63,6 +62,7 @@ func (n noun) extend(c *command) {
 	case "host":
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = append(c.sub, hostCommands()...)
+		c.sub = append(c.sub, hostLabel())
 	case "file":
 		c.in = []string{"plat", "dist"}
 		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload},
@@ -211,18 +211,4 @@ func sessionColumns() []model.Column {
 
 func identityColumns() []model.Column {
 	return columns("ID", "uuid", "ISSUER", "issuer", "SUBJECT", "subject", "SINCE", "created")
-}
-
-// enrolTokenCreate returns a command that prints only the token, so that it can be written to a file.
-func enrolTokenCreate() command {
-	return command{use: "create", short: "Create one; the token is printed only now", route: "enroltokens.create", send: printToken,
-		flags: func(f *pflag.FlagSet) {
-			f.Int("uses", 1, "how many agents may enrol with it")
-			f.String("expires", "24h", "how long it is valid")
-		},
-		request: func(s *session, op *client.Op) error {
-			uses, err := s.cmd.Flags().GetInt("uses")
-			op.Body = spec.EnrolTokenRequest{Uses: uses, Expires: s.text("expires")}
-			return err
-		}}
 }

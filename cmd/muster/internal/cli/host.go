@@ -92,7 +92,11 @@ func showHost(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
-	if err := s.printOne(whole, typeOfParam("host").Command.Columns); err != nil || !s.tabular() {
+	cols := typeOfParam("host").Command.Columns
+	if field(parse(whole), "labels") != "" {
+		cols = append(cols, columns("LABELS", "labels")...)
+	}
+	if err := s.printOne(whole, cols); err != nil || !s.tabular() {
 		return err
 	}
 	var host model.Host

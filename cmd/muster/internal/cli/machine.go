@@ -59,7 +59,7 @@ func machineCommands() []command {
 				"host from then on; its pending changes follow, and its applications are installed again. The token is valid for a day;\n" +
 				"run the command again for another. The other machine does nothing until it gets a token of its own and another name.",
 			example: "  muster host separate web1 -O acme -E Dev > token       # copy it to the token file of the machine that stays\n" +
-				"  muster enrol-token create -O acme -E Dev > token2      # for the copy, whose agent needs --name web2"},
+				"  muster enrol-token create --token-only -O acme -E Dev > token2      # for the copy, whose agent needs --name web2"},
 		{use: "lock HOST", short: "Protect the machine of a host against being destroyed, stopped and turned off", route: "host.instance.lock"},
 		{use: "unlock HOST", short: "End the protection of a host's machine", route: "host.instance.unlock"},
 		{use: "vnc HOST", short: "Print the VNC address of a host's machine", route: "host.instance.vnc.show", send: console},

@@ -262,6 +262,9 @@ func field(v any, path string) string {
 		}
 		v = m[name]
 	}
+	if labels, ok := v.(map[string]any); ok && path == "labels" {
+		return labelsCell(labels)
+	}
 	return cell(v)
 }
 

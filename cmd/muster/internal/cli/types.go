@@ -58,9 +58,10 @@ var types = sync.OnceValue(func() []model.Type {
 		}},
 		model.Type{Name: "enrol-token", Route: "enroltokens", Param: "id", NameField: "id", Command: model.Command{
 			Noun: "enrol-token", Argument: "ID", Summary: "Enrolment tokens: what lets an agent become a host of an environment",
-			Example: "  muster enrol-token create --uses 2 --expires 1h -O acme -E Dev > token\n" +
+			Example: "  muster enrol-token create -O acme -E Dev      # prints the line to paste on each machine\n" +
+				"  muster enrol-token create --token-only --uses 2 --expires 1h -O acme -E Dev > token\n" +
 				"  muster-agent run --bus amqps://orchestrator:5671 --token-file token --state /var/lib/muster-agent",
-			Columns: columns("ID", "id", "USES", "uses", "USED", "used", "EXPIRES", "expires"),
+			Columns: columns("ID", "id", "USES", "uses", "USED", "used", "EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications"),
 		}},
 		model.Type{Name: "invitation", Route: "invitations", Param: "id", NameField: "uuid", Command: model.Command{
 			Noun: "invitation", Argument: "ID", Summary: "Users who are invited to groups, and who has to be confirmed",

@@ -39,6 +39,7 @@ type config struct {
 
 	Drain             time.Duration
 	PublicURL         string
+	PublicBusURL      string
 	AgentPackages     string
 	HTTPCert, HTTPKey string
 	Origins           string
@@ -58,6 +59,7 @@ type config struct {
 
 	version string       // of this program
 	drivers *drivers.Set // nil: those of an ordinary server
+	joining func()       // called when the ports are open and the node begins to wait for others; may be nil
 }
 
 // oidc configures the OpenID provider.
@@ -110,8 +112,10 @@ func (c *config) define(s *settings) {
 // defineWeb defines the settings of the REST API and of logins.
 func (c *config) defineWeb(s *settings) {
 	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute, "how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
-	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, like https://muster.example.org/api, for one-time addresses of files (default: as the request says)")
-	s.StringVar(&c.AgentPackages, "agent-packages", "/usr/share/muster/agent", "`folder` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent")
+	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, like https://muster.example.org/api, for one-time addresses of files and for install.sh (default: as the request says)")
+	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
+	s.check(c.checkPublicBus)
+	s.StringVar(&c.AgentPackages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	s.StringVar(&c.HTTPCert, "http-cert", "", "`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")
 	s.StringVar(&c.HTTPKey, "http-key", "", "`file` with the key of --http-cert (PEM)")
 	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), like https://console.example.org, separated by commas (default: none)")

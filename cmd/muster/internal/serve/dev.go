@@ -54,7 +54,7 @@ type devAdmin struct {
 // DevCommand returns `muster dev`.
 func DevCommand(version string) *cobra.Command {
 	var nodes int
-	var data, httpAddr, level string
+	var data, httpAddr, level, packages string
 	var simulate bool
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -81,11 +81,12 @@ no-such- fail.`,
 			if err != nil {
 				return err
 			}
-			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate}
+			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate, packages: packages}
 			return d.run(cmd.Context(), nodes, httpAddr)
 		},
 	}
 	cmd.Flags().BoolVar(&simulate, "simulate", false, "make machines for every class of driver: agents in this process, each on a scratch folder below --data")
+	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
 	cmd.Flags().StringVar(&data, "data", "muster-dev", "folder of its state")
 	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
@@ -102,6 +103,7 @@ type dev struct {
 	out     io.Writer
 	members []*server
 
+	packages string // folder of the agent's packages
 	simulate bool
 	machines machineDriver // of simulated machines; nil without --simulate
 }
@@ -239,7 +241,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c := defaultConfig(d.version)
 		c.Name, c.Data, c.Advertise = name, filepath.Join(d.dir, name), host
 		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
-		c.SnapshotEvery, c.Drain = 0, 0
+		c.SnapshotEvery, c.Drain, c.AgentPackages = 0, 0, d.packages
 		if i == 0 {
 			c.HTTP = httpAddr
 		}

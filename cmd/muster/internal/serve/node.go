@@ -95,6 +95,9 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	}
 	m.handler.Store(notReady())
 	m.serveHTTP()
+	if cfg.Join != "" && cfg.joining != nil {
+		cfg.joining()
+	}
 	if m.core, err = m.openCore(ctx, boot); err != nil {
 		return nil, errors.Join(err, m.http.Close())
 	}
@@ -278,16 +281,18 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err = errors.Join(err, wrong); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
+	installs := m.installs(n)
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
-		Machines: provision.DriverQueries{Drivers: m.cfg.machines(), MachineToken: enrolTokens{m.cfg.pin(n)}.MachineToken},
-		Ready:    func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
+		InstallLine: installs.line,
+		Machines:    provision.DriverQueries{Drivers: m.cfg.machines(), MachineToken: enrolTokens{m.cfg.pin(n)}.MachineToken},
+		Ready:       func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
-	h := withBusAuth(rest.Handler(), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
+	h := withBusAuth(installs.handler(rest.Handler()), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
 	m.handler.Store(&h)
 	kept := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
 	m.backups.Store(kept)

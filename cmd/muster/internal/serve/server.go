@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/internal/heap"
 	"github.com/muster-hq/muster/internal/loglines"
+	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
 // usageError is an error in the command line or the configuration.
@@ -79,6 +80,10 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 		return err
 	}
 	defer stopProfiles()
+	service, stopWatchdog := sdnotify.Start(log)
+	defer stopWatchdog()
+	cfg.joining = func() { service.Ready("Looking for the other nodes") } // they must not delay the boot
+	founder := !cfg.isMember() && cfg.Join == ""
 	loaded := heap.Loading()
 	m, err := openServer(ctx, cfg, log)
 	loaded()
@@ -90,6 +95,15 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 		return err
 	}
 	log.Info("the node is up", "api", m.httpLn.Addr().String(), "data", cfg.Data, "version", cfg.version)
+	service.SetProbe(m.probe)
+	starting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		if founder {
+			m.waitForAdministrator(starting)
+		}
+		service.Ready("Serving the REST API at " + m.httpLn.Addr().String())
+	}()
 	select {
 	case <-ctx.Done():
 		log.Info("stopping")

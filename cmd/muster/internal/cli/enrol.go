@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+func enrolTokenCreate() command {
+	return command{use: "create", short: "Create one, and print the line that installs and enrols a machine with it", route: "enroltokens.create", send: printInstallLine,
+		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, checks its SHA-256 and runs it.\n" +
+			"Each machine becomes a host of the environment, named after its host name, with the labels and applications given here.\n" +
+			"The line contains the token, which is a secret and is printed only now.",
+		flags: func(f *pflag.FlagSet) {
+			f.Int("uses", 0, "how many machines may enrol with it (default: any number, until it expires)")
+			f.String("expires", "24h", "how long it is valid")
+			f.StringSlice("label", nil, "label of its hosts, as `KEY=VALUE`; may be repeated")
+			f.StringSlice("application", nil, "application to install on its hosts; may be repeated")
+			_ = f.SetAnnotation("application", namesType, []string{"application"}) // the flag is there
+			f.Bool("token-only", false, "print only the token, for the agent's --token-file")
+		},
+		request: func(s *session, op *client.Op) error {
+			uses, err := s.cmd.Flags().GetInt("uses")
+			if err != nil {
+				return err
+			}
+			labels, err := changeLabels(nil, s.list("label"))
+			op.Body = spec.EnrolTokenRequest{Uses: &uses, Expires: s.text("expires"), Labels: labels, Applications: s.list("application")}
+			return err
+		}}
+}
+
+// printInstallLine prints the line to standard output, and explanations to standard error.
+func printInstallLine(s *session, op client.Op) error {
+	if s.on("token-only") || s.whole() {
+		return printToken(s, op)
+	}
+	var t spec.EnrolToken
+	if err := s.cl.Call(s.ctx, op, &t); err != nil {
+		return err
+	}
+	for _, w := range t.Warnings {
+		s.note("warning: %s", w)
+	}
+	text, machines := t.Token, "any number of machines"
+	if t.Uses > 0 {
+		machines = fmt.Sprintf("%d machine(s)", t.Uses)
+	}
+	if t.Line != "" {
+		text = t.Line
+		s.note("# Paste this line on %s until %s. Keep it secret.", machines, t.Expires)
+	}
+	_, err := fmt.Fprintln(s.w, text)
+	return err
+}

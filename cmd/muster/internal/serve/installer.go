@@ -1,0 +1,139 @@
+package serve
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/deploy"
+)
+
+const (
+	agentPackagesDir  = "/usr/share/muster/agent"
+	agentPackagesHelp = "`folder` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent"
+)
+
+func (c *config) checkPublicBus() error {
+	for _, address := range list(c.PublicBusURL) {
+		if !strings.HasPrefix(address, "amqp") || deploy.ValidateURL(address) != nil {
+			return errors.New("--public-bus-url: give addresses without a user, like amqps://muster.example.org:5671, separated by commas")
+		}
+	}
+	return nil
+}
+
+// installs finds the addresses at which new machines reach this cluster, and serves /agent/ with them.
+type installs struct {
+	cfg     config
+	api     string // address of the listener
+	hub     string // likewise; "" with an external broker
+	members func() []cluster.Member
+}
+
+func (m *server) installs(n *cluster.Node) installs {
+	in := installs{cfg: m.cfg, api: m.httpLn.Addr().String(), members: n.Members}
+	if m.busLn != nil {
+		in.hub = m.busLn.Addr().String()
+	}
+	return in
+}
+
+// handler serves /agent/, and passes other requests on.
+func (in installs) handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/agent/") {
+			in.installer(r, r.Host).ServeHTTP(w, r)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// line implements api.Config.InstallLine.
+func (in installs) line(r *http.Request, token string) (line string, warnings []string) {
+	address := r.Host
+	if isLocalHost(hostOf(address)) { // the caller is on the node, but the new machine is not
+		address = net.JoinHostPort(in.ownHost(in.api), portOf(in.api))
+	}
+	installer := in.installer(r, address)
+	line, err := installer.Line(token)
+	if err != nil {
+		return "", []string{"there is no line to paste, since " + err.Error() + ": set --public-url and --public-bus-url on the nodes"}
+	}
+	if !installer.HasPackages() {
+		warnings = append(warnings, "the line will fail, since the node has no agent packages: install the server's package, or run make packages and start the node with --agent-packages dist/agent")
+	}
+	if slices.ContainsFunc(append(installer.Bus, installer.Node), isLocalURL) {
+		warnings = append(warnings, "the line works only on the node's own machine: let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
+	}
+	return line, warnings
+}
+
+// installer returns the installer for machines that reach the REST API at address.
+func (in installs) installer(r *http.Request, address string) deploy.Installer {
+	scheme, port := "http://", "80"
+	if r.TLS != nil {
+		scheme, port = "https://", "443"
+	}
+	address = strings.TrimSuffix(strings.ToLower(address), ":"+port) // as curl sends it
+	public := strings.TrimSuffix(strings.TrimRight(in.cfg.PublicURL, "/"), "/api")
+	i := deploy.Installer{Dir: in.cfg.AgentPackages, Node: cmp.Or(public, scheme+address), Bus: list(in.cfg.PublicBusURL)}
+	switch {
+	case len(i.Bus) > 0:
+	case in.cfg.Bus != "":
+		broker, _ := url.Parse(in.cfg.Bus) // checkNode has parsed it
+		i.Bus = []string{broker.Scheme + "://" + broker.Host + broker.EscapedPath()}
+	default:
+		own := in.ownHost(in.hub)
+		direct := public == "" && r.Header.Get("X-Forwarded-For") == "" && cmp.Or(portOf(address), port) == portOf(in.api)
+		if direct && hostOf(in.hub) == hostOf(in.api) { // unlike the node's own address, this one is right behind NAT
+			own = hostOf(address)
+		}
+		i.Bus, i.Hubs = in.hubs(own), true
+	}
+	return i
+}
+
+// hubs returns the URLs of all members' hubs, assuming that they have the port of this one.
+func (in installs) hubs(ownHost string) []string {
+	urls := []string{"amqps://" + net.JoinHostPort(ownHost, portOf(in.hub))}
+	for _, m := range in.members() {
+		if host := hostOf(m.ClusterAddr); m.Name != in.cfg.Name && !isLocalHost(host) {
+			urls = append(urls, "amqps://"+net.JoinHostPort(host, portOf(in.hub)))
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// ownHost returns the name or address at which others reach a listener of this node.
+func (in installs) ownHost(listener string) string {
+	if host := hostOf(listener); !net.ParseIP(host).IsUnspecified() {
+		return host
+	}
+	for _, m := range in.members() {
+		if m.Name == in.cfg.Name {
+			return hostOf(m.ClusterAddr)
+		}
+	}
+	return cmp.Or(in.cfg.Advertise, loopback)
+}
+
+func hostOf(address string) string { return (&url.URL{Host: address}).Hostname() }
+
+func portOf(address string) string { return (&url.URL{Host: address}).Port() }
+
+func isLocalHost(host string) bool {
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
+}
+
+func isLocalURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && isLocalHost(u.Hostname())
+}

@@ -1,0 +1,42 @@
+package serve
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/account"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// probe blocks if the node, its hub or its disk hangs. It does not depend on other nodes: a restart would not bring a leader back.
+func (m *server) probe() {
+	if !m.mu.TryLock() { // the node is joining or stopping, which have timeouts
+		return
+	}
+	c := m.core
+	m.mu.Unlock()
+	if c == nil {
+		return
+	}
+	// Only a call that never returns matters, so the results are ignored.
+	_ = c.cluster.Ready()
+	_ = c.cluster.Members()
+	_ = busState(c.hub, m.cfg.Bus)
+	_, _ = os.ReadDir(m.cfg.Data)
+}
+
+// waitForAdministrator waits a short time for the first user of a new cluster, so that one can log in after systemctl start.
+func (m *server) waitForAdministrator(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	m.mu.Lock()
+	c := m.core
+	m.mu.Unlock()
+	for c != nil {
+		ws := state.NewWatchSet()
+		if _, err := account.UserByName(c.cluster.Local().Watched(ws), adminName); err == nil || ws.Wait(ctx) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,256 @@
+#!/bin/sh
+# Installs the Muster agent from a node, and enrols this machine.
+#
+# It downloads one package, checks its SHA-256, installs it, writes /etc/muster-agent, starts muster-agent.service
+# and waits for the result. You can run it again. Only the last line does anything, so a partial download is harmless.
+
+usage() {
+	cat <<'END'
+Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | sh -s -- [OPTION...]
+
+  --token-file FILE   the enrolment token (- reads standard input); default: the file in MUSTER_ENROL_TOKEN_FILE,
+                      the value of MUSTER_ENROL_TOKEN, or a question. An enrolled machine needs none.
+  --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
+  --name NAME         name of the host; default: this machine's host name
+  --wait SECONDS      how long to wait for the agent to connect; default: 90
+  --uninstall         remove the agent with its configuration, keys and state; applications stay
+
+Exit status: 0 done, 1 failed, 64 wrong usage.
+END
+}
+
+# The node fills in these values.
+node_values() {
+	node='@NODE@'
+	node_bus='@BUS@'
+	checksums='
+@CHECKSUMS@'
+}
+
+fail() {
+	printf 'install.sh: %s\n' "$1" >&2
+	exit "${2:-1}"
+}
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+add_bus() {
+	case $1 in
+	*[!]A-Za-z0-9.:/_%[-]*) ;;
+	amqp://?* | amqps://?*) bus="${bus:+$bus, }\"$1\"" && return ;;
+	esac
+	fail "--bus: give an address like amqps://muster.example.org:5671" 64
+}
+
+parse_options() {
+	unset token # it would stay exported
+	token=${MUSTER_ENROL_TOKEN:-} token_file=${MUSTER_ENROL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall=''
+	unset MUSTER_ENROL_TOKEN
+	while [ $# -gt 0 ]; do
+		option=${1%%=*} value=${1#*=}
+		case $1 in
+		--token-file | --bus | --name | --wait)
+			[ $# -gt 1 ] || fail "$1 needs a value" 64
+			value=$2
+			shift
+			;;
+		esac
+		case $option in
+		--token-file) token_file=$value ;;
+		--bus) add_bus "$value" ;;
+		--name) name=$value ;;
+		--wait) wait=$value ;;
+		--uninstall) uninstall=yes ;;
+		-h | --help) usage && exit ;;
+		-*) fail "unknown option $option; see --help" 64 ;;
+		*) fail "there are no arguments, only options; see --help" 64 ;;
+		esac
+		shift
+	done
+	case $name in *[!A-Za-z0-9._-]*) fail "--name: give letters, digits, dots and dashes" 64 ;; esac
+	case $wait in '' | 0* | *[!0-9]*) fail "--wait: give a number of seconds, 1 or more" 64 ;; esac
+}
+
+# Runs this script again through sudo, which is possible if it is a file.
+become_root() {
+	if ! has sudo || ! grep -qs '^# Installs the Muster agent' "$0"; then
+		fail "run this as root, for example: curl -fsS $node/agent/install.sh | sudo sh"
+	fi
+	[ -n "$token$token_file" ] || exec sudo sh "$0" "$@"
+	[ -z "$token_file" ] || exec sudo sh "$0" "$@" --token-file "$token_file"
+	printf '%s\n' "$token" | sudo sh "$0" "$@" --token-file -
+	exit
+}
+
+detect_system() {
+	# shellcheck source=/dev/null
+	system=$(. /etc/os-release && echo "${ID:-} ${ID_LIKE:-}") || system=$(uname -s)
+	case " $system " in
+	*" debian "* | *" ubuntu "*) format=deb arch=$(dpkg --print-architecture) ;;
+	*" fedora "* | *" rhel "* | *suse*) format=rpm arch=$(uname -m) ;;
+	*) fail "there is no package for this system ($system): use the plain binary, such as $node/agent/muster-agent-linux-amd64" ;;
+	esac
+	case $arch in
+	x86_64) arch=amd64 ;;
+	aarch64) arch=arm64 ;;
+	esac
+}
+
+# Only commands that are built into the shell get the token, so it is in no argument list.
+read_token() {
+	if [ -n "$token_file" ]; then
+		token=$(cat -- "$token_file") || fail "the token file cannot be read"
+	elif [ -z "$token" ]; then
+		[ ! -e "$identity" ] || return 0
+		terminal=$(stty -g 2>/dev/null </dev/tty) ||
+			fail "the enrolment token is missing: set MUSTER_ENROL_TOKEN or give --token-file; muster enrol-token create makes one" 64
+		stty -echo </dev/tty
+		printf 'Enrolment token (not shown): ' >/dev/tty
+		read -r token </dev/tty || :
+		stty "$terminal" </dev/tty
+		echo >/dev/tty
+	fi
+	token=$(printf '%s\n' "$token" | grep -o 'muster-enrol-1\.[A-Za-z0-9_-]*') ||
+		fail "that is no enrolment token: muster enrol-token create --token-only prints one"
+}
+
+# The node's certificate may be of a CA that this machine does not know. Nothing secret is sent, and nothing that
+# arrives is trusted: this script has the checksums of the packages, and the token pins the CA of the nodes' bus.
+download() {
+	if has curl; then
+		curl -fsSgk --connect-timeout 20 --speed-time 60 --retry 3 -o "$work/$1" "$node/agent/$1"
+	else
+		wget -nv --no-check-certificate -T 60 -t 3 -O "$work/$1" "$node/agent/$1"
+	fi || fail "$node/agent/$1 cannot be downloaded; if this address is wrong, set public-url on the nodes"
+}
+
+find_bus() {
+	if [ -n "$bus" ] || grep -qs '^bus:' "$config"; then return; fi
+	if [ -z "$node_bus" ]; then
+		download bus
+		node_bus=$(grep -x 'amqps://[^[:space:]]*' "$work/bus") || fail "the node names no bus: give --bus"
+	fi
+	for url in $node_bus; do add_bus "$url"; done
+}
+
+checksum() { printf '%s\n' "$checksums" | sed -n "s/  $1\$//p"; }
+
+matches() { [ -f "$1" ] && [ "$(sha256sum <"$1")" = "$(checksum "$2")  -" ]; }
+
+apt_get() { DEBIAN_FRONTEND=noninteractive apt-get -qqy -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 "$@"; }
+
+is_installed() {
+	case $format in
+	deb) dpkg -s muster-agent | grep -q '^Status: .* installed$' ;;
+	rpm) rpm -q --quiet muster-agent ;;
+	esac 2>/dev/null
+}
+
+install_package() {
+	if is_installed && matches /usr/bin/muster-agent "muster-agent-linux-$arch"; then return; fi
+	echo "Installing $node/agent/$package"
+	download "$package"
+	matches "$work/$package" "$package" ||
+		fail "$package has a wrong SHA-256, and nothing was installed. If the nodes are being upgraded, try again afterwards"
+	case $format in
+	deb) apt_get -o APT::Sandbox::User=root --reinstall --allow-downgrades --no-remove install "$work/$package" ;;
+	rpm) rpm -U --nosignature --oldpackage --replacepkgs "$work/$package" ;;
+	esac </dev/null >"$work/log" 2>&1 || fail "the package was not installed: $(cat "$work/log")"
+}
+
+# Replaces one key of the configuration, with the lines of its list, and keeps the others.
+set_key() {
+	[ -e "$config" ] || echo '# The keys are the flags in muster-agent run --help.' >"$config"
+	cp -p "$config" "$config.new" # for its mode: it may hold the password of a proxy
+	skip=''
+	while IFS= read -r line || [ -n "$line" ]; do
+		case $line in "$1":*) skip=yes ;; [a-z]*) skip='' ;; esac
+		case $skip,$line in ,* | yes,'#'*) printf '%s\n' "$line" ;; esac
+	done <"$config" >"$config.new"
+	printf '%s: %s\n' "$1" "$2" >>"$config.new"
+	mv "$config.new" "$config"
+}
+
+configure() {
+	mkdir -p "$etc"
+	[ -z "$token" ] || (umask 077 && rm -f "$etc/token" && printf '%s\n' "$token" >"$etc/token")
+	[ -z "$bus" ] || set_key bus "[$bus]"
+	[ -z "$name" ] || set_key name "\"$name\""
+}
+
+property() { systemctl show --value -p "$1" muster-agent; }
+
+agent_failed() {
+	if [ ! -e "$identity" ]; then # it would repeat the refused request for ever
+		systemctl -q disable --now muster-agent
+		rm -f "$etc/token"
+	fi
+	journalctl --sync || :
+	journalctl -q -o cat -t muster-agent --since "@$started" | grep -v '"level":"INFO"' | tail -n 5 >&2
+	fail "the agent has stopped: correct the cause, then run this again"
+}
+
+start_agent() {
+	started=$(date +%s)
+	systemctl -q enable muster-agent
+	systemctl restart muster-agent || agent_failed
+	echo "Waiting for the agent to connect"
+	deadline=$(($(date +%s) + wait)) pid=$(property MainPID)
+	until property StatusText | grep '^Connected'; do
+		if [ "$pid" = 0 ] || [ "$pid" != "$(property MainPID)" ]; then agent_failed; fi
+		if [ "$(date +%s)" -ge "$deadline" ]; then
+			muster-agent doctor >&2 || :
+			fail "the agent has not connected within $wait seconds. It keeps trying: see journalctl -u muster-agent"
+		fi
+		sleep 0.3
+	done
+	rm -f "$etc/token" # it could enrol other machines
+}
+
+remove_agent() {
+	case $format in
+	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent; fi ;;
+	rpm) if is_installed; then rpm -e muster-agent; fi ;;
+	esac </dev/null
+	[ ! -e /usr/bin/muster-agent ] || fail "/usr/bin/muster-agent is not from a package: stop and remove it yourself"
+	echo "The agent is removed. To tell the orchestrator: muster host forget HOST"
+}
+
+clean_up() {
+	[ -z "$terminal" ] || stty "$terminal" </dev/tty
+	[ -z "$work" ] || rm -rf "$work"
+}
+
+main() {
+	set -euf
+	umask 022
+	export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
+	etc=/etc/muster-agent identity=/var/lib/muster-agent/identity.json terminal='' work=''
+	config=$etc/agent.yaml
+	trap clean_up EXIT
+	trap 'exit 1' HUP INT TERM
+	node_values
+	parse_options "$@"
+	detect_system
+	package=muster-agent-linux-$arch.$format
+	[ -n "$uninstall$(checksum "$package")" ] ||
+		fail "the node has no package $package. Packages for amd64 and arm64 come with the server's package; or run make packages, and start the node with --agent-packages dist/agent"
+	[ "$(id -u)" = 0 ] || become_root "$@"
+	if [ -n "$uninstall" ]; then
+		remove_agent
+		return
+	fi
+	[ -d /run/systemd/system ] || fail "systemd is not running: download $node/agent/muster-agent-linux-$arch and start it yourself"
+	read_token
+	work=$(mktemp -d)
+	enrolled=$(cat "$identity" 2>/dev/null) || :
+	find_bus
+	install_package
+	configure
+	start_agent
+	if [ -n "$token" ] && [ -n "$enrolled" ] && [ "$enrolled" = "$(cat "$identity")" ]; then
+		echo "This machine was enrolled already, so the token was not used."
+	fi
+}
+
+{ main "$@"; }

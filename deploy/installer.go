@@ -1,0 +1,101 @@
+// Package deploy serves the agent's installation script and packages. Its folder also holds what the packages are built from.
+package deploy
+
+import (
+	"crypto/sha256"
+	_ "embed"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+)
+
+//go:embed install.sh
+var script string
+
+// downloadTimeout is enough for a package at 64 kbit/s.
+const downloadTimeout = 20 * time.Minute
+
+// Installer installs agents from one node.
+type Installer struct {
+	Dir  string   // folder of the agent's packages, with the file SHA256SUMS
+	Node string   // URL below which machines find /agent/
+	Bus  []string // URLs of the bus
+	// Hubs says that Bus lists the hubs of the current members. The script then asks for them, so that it stays the same when members change.
+	Hubs bool
+}
+
+// ValidateURL returns an error unless a URL is safe in a script. It refuses credentials, too.
+func ValidateURL(url string) error {
+	if !regexp.MustCompile(`^(http|amqp)s?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d+)?(/[\w./%-]*)?$`).MatchString(url) {
+		return fmt.Errorf("%q is not a plain address with a scheme, a host and a port", url)
+	}
+	return nil
+}
+
+// checksums returns the valid lines of SHA256SUMS.
+func (i Installer) checksums() string {
+	data, _ := os.ReadFile(filepath.Join(i.Dir, "SHA256SUMS")) // the script explains that there are no packages
+	return strings.Join(regexp.MustCompile(`(?m)^[0-9a-f]{64}  \w[\w.-]*\n`).FindAllString(string(data), -1), "")
+}
+
+// HasPackages reports whether there is anything to install.
+func (i Installer) HasPackages() bool { return i.checksums() != "" }
+
+// Script returns install.sh. It contains the checksums of the packages, so its own checksum covers them.
+func (i Installer) Script() (string, error) {
+	for _, url := range append([]string{i.Node}, i.Bus...) {
+		if err := ValidateURL(url); err != nil {
+			return "", err
+		}
+	}
+	bus := strings.Join(i.Bus, " ")
+	if i.Hubs {
+		bus = ""
+	}
+	return strings.NewReplacer("@NODE@", i.Node, "@BUS@", bus, "@CHECKSUMS@", i.checksums()).Replace(script), nil
+}
+
+// Line returns the shell command that downloads the script, checks it and runs it with the text of an enrolment token.
+func (i Installer) Line(token string) (string, error) {
+	text, err := i.Script()
+	if err != nil {
+		return "", err
+	}
+	flags := "-fsS"
+	if strings.HasPrefix(i.Node, "https:") {
+		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
+	}
+	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
+		`{ echo "%x  $f" | sha256sum -c --status || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
+		`MUSTER_ENROL_TOKEN=%s sh "$f" --bus '%s')`,
+		flags, i.Node, sha256.Sum256([]byte(text)), token, strings.Join(i.Bus, "' --bus '")), nil
+}
+
+// ServeHTTP serves /agent/: the script, the addresses of the bus, and the files that SHA256SUMS lists. None is secret.
+func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	text, err := i.Script()
+	switch name := strings.TrimPrefix(r.URL.Path, "/agent/"); {
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "use GET", http.StatusMethodNotAllowed)
+	case err != nil:
+		http.Error(w, "the Host header or a configured address is invalid", http.StatusBadRequest) // without the address: a shell may be reading
+	case name == "install.sh":
+		fmt.Fprint(w, text)
+	case name == "bus":
+		fmt.Fprintln(w, strings.Join(i.Bus, "\n"))
+	case name == "SHA256SUMS":
+		fmt.Fprint(w, i.checksums())
+	case strings.Contains(i.checksums(), "  "+name+"\n"):
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout)) // else the server's deadline stays
+		http.ServeFile(w, r, filepath.Join(i.Dir, name))
+	default:
+		http.Error(w, "no such file: there are /agent/install.sh and the files that /agent/SHA256SUMS lists", http.StatusNotFound)
+	}
+}
