@@ -15,7 +15,7 @@ func (c *call) application(r state.Reader, at scope) (*model.ApplicationRow, err
 }
 
 func applicationEndpoints() map[string]endpoint {
-	return objects[model.ApplicationRow, model.Application, *model.ApplicationRow]{
+	all := objects[model.ApplicationRow, model.Application, *model.ApplicationRow]{
 		read: auth.SeeName, change: auth.Design, secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.ApplicationRow) model.Application {
 			return document.Application(r, row, c.show(at.role))
@@ -26,6 +26,13 @@ func applicationEndpoints() map[string]endpoint {
 		},
 		remove: orchestrate.DeleteApplication, copying: auth.Design, clone: orchestrate.CloneApplication, lock: orchestrate.LockApplication,
 	}.endpoints()
+	for name, e := range all {
+		if e.body == objectBody {
+			e.body = largeBody
+			all[name] = e
+		}
+	}
+	return all
 }
 
 func fileEndpoints() map[string]endpoint {

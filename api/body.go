@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
 )
 
 // bodyKind is the kind of body that an endpoint accepts.
@@ -18,12 +19,14 @@ const (
 	noBody      bodyKind = iota // a body is ignored
 	objectBody                  // a JSON object
 	smallBody                   // a small JSON object, from callers who may have no account
+	largeBody                   // a JSON object that may list thousands of files
 	listBody                    // a JSON list
 	uploadBody                  // a form with a part named file; the handler gets the file's content
 	pictureBody                 // a small upload
+	archiveBody                 // a large upload
 )
 
-func (k bodyKind) isUpload() bool { return k == uploadBody || k == pictureBody }
+func (k bodyKind) isUpload() bool { return k == uploadBody || k == pictureBody || k == archiveBody }
 
 // limit returns the largest size of the body in bytes.
 func (k bodyKind) limit(cfg *Config) int64 {
@@ -32,6 +35,10 @@ func (k bodyKind) limit(cfg *Config) int64 {
 		return min(64<<10, cfg.MaxBody)
 	case uploadBody:
 		return cfg.MaxContent
+	case largeBody:
+		return 4 * cfg.MaxBody
+	case archiveBody:
+		return min(8*cfg.MaxContent, filetree.MaxArchive)
 	case pictureBody:
 		return min(1<<20, cfg.MaxContent)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/filetree"
 )
 
 // call is one request: what was sent, who sent it, and what is answered.
@@ -27,10 +28,11 @@ type call struct {
 	outcome
 
 	// Set by one step of an endpoint for the next.
-	passwordHash string      // hash of the password in the body
-	waitFor      string      // id of the host or the deletion that the answer waits for
-	webhook      *webhookRun // recorded, and run after the transaction
-	invitedTo    string      // id of the organization whose invitation the caller answers
+	passwordHash string         // hash of the password in the body
+	waitFor      string         // id of the host or the deletion that the answer waits for
+	webhook      *webhookRun    // recorded, and run after the transaction
+	invitedTo    string         // id of the organization whose invitation the caller answers
+	tree         *filetree.Tree // unpacked from the body
 
 	computing func()    // ends the turn of an expensive computation
 	computed  time.Time // when it began

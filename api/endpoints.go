@@ -17,7 +17,7 @@ func endpoints() map[string]endpoint {
 	for _, some := range []map[string]endpoint{
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(), keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		hostEndpoints(), contextEndpoints(), liveEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
-		applicationEndpoints(), fileEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
+		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
 		platformEndpoints(), imageEndpoints(), distributionEndpoints(), flavorEndpoints(), attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), orchestrationEndpoints(), orchestrationHandlerEndpoints(),
 		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {

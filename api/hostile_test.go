@@ -186,6 +186,9 @@ func (w *hostileSite) bodies(t *testing.T) {
 			if underRace && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
 				continue
 			}
+			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
+				c.status, c.want = 400, "not a complete tar"
+			}
 			a := w.send(r.Method, path, c.body, c.headers...)
 			sent[takes(r)]++
 			if a.Code == http.StatusNotImplemented && strings.HasPrefix(r.Name, "cluster.") {

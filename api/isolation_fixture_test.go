@@ -54,10 +54,10 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
-		"pkg": "ownpkg", "job": "own job", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "plan": "-"}
+		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "plan": "-"}
 	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook",
 		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
-		"pkg": "nginx", "job": "nightly", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "C0FFEE", "id": "identity",
+		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "C0FFEE", "id": "identity",
 		"name": "rene", "token": "tokens", "host.compliance.show:id": "site.conf", "host.compliance.delete:id": "site.conf"}
 	s.seed()
 	s.seedTypes()
@@ -75,6 +75,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 	o := "/organizations/" + org
 	h := o + "/environments/" + env + "/hosts/" + host
 	s.play([]exchange{
+		{"PUT", o + "/applications/" + app, `{"trees": [{"name": "pages", "path": "/srv/pages"}]}`, 200, ""},
 		{"POST", h + "/applications/", `{"application": "` + app + `"}`, 201, ""},
 		{"PUT", h + "/applications/" + app + "/services/nginx/_restart", "", 200, ""}, // change 1; the other organization's host only has change 0
 		{"POST", o + "/applicationkeys/", `{"name": "port", "method": "TOKEN", "group": "users"}`, 201, ""},

@@ -47,6 +47,7 @@ func rules() []rule {
 		{[]string{"fsm/model"}, nil, nil, "the nouns import nothing of ours"},
 		{[]string{"internal/freemarker"}, nil, nil, "the template engine imports nothing of ours"},
 		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
+		{[]string{"internal/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
 		{[]string{"fsm/schema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
@@ -87,6 +88,7 @@ func TestImportTable(t *testing.T) {
 				continue
 			}
 			may := append(slices.Clone(r.may), "internal/aptsource", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
+			may = append(may, "internal/filetree")                                                                       // imports only the model
 			if strings.HasSuffix(p, "test") {                                                                            // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}

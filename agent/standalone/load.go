@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/filetree"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -139,10 +140,39 @@ func (d *description) loadContents(dir string) error {
 		}
 		d.app.Files[f.Name] = model.FileState{Content: d.rows.AddContent(content)}
 	}
+	for i := range doc.Trees {
+		if err := d.loadTree(dir, &doc.Trees[i]); err != nil {
+			return err
+		}
+	}
 	if len(doc.Resources()) == 0 {
 		d.warnings = append(d.warnings, fmt.Sprintf("application %q declares no resources", doc.Name))
 	}
 	return nil
+}
+
+// loadTree reads the folder or archive of a tree.
+func (d *description) loadTree(dir string, t *model.Tree) error {
+	dir, name := filepath.Join(dir, archive.TreesFolder), archive.FileName(t.Name, "")
+	tree, err := filetree.Read(os.DirFS(dir), name)
+	if errors.Is(err, fs.ErrNotExist) {
+		d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", t.Path, filepath.Join(dir, name)))
+		tree = &filetree.Tree{}
+	} else if err != nil {
+		return fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
+	}
+	for _, content := range tree.Contents {
+		d.rows.AddContent(content)
+	}
+	d.app.ExpandTree(t, tree.Entries)
+	for _, r := range t.Resources() {
+		if f, ok := r.(*model.File); ok && !f.Verbatim() {
+			if err := plan.CheckTemplate(d.rows, d.app.OrgID, f, tree.Contents[d.app.Files[f.Name].Content]); err != nil {
+				return err
+			}
+		}
+	}
+	return d.app.Check()
 }
 
 // dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another root.

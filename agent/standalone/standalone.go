@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Options configures Apply.
@@ -203,7 +204,11 @@ func (r *run) plan() error {
 		if t.Secret {
 			r.secret = append(r.secret, t.Resource)
 		}
-		r.contents[t.Content] = draft.Contents[i]
+		content, rendered := draft.Contents[i]
+		if !rendered {
+			content, _ = state.Content(r.rows, r.app.OrgID, t.Content)
+		}
+		r.contents[t.Content] = content
 		s := wire.Step{
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
 			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),

@@ -19,6 +19,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
 )
 
 // Format and Version are in the manifest of each archive.
@@ -65,6 +66,9 @@ func limitOf(name string) int {
 	if name == SecretsFile {
 		return maxSecrets
 	}
+	if isTree(name) {
+		return filetree.MaxArchive
+	}
 	return maxFile
 }
 
@@ -106,6 +110,15 @@ func NewWriter(w io.Writer, m Manifest, now time.Time) (*Writer, error) {
 	out := &Writer{zip: zip, tar: tar.NewWriter(zip), time: now.Truncate(time.Second), counter: counter{list: sha256.New()}}
 	m.Format, m.Version, m.Time = Format, Version, model.FormatTime(now)
 	return out, out.JSON(ManifestFile, m)
+}
+
+// Tree adds the content of a tree as one file.
+func (w *Writer) Tree(name string, tree *filetree.Tree) error {
+	packed, err := tree.Pack()
+	if err != nil {
+		return err
+	}
+	return w.File(name, packed)
 }
 
 // JSON writes a document.
@@ -188,7 +201,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if out.zip, err = zstd.NewReader(sent, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(64<<20), zstd.WithDecoderMaxWindow(32<<20)); err != nil {
 		return nil, fmt.Errorf("unpack the archive: %w", err)
 	}
-	out.tar = tar.NewReader(io.TeeReader(out.zip, tap(out.unpack)))
+	out.tar = tar.NewReader(io.TeeReader(out.zip, tap(out.Unpacked)))
 	if err := out.manifest(); err != nil {
 		out.Close()
 		return nil, err
@@ -196,8 +209,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return out, nil
 }
 
-// unpack refuses an archive whose unpacked size is too large.
-func (r *Reader) unpack(n int64) error {
+// Unpacked counts unpacked bytes, also of archives inside this one. It returns TooLarge if they are too many.
+func (r *Reader) Unpacked(n int64) error {
 	if r.unpacked += n; r.unpacked > maxBytes {
 		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes", int64(maxBytes))
 	}

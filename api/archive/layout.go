@@ -18,6 +18,7 @@ const (
 	QuotaFile   = "quota.json"      // of the organization
 	PictureFile = "thumb"
 	FilesFolder = "files" // contents of the object's files
+	TreesFolder = "trees" // contents of an application's trees: a folder or an archive for each
 )
 
 // Layout defines the paths of objects, from the object types.
@@ -80,7 +81,13 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 // IsDocument reports whether a file is the document of an object.
 func IsDocument(file string) bool {
 	content, _ := path.Match("*/*/"+FilesFolder+"/*", file)
-	return !content && strings.HasSuffix(file, ".json") && !slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
+	return !content && !isTree(file) && strings.HasSuffix(file, ".json") && !slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
+}
+
+// isTree reports whether a file is the archive of a tree.
+func isTree(file string) bool {
+	ok, _ := path.Match("applications/*/"+TreesFolder+"/*", file)
+	return ok
 }
 
 // HasGroups reports whether objects of a type have user groups.

@@ -44,7 +44,7 @@ func TestApplicationFieldsAreInSync(t *testing.T) {
 func fieldTables(t *testing.T, name string) string {
 	t.Helper()
 	structs := map[string]*ast.StructType{}
-	for _, file := range []string{"application.go", "application_parts.go"} {
+	for _, file := range []string{"application.go", "application_parts.go", "tree.go"} {
 		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "..", "fsm", "model", file), nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
@@ -68,7 +68,7 @@ func fieldTables(t *testing.T, name string) string {
 		done[todo[0].typ] = true
 		fmt.Fprintf(&b, "\n## %s\n\n| field | type | default | meaning |\n|---|---|---|---|\n", todo[0].title)
 		for _, f := range structs[todo[0].typ].Fields.List {
-			if len(f.Names) == 0 || slices.Contains([]string{"UUID", "Version", "Organization", "Locked"}, f.Names[0].Name) && f.Comment == nil {
+			if len(f.Names) == 0 || f.Tag == nil || slices.Contains([]string{"UUID", "Version", "Organization", "Locked"}, f.Names[0].Name) && f.Comment == nil {
 				continue // the server sets them
 			}
 			key := reflect.StructTag(strings.Trim(f.Tag.Value, "`")).Get("json")

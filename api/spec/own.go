@@ -36,6 +36,10 @@ func own() []Section {
 			{POST, "{O}/_export", "organizations.export", 200, "", "ExportRequest", "an organization's file, as bytes"},
 			{POST, "/organizations/_import", "organizations.import", 200, "name=NAME", "an organization's file, as bytes", "ImportResult"},
 		}},
+		{Own, "Trees of applications", []Row{
+			{GET, "{O}/applications/{app}/trees/{tree}/content", "trees.content.show", 200, "", "", "raw bytes of a tar.gz archive"},
+			{POST, "{O}/applications/{app}/trees/{tree}/content", "trees.content.set", 200, "", "multipart form, field file: a tar, tar.gz or zip archive", "ignored"},
+		}},
 		{Own, "Templates", []Row{
 			{POST, "{H}/_preview", "host.preview", 200, "", "Preview", "raw text; secrets masked unless the caller may see them"},
 		}},

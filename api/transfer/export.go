@@ -96,7 +96,7 @@ func (e *exporter) object(t model.Type, owner string, o object) error {
 	}
 	doc, home, err := e.document(t, owner, o)
 	if err == nil && !e.secrets {
-		err = errors.Join(e.contents(t, home, o.id, doc), e.extras(t, home, o.id))
+		err = errors.Join(e.contents(t, home, o.id, doc), e.trees(home, o.id), e.extras(t, home, o.id))
 	}
 	if err != nil {
 		return err

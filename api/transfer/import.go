@@ -61,6 +61,7 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 		return spec.ImportResult{}, model.Errorf(model.Invalid, "the archive has no secrets: leave out the passphrase or key")
 	}
 	i := &importer{store: store, in: in, o: o, layout: archive.NewLayout(), operations: operationsByType(model.JobActor{UserID: o.AdminID, Name: o.Actor}), res: spec.ImportResult{Imported: map[string]int{}}}
+	i.uploads = map[*folder][]upload{}
 	err = i.run(ctx)
 	if i.hidden != nil {
 		i.hidden.Close()
@@ -87,13 +88,14 @@ type importer struct {
 	operations map[string]operations
 	res        spec.ImportResult
 
-	orgID  string
-	hidden *archive.Reader // the documents with secrets; nil to leave them out
-	next   *archive.File   // the next file of hidden; nil after the last
-	open   []*folder       // the folders of the current file, outermost first
-	batch  []step
-	bytes  int
-	at     string // the file to name in an error, if any
+	orgID   string
+	hidden  *archive.Reader // the documents with secrets; nil to leave them out
+	next    *archive.File   // the next file of hidden; nil after the last
+	open    []*folder       // the folders of the current file, outermost first
+	batch   []step
+	uploads map[*folder][]upload // of the batch
+	bytes   int
+	at      string // the file to name in an error, if any
 }
 
 // folder is an object whose files are being read.
@@ -191,12 +193,16 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	}
 	in := i.open[len(i.open)-1]
 	rest := strings.TrimPrefix(strings.TrimPrefix(f.Name, in.home), "/")
+	tree, isTree := strings.CutPrefix(rest, archive.TreesFolder+"/")
 	content, isContent := strings.CutPrefix(rest, archive.FilesFolder+"/")
 	switch {
 	case isContent && in.t.Files:
-		return i.content(ctx, f, func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, i.orgID, in.id, content, f.Content) })
+		return i.fileContent(ctx, in, content, f)
+	case isTree && in.t.Name == "application":
+		return i.tree(ctx, in, tree, f)
 	case rest == archive.PictureFile && in.t.Picture:
-		return i.content(ctx, f, func(tx *state.Tx) error { return orchestrate.PutThumb(tx, i.orgID, in.id, f.Content) })
+		i.res.Imported["content"]++
+		return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error { return orchestrate.PutThumb(tx, i.orgID, in.id, f.Content) })
 	case rest == archive.GroupsFile && archive.HasGroups(in.t):
 		return i.groups(ctx, in, f)
 	case f.Name == archive.QuotaFile:
@@ -354,20 +360,6 @@ func (i *importer) setting(ctx context.Context, of *folder, file string, item an
 	})
 }
 
-// content stores a file or a picture. A large one is stored before the commit that refers to it.
-func (i *importer) content(ctx context.Context, f *archive.File, put func(tx *state.Tx) error) error {
-	if len(f.Content) > batchBytes {
-		if err := i.flush(ctx); err != nil {
-			return err
-		}
-		if _, err := state.StageContent(ctx, i.store, i.orgID, f.Content); err != nil {
-			return err
-		}
-	}
-	i.res.Imported["content"]++
-	return i.add(ctx, f.Name, min(len(f.Content), batchBytes), put)
-}
-
 // groups adds users to groups. If none of the archive's administrators exists here, the importing user becomes one.
 func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) error {
 	members, err := model.Decode[map[string][]string](f.Content)
@@ -424,6 +416,11 @@ func (i *importer) leaveOut(what string) {
 // add adds a step to the batch.
 func (i *importer) add(ctx context.Context, file string, size int, do func(tx *state.Tx) error) error {
 	i.batch = append(i.batch, step{file, do})
+	return i.grow(ctx, size)
+}
+
+// grow counts bytes of the batch, and commits it if it is full.
+func (i *importer) grow(ctx context.Context, size int) error {
 	i.bytes += size + 512
 	if i.bytes < batchBytes && len(i.batch) < batchSteps {
 		return nil
@@ -433,6 +430,7 @@ func (i *importer) add(ctx context.Context, file string, size int, do func(tx *s
 
 // flush commits the batch.
 func (i *importer) flush(ctx context.Context) error {
+	defer clear(i.uploads)
 	batch := i.batch
 	i.batch, i.bytes = nil, 0
 	return i.commit(ctx, batch)

@@ -186,3 +186,13 @@ handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"
 		t.Errorf("%v:\n%s", err, out)
 	}
 }
+
+func TestApplyWritesATree(t *testing.T) {
+	r := newTrial(t, "name: site\ntrees: [{name: t, path: /srv/t, templates: ['*.conf']}]", "trees/t/d/a.conf", "${port}", "trees/t/a.js", "${port}")
+	r.run("apply --set port=80", 2)
+	r.expect("srv/t/d/a.conf", "80")
+	r.expect("srv/t/a.js", "${port}")
+	r.run("check --set port=80", 0)
+	r.write(r.root, "srv/t/a.js", "edited")
+	r.run("check --set port=80 --diff", 2, "/srv/t/a.js", "edited")
+}

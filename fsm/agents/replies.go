@@ -170,7 +170,7 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
 		}
 	}
-	for _, name := range []string{o.Origin.Application, o.Origin.Type, o.Origin.Name} {
+	for _, name := range []string{o.Origin.Application, o.Origin.Type, model.DeclaredName(o.Origin.Name)} {
 		if err := model.CheckName("resource", name); name != "" && err != nil { // it appears in logs and notices
 			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
 		}

@@ -10,7 +10,7 @@ import (
 func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 	doc := *f
 	st := k.State().Files[f.Name]
-	doc.UUID, doc.Version = st.ID, st.Version
+	doc.UUID, doc.Version = k.State().FileID(f.Name), st.Version
 	if _, app := k.(*model.ApplicationRow); !app && doc.Delimiter == nil {
 		start, end := f.Marks()
 		doc.Delimiter = &model.Delimiter{Start: start, End: end}

@@ -193,6 +193,16 @@ func FindFile(k model.TemplatedRow, name string) (*model.File, error) {
 	return f, nil
 }
 
+// FindAnyFile is FindFile, but also finds the files in the trees of an application, which cannot be changed one by one.
+func FindAnyFile(k model.TemplatedRow, name string) (*model.File, error) {
+	if a, ok := k.(*model.ApplicationRow); ok {
+		if f := a.Document.File(name); f != nil {
+			return f, nil
+		}
+	}
+	return FindFile(k, name)
+}
+
 // HostgroupsOf lists the groups that a host is in by name.
 func HostgroupsOf(r state.Reader, hostID string) []*model.HostgroupRow {
 	return SortedByName(state.List[model.HostgroupRow](r, model.HostgroupsOfHost(hostID)), func(g *model.HostgroupRow) string { return g.Name })

@@ -17,6 +17,7 @@ type Application struct {
 	Services      []Service       `json:"services"`      // services to run, or to stop
 	Files         []File          `json:"files"`         // files to write; their contents are uploaded with `muster file upload`
 	Directories   []Directory     `json:"directories"`   // directories to create
+	Trees         []Tree          `json:"trees"`         // directories with everything in them; their contents are uploaded with `muster tree upload`
 	Users         []UserResource  `json:"users"`         // users of the machine
 	Groups        []GroupResource `json:"groups"`        // groups of the machine
 	Repositories  []Repository    `json:"repositories"`  // sources of packages
@@ -40,7 +41,8 @@ func (a Application) MarshalJSON() ([]byte, error) {
 	})
 }
 
-// Resources returns everything that an application declares. Each collection comes after those that it may need.
+// Resources returns everything that an application declares, with the entries of expanded trees. Each collection comes after those that
+// it may need.
 func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0, len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
 	out = appendResources(out, a.Groups)
@@ -48,7 +50,12 @@ func (a *Application) Resources() []Resource {
 	out = appendResources(out, a.Repositories)
 	out = appendResources(out, a.Packages)
 	out = appendResources(out, a.Directories)
-	out = appendResources(out, a.Files)
+	for i := range a.Trees {
+		out = appendResources(out, a.Trees[i].directories)
+	}
+	for _, f := range a.AllFiles() {
+		out = append(out, f)
+	}
 	return appendResources(out, a.Services)
 }
 
@@ -64,6 +71,9 @@ func appendResources[T any, P interface {
 
 // Resource returns a resource by its collection and its name in the application, or nil.
 func (a *Application) Resource(collection, name string) Resource {
+	if f := a.File(name); f != nil && collection == TypeFiles { // without listing thousands
+		return f
+	}
 	for _, r := range a.Resources() {
 		if ref := r.Ref(); ref.Type == collection && ref.Name == name {
 			return r
@@ -89,8 +99,11 @@ func find[T any](list []T, is func(*T) bool) *T {
 	return nil
 }
 
-// File returns a file by name, or nil.
+// File returns a file of the application or of one of its trees by name, or nil.
 func (a *Application) File(name string) *File {
+	if tree, ok := TreeOf(name); ok {
+		return a.treeFile(tree, name)
+	}
 	return find(a.Files, func(f *File) bool { return f.Name == name })
 }
 
@@ -117,16 +130,16 @@ func (a *Application) Parameter(key string) *Parameter {
 // Triggers reports whether the handler's on list contains the key.
 func (h *Handler) Triggers(key string) bool { return slices.Contains(h.On, key) }
 
-// Target splits the resource of an action, file://NAME or service://NAME; ok is false for any other text.
+// Target splits the resource of an action, file://NAME, tree://NAME or service://NAME; ok is false for any other text.
 func (a *Action) Target() (kind, name string, ok bool) {
 	kind, name, ok = strings.Cut(a.Resource, "://")
-	return kind, name, ok && name != "" && (kind == "file" || kind == "service")
+	return kind, name, ok && name != "" && (kind == "file" || kind == "tree" || kind == "service")
 }
 
 // Marks returns the delimiters of the file's interpolations, ${ and } by default.
 func (f *File) Marks() (start, end string) {
 	start, end = "${", "}"
-	d := f.Delimiter // of platforms and distributions
+	d := f.Delimiter // of platforms, distributions and trees
 	if f.Template != nil && f.Template.Delimiter != nil {
 		d = f.Template.Delimiter
 	}
@@ -141,9 +154,10 @@ func (f *File) Marks() (start, end string) {
 	return start, end
 }
 
-// FileState is the stored state of a file besides its document.
+// FileState is the stored state of a file, tree or parameter besides its document.
 type FileState struct {
-	ID      string `json:"id"`
+	ID      string `json:"id,omitempty"`     // of a parameter
+	Number  int    `json:"number,omitempty"` // of a file; never reused by its owner
 	Version int    `json:"version"`
 	Content string `json:"content,omitempty"` // digest; "": nothing was uploaded yet
 }
@@ -151,7 +165,28 @@ type FileState struct {
 // ApplicationRow is the row of an application: its document without the server's fields, and the state of its files and parameters by name.
 type ApplicationRow struct {
 	Templated
-	Document Application `json:"document"`
+	Document  Application          `json:"document"`
+	Manifests map[string]FileState `json:"trees,omitempty"` // of the trees that were uploaded, by name
+
+	// Many files are stored outside the row, and put back when it is read.
+	FileIndexes []string  `json:"fileIndexes,omitempty"` // digests of lists of PageRef
+	Pages       []PageRef `json:"-"`                     // what they list
+}
+
+// MaxFiles is how many files an application may have, including the files and directories in its trees.
+const MaxFiles = 10_000
+
+// FilePage is a part of an application's files, stored as a content.
+type FilePage struct {
+	Files  []File      `json:"files"`
+	States []FileState `json:"states"` // in the same order
+}
+
+// PageRef names a stored FilePage.
+type PageRef struct {
+	Digest string    `json:"digest"`
+	Size   int       `json:"size"` // bytes
+	Page   *FilePage `json:"-"`    // shared by all readers
 }
 
 // Table names the table of applications.

@@ -35,6 +35,7 @@ type File struct {
 	Template  *Template  `json:"template"`  // how to render the content
 	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in a file of a platform or distribution, which has no template
 
+	verbatim bool
 	preserved
 }
 
@@ -107,7 +108,7 @@ type Repository struct {
 // Action is one step of a handler.
 type Action struct {
 	Action   string `json:"action"`   // `update`, `execute`, `restart` or `reload`; the last two do not start a service that should be stopped; required
-	Resource string `json:"resource"` // `file://NAME` for update and execute, `service://NAME` for update, restart and reload; required
+	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` for update, `service://NAME` for update, restart and reload; required
 
 	preserved
 }

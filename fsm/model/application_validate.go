@@ -10,12 +10,24 @@ import (
 	"github.com/muster-hq/muster/internal/aptsource"
 )
 
-// Validate returns Invalid with one message per mistake.
+// Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles.
 func (a *Application) Validate() error {
+	files := len(a.Files)
+	for _, t := range a.Trees {
+		files += len(t.files) + max(len(t.directories)-1, 0) // without the top directory
+	}
+	if files > MaxFiles {
+		return Errorf(TooLarge, "application %q would have %d files, counting all entries of its trees, but the maximum is %d: move some to another application", a.Name, files, MaxFiles)
+	}
 	var c checker
 	c.check(CheckName("application", a.Name))
-	for _, r := range a.Resources() {
+	declared := *a
+	declared.Trees = nil // the names of their entries follow other rules
+	for _, r := range declared.Resources() {
 		r.validate(&c)
+	}
+	for i := range a.Trees {
+		a.Trees[i].validate(&c)
 	}
 	a.validateParameters(&c)
 	for i := range a.Handlers {
@@ -249,16 +261,20 @@ func (a *Application) validateHandler(c *checker, i int) {
 func (a *Application) validateAction(c *checker, label string, do Action) {
 	kind, name, ok := do.Target()
 	if !ok {
-		c.fail("%s: resource is %q: write file://NAME or service://NAME", label, do.Resource)
+		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree", label, do.Resource)
 		return
 	}
-	allowed := map[string]string{"execute": "file", "update": "file or service", "restart": "service", "reload": "service"}
+	allowed := map[string]string{"execute": "file", "update": "file, tree or service", "restart": "service", "reload": "service"}
+	tree, inTree := TreeOf(name)
 	with, known := allowed[do.Action]
 	switch {
 	case !known:
 		c.fail("%s: action is %q: use execute, update, restart or reload", label, do.Action)
 	case !strings.Contains(with, kind):
 		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, with, do.Resource)
+	case kind == "tree" && a.Tree(name) == nil:
+		c.fail("%s names the tree %q, which the application does not have: add the tree or correct the name", label, name)
+	case kind == "file" && inTree && a.Tree(tree) != nil: // the file may be uploaded later
 	case kind == "file" && a.File(name) == nil:
 		c.fail("%s names the file %q, which the application does not have: add the file or correct the name", label, name)
 	case kind == "service" && a.Service(name) == nil:

@@ -1,5 +1,11 @@
 package model
 
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+)
+
 // Templated is the common part of the rows of applications, platforms and distributions. It contains the state of files and
 // parameters by name; the files and parameters themselves are in the row's document.
 type Templated struct {
@@ -7,7 +13,14 @@ type Templated struct {
 	Lock
 	Thumb      string               `json:"thumb,omitempty"` // digest of the picture
 	Files      map[string]FileState `json:"files,omitempty"`
+	LastFile   int                  `json:"lastFile,omitempty"` // the highest number that a file has had
 	Parameters map[string]FileState `json:"parameters,omitempty"`
+}
+
+// FileID returns the id of a file. It is derived, so that a clone and every attempt of a transaction store the same pages.
+func (t *Templated) FileID(name string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", t.ID, t.Files[name].Number))
+	return fmt.Sprintf("%X", sum[:16])
 }
 
 // State returns the common part.
@@ -37,6 +50,14 @@ func ParameterFor(row TemplatedRow, key string) *Parameter {
 // FileNamed returns a file by name, or nil.
 func FileNamed(row TemplatedRow, name string) *File {
 	return find(*row.FileList(), func(f *File) bool { return f.Name == name })
+}
+
+// TemplatesOf returns the files that are rendered if they are text, including those in trees.
+func TemplatesOf(row TemplatedRow) []*File {
+	if a, ok := row.(*ApplicationRow); ok {
+		return slices.DeleteFunc(a.Document.AllFiles(), (*File).Verbatim)
+	}
+	return appendPointers(nil, *row.FileList())
 }
 
 // FileList returns the list of files of the document.

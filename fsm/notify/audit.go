@@ -129,6 +129,9 @@ type auditor struct {
 func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	out = model.AuditChange{Kind: c.Table, Action: "updated"}
 	before, after := c.Old, c.New
+	if _, ok := c.Row.(*model.ApplicationRow); ok {
+		before, after = a.withPagedFiles(c)
+	}
 	deletes, _ := c.Row.(interface{ BeingDeleted() bool })
 	switch {
 	case before == nil:

@@ -78,7 +78,7 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 // isServerField reports whether a field is set by the server.
 func isServerField(key string) bool {
 	switch key {
-	case "id", "orgId", "version", "created", "owner", "ownerId", "envId", "hostId", "appId", "ofId":
+	case "id", "orgId", "version", "created", "owner", "ownerId", "envId", "hostId", "appId", "ofId", "lastFile", "fileIndexes":
 		return true
 	}
 	return false

@@ -59,7 +59,11 @@ func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 				return err
 			}
 		}
+		a.Manifests = keptManifests(a, &doc)
 		a.Name, a.Document = doc.Name, doc
+		if err := checkTrees(tx, a); err != nil {
+			return err
+		}
 		return putTemplated(tx, a)
 	})
 }
@@ -115,7 +119,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	return nil
 }
 
-// CloneApplication copies an application with the contents of its files. Errors: NotFound, Invalid, Conflict.
+// CloneApplication copies an application with the contents of its files and trees. Errors: NotFound, Invalid, Conflict.
 func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.ApplicationRow, error) {
 	from, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID)
 	if err != nil {
@@ -128,6 +132,7 @@ func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.Applicati
 		return nil, err
 	}
 	copyParts(&from.Templated, &to.Templated)
+	to.Manifests = from.Manifests
 	stored := StoredTypes()
 	for _, t := range model.TypesOf(from.Table()) {
 		if err := stored[t.Name].copyAll(tx, from.ID, to.ID); err != nil {

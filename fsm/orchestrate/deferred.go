@@ -24,8 +24,9 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 		return err
 	}
 	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
-	if p.Undo = undo; len(undo) > maxUndo {
-		digest, err := state.PutContent(tx, p.OrgID, undo)
+	// As a list, the undo keeps the contents that the previous row of an application needs.
+	if p.Undo = undo; len(undo) > maxUndo || len(state.Changed[model.ApplicationRow](tx)) > 0 {
+		digest, err := state.PutList(tx, p.OrgID, undo)
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"iter"
+	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/document"
@@ -37,13 +39,13 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
 }
 
-// putFiles stores a row whose files changed, and queues the differences on the hosts with the application. Files of platforms and
-// distributions are read when a machine is made.
-func putFiles(tx *state.Tx, orgID string, k model.TemplatedRow) error {
+// withFileChanges calls put for a row whose files changed, and queues the differences on the hosts with the application. Files of
+// platforms and distributions are read when a machine is made.
+func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, model.TemplatedRow) error) error {
 	if a, ok := k.(*model.ApplicationRow); ok {
-		return applyEdit(tx, orgID, a.ID, false, func() error { return putTemplated(tx, a) })
+		return applyEdit(tx, a.OrgID, a.ID, false, func() error { return put(tx, a) })
 	}
-	return putTemplated(tx, k)
+	return put(tx, k)
 }
 
 // UpdateFile changes a file and queues the differences on the hosts with its application. Renaming it keeps the content and updates the
@@ -77,7 +79,7 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 	}
 	*f = clearFile(doc)
 	k.State().Files[doc.Name] = st
-	if err := putFiles(tx, orgID, k); err != nil {
+	if err := withFileChanges(tx, k, putTemplated); err != nil {
 		return model.File{}, err
 	}
 	return document.DescribeFile(k, f), nil
@@ -107,7 +109,7 @@ func DeleteFile(tx *state.Tx, orgID, ofID, name string) error {
 		}
 	}
 	*k.FileList() = slices.DeleteFunc(*k.FileList(), func(f model.File) bool { return f.Name == name })
-	return putFiles(tx, orgID, k)
+	return withFileChanges(tx, k, putTemplated)
 }
 
 // checkNotInHandlers returns Conflict if a handler names the file.
@@ -128,7 +130,7 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := lookup.FindFile(k, name); err != nil {
+	if _, err := lookup.FindAnyFile(k, name); err != nil {
 		return nil, err
 	}
 	return contentOf(r, orgID, k.State().Files[name]), nil
@@ -138,27 +140,39 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 // commit, stage it first (state.StageContent). Errors: NotFound, Invalid (the template's error, with line and column), Conflict (locked),
 // TooLarge.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
+	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
+}
+
+// PutFileContents is PutFileContent for several files, by name.
+func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string, []byte]) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
 		return err
 	}
-	f, err := lookup.FindFile(k, name)
-	if err != nil {
-		return err
+	changed := false
+	for name, content := range contents {
+		f, err := lookup.FindFile(k, name)
+		if err != nil {
+			return err
+		}
+		if err := plan.CheckTemplate(tx, orgID, f, content); err != nil {
+			return err
+		}
+		st := k.State().Files[name]
+		if st.Content == state.Digest(content) {
+			continue
+		}
+		if st.Content, err = state.PutContent(tx, orgID, content); err != nil {
+			return err
+		}
+		st.Version++
+		k.State().Files[name], changed = st, true
+		k.Base().Version++
 	}
-	if err := plan.CheckTemplate(tx, orgID, f, content); err != nil {
-		return err
-	}
-	st := k.State().Files[name]
-	if st.Content == state.Digest(content) {
+	if !changed {
 		return nil
 	}
-	if st.Content, err = state.PutContent(tx, orgID, content); err != nil {
-		return err
-	}
-	st.Version++
-	k.State().Files[name] = st
-	return putFiles(tx, orgID, k)
+	return withFileChanges(tx, k, storeTemplated) // the document is as valid as it was
 }
 
 // clearParameter removes the fields that only the server sets.

@@ -18,7 +18,7 @@ const (
 // whole, since a parameter may become secret later.
 func Tables() []state.TableDef {
 	return []state.TableDef{
-		objects[model.ApplicationKeyRow](inClear), objects[model.ApplicationRow](sealed), objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
+		objects[model.ApplicationKeyRow](inClear), applications(), objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed), objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),
 		objects[model.HostgroupRow](inClear), objects[model.OrchestrationRow](sealed), objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
 		objects[model.NotificationRow](sealed),
@@ -81,6 +81,10 @@ type namedRow[T any] interface {
 
 // objects defines the table of an object type. Audit records mask the secrets of the type.
 func objects[T any, P namedRow[T]](how storage) state.TableDef {
+	return state.Define[T, P](objectOptions[T, P](how))
+}
+
+func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 	t, _ := model.TypeNamed(P(nil).Table())
 	o := organizationOptions[T, P](how, state.AuditContent, func(r *T) string { return P(r).Base().OrgID })
 	check := o.Validate
@@ -93,7 +97,7 @@ func objects[T any, P namedRow[T]](how storage) state.TableDef {
 	for _, field := range t.Secrets {
 		o.Masked = append(o.Masked, "document."+field)
 	}
-	return state.Define[T, P](o)
+	return o
 }
 
 // ofOrganization defines a table whose rows belong to organizations. A row without one is refused, since it would bypass the separation of

@@ -101,14 +101,15 @@ func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) e
 	return errInUse(tx, hosts, "%s %q is that of %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
 }
 
-// completeParts gives new files and parameters ids, and deletes the state of removed ones.
+// completeParts gives new files numbers and new parameters ids, and deletes the state of removed ones.
 func completeParts(k model.TemplatedRow) {
 	base := k.State()
-	files := map[string]model.FileState{}
+	files := make(map[string]model.FileState, len(base.Files))
 	for _, f := range *k.FileList() {
 		st, ok := base.Files[f.Name]
 		if !ok {
-			st = model.FileState{ID: model.NewID(), Version: 1}
+			base.LastFile++
+			st = model.FileState{Number: base.LastFile, Version: 1}
 		}
 		files[f.Name] = st
 	}
@@ -126,10 +127,9 @@ func completeParts(k model.TemplatedRow) {
 
 // copyParts copies the contents of files and the picture to a clone.
 func copyParts(from, to *model.Templated) {
-	for file, st := range from.Files {
-		copied := to.Files[file]
-		copied.Content = st.Content
-		to.Files[file] = copied
+	for file, st := range to.Files {
+		st.Content = from.Files[file].Content
+		to.Files[file] = st
 	}
 	to.Thumb = from.Thumb
 }

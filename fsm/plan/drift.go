@@ -86,7 +86,7 @@ func DescribedFile(r state.Reader, orgID, hostID, appName, file string, see See)
 	if err != nil {
 		return "", nil, false, err
 	}
-	f, err := lookup.FindFile(app, file)
+	f, err := lookup.FindAnyFile(app, file)
 	if err != nil {
 		return "", nil, false, err
 	}

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/aymanbagabas/go-udiff"
@@ -148,14 +149,14 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 	if ctx == nil {
 		return nil, false, nil
 	}
-	var f *model.File
-	for i := range app.Document.Files {
-		if app.Document.Files[i].Path == t.Resource {
-			f = &app.Document.Files[i]
+	f := app.Document.File(t.Origin.Name)
+	if f == nil || f.Path != t.Resource { // it may have another name in this state
+		all := app.Document.AllFiles()
+		i := slices.IndexFunc(all, func(f *model.File) bool { return f.Path == t.Resource })
+		if i < 0 {
+			return nil, false, nil
 		}
-	}
-	if f == nil {
-		return nil, false, nil
+		f = all[i]
 	}
 	re := o.Renderers[when+ctx.ID]
 	if re == nil {

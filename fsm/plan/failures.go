@@ -88,8 +88,8 @@ func deleteUndeclared(r state.Reader, hostID string, left map[[2]string]failure)
 	declared := map[string]bool{}
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
 		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok {
-			for k := range app.Document.Files {
-				declared[app.Document.Files[k].Path] = true
+			for _, f := range app.Document.AllFiles() {
+				declared[f.Path] = true
 			}
 		}
 	}

@@ -29,6 +29,14 @@ func (p *planner) handler(h *model.Handler) {
 			p.apply(f)
 		case kind == "file" && f != nil && do.Action == "execute":
 			p.act(p.execute(f))
+		case kind == "file": // of a tree; validation has found all others
+			t := p.execute(&model.File{Name: name, Path: "/" + name})
+			t.Fail = "a handler names the file " + name + ", which is not in its tree: upload the tree with this file, or change the handler"
+			p.act(t)
+		case kind == "tree":
+			for _, r := range p.app.Document.Tree(name).Resources() {
+				p.apply(r)
+			}
 		case kind == "service" && s != nil && do.Action == "update":
 			p.apply(s)
 		case kind == "service" && s != nil:

@@ -218,8 +218,7 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	if len(keys) == 0 {
 		return
 	}
-	for i := range *k.FileList() {
-		f := &(*k.FileList())[i]
+	for _, f := range model.TemplatesOf(k) {
 		if written[f.Name] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}

@@ -30,8 +30,7 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 				}
 			}
 		}
-		for i := range *k.FileList() {
-			f := &(*k.FileList())[i]
+		for _, f := range model.TemplatesOf(k) {
 			content := storedContent(r, k, f.Name)
 			if !isText(content) {
 				continue

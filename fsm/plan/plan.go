@@ -26,7 +26,7 @@ const (
 type Draft struct {
 	Description string
 	Tasks       []model.Task
-	Contents    map[int][]byte // by orderNum
+	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
@@ -93,13 +93,19 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 }
 
 // Apply plans to apply all resources of an application, without handlers.
-func Apply(r state.Reader, ctx *model.ContextRow) Draft {
+func Apply(r state.Reader, ctx *model.ContextRow) Draft { return applyExcept(r, ctx, nil) }
+
+func applyExcept(r state.Reader, ctx *model.ContextRow, except map[model.ResourceRef]bool) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}
 	}
 	p.draft.Description = "Apply application " + p.app.Name
-	p.applyAll()
+	for _, res := range inOrder(&p.app.Document) {
+		if !except[res.Ref()] {
+			p.apply(res)
+		}
+	}
 	return p.draft
 }
 
@@ -258,6 +264,10 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	if digest := p.app.Files[f.Name].Content; digest != "" {
 		start, end := f.Marks()
 		p.draft.templates[doneKey(t)] = digest + start + end
+	}
+	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) { // it is stored as the host needs it
+		t.Content = digest
+		return nil
 	}
 	if p.data == nil {
 		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)

@@ -116,6 +116,9 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 // file renders a file, and returns the sources of the settings that it read. A binary content is returned unchanged. Errors contain no
 // values, but may depend on some.
 func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
+	if f.Verbatim() {
+		return storedContent(re.r, k, f.Name), nil, nil
+	}
 	start, end := f.Marks()
 	p := state.Cached(re.r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, f.Name, start, end}, func() (p parsed) {
 		if p.content = storedContent(re.r, k, f.Name); isText(p.content) {
@@ -230,7 +233,7 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See)
 // RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns the sources of the
 // settings that it read, up to an error.
 func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See) ([]byte, []model.Source, error) {
-	f, err := lookup.FindFile(k, file)
+	f, err := lookup.FindAnyFile(k, file)
 	if err != nil {
 		return nil, nil, err
 	}

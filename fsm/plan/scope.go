@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -253,11 +254,27 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if !ok || ctx.AppID != s.Write.AppID {
 		return Draft{}
 	}
-	is := Apply(r, ctx)
 	if s.Write.Force {
-		return difference(r, ctx, &was.Document, Draft{}, is)
+		return difference(r, ctx, &was.Document, Draft{}, Apply(r, ctx))
 	}
-	return difference(r, ctx, &was.Document, Apply(s.before, ctx), is)
+	same := unchangedFiles(r, was) // so that the upload of one file does not render thousands
+	return difference(r, ctx, &was.Document, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
+}
+
+// unchangedFiles returns the files of an application that have the same description and template in r.
+func unchangedFiles(r state.Reader, was *model.ApplicationRow) map[model.ResourceRef]bool {
+	is, ok := state.Get[model.ApplicationRow](r, was.ID)
+	if !ok {
+		return nil
+	}
+	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
+	for _, f := range was.Document.AllFiles() {
+		old[f.Name] = f
+	}
+	for _, f := range is.Document.AllFiles() {
+		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && reflect.DeepEqual(old[f.Name], f)
+	}
+	return same
 }
 
 // difference returns the tasks of is that differ from before, with the services that restart because of changed files. It adds

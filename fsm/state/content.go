@@ -9,6 +9,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"weak"
+
+	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -267,15 +270,7 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 		content, ok := s.contents[digest]
 		return slices.Clone(content), ok
 	}
-	keys := r.peek(tableDataKeys, domain)
-	if keys == nil {
-		return nil, false
-	}
-	key, err := contentKey(r.store(), sharedPlain[DataKeys](keys), digest)
-	if err != nil {
-		panic(corrupt{err})
-	}
-	rec := r.row(tableContents, key)
+	rec := findContent(r, domain, digest)
 	if rec == nil {
 		return nil, false
 	}
@@ -284,6 +279,49 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 		panic(corrupt{fmt.Errorf("content %s: %w", digest, err)})
 	}
 	return content, true
+}
+
+// DecodedContent returns a content of a domain that is JSON. Readers share the result for as long as one of them keeps
+// the pointer: do not change it.
+func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
+	rec := findContent(r, domain, digest)
+	if rec == nil {
+		return nil, fmt.Errorf("%w: a content is missing", ErrDecode)
+	}
+	if c := rec.cache.Load(); c != nil {
+		ref, _ := (*c).(weak.Pointer[T])
+		if t := ref.Value(); t != nil {
+			return t, nil
+		}
+	}
+	content, err := readContent(r, rec, digest)
+	if err != nil {
+		return nil, err
+	}
+	t := new(T)
+	if err := jsonv2.Unmarshal(content, t); err != nil {
+		return nil, fmt.Errorf("%w: a content does not read as %T: %w", ErrDecode, t, err)
+	}
+	ref := any(weak.Make(t)) // weak, since contents stay for a while after their last use
+	rec.cache.Store(&ref)
+	return t, nil
+}
+
+// findContent returns the head of a content, or nil. Only its absence is recorded as a read: a content never changes,
+// and a transaction may read thousands.
+func findContent(r Reader, domain, digest string) *record {
+	keys := r.peek(tableDataKeys, domain)
+	if keys == nil {
+		return nil
+	}
+	key, err := contentKey(r.store(), sharedPlain[DataKeys](keys), digest)
+	if err != nil {
+		panic(corrupt{err})
+	}
+	if rec := r.peek(tableContents, key); rec != nil {
+		return rec
+	}
+	return r.row(tableContents, key)
 }
 
 func readContent(r Reader, rec *record, digest string) ([]byte, error) {
@@ -297,7 +335,7 @@ func readContent(r Reader, rec *record, digest string) ([]byte, error) {
 	}
 	var packed []byte
 	for n := range head.chunks {
-		part := r.row(tableChunks, head.chunkKey(rec.key, n))
+		part := r.peek(tableChunks, head.chunkKey(rec.key, n))
 		if part == nil {
 			return nil, fmt.Errorf("%w: chunk %d of %d is missing", ErrDecode, n+1, head.chunks)
 		}

@@ -105,7 +105,7 @@ func Edit[T any, P rowPtr[T]](tx *Tx, key string) (*T, bool) {
 	if rec == nil {
 		return nil, false
 	}
-	return decode[T](rec, slices.Clone(mustOpenValue(tx, rec))), true
+	return decode[T](tx, rec, slices.Clone(mustOpenValue(tx, rec))), true
 }
 
 // Find returns the row in a range that has at most one; if there are more, the first by key. Do not change the result.
@@ -161,7 +161,13 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 			return err
 		}
 	}
-	value, err := json.Marshal(row)
+	stored := any(row)
+	if def.store != nil {
+		if stored, err = def.store(tx, row); err != nil {
+			return err
+		}
+	}
+	value, err := json.Marshal(stored)
 	if err != nil {
 		return fmt.Errorf("write row %s %s as JSON: %w", table, key, err)
 	}
@@ -199,10 +205,18 @@ func (c corrupt) Error() string { return c.err.Error() }
 func (c corrupt) Unwrap() error { return c.err }
 
 // decode returns a new object from a record's value.
-func decode[T any](r *record, value []byte) *T {
+func decode[T any](by Reader, r *record, value []byte) *T {
 	t := new(T)
 	if err := jsonv2.Unmarshal(value, t); err != nil {
 		panic(corrupt{fmt.Errorf("row %s %q does not read as %T: %w", r.table, r.key, t, err)})
+	}
+	if by == nil { // a table of the store's own
+		return t
+	}
+	if def := by.store().tables.defs[r.table]; def != nil && def.load != nil {
+		if err := def.load(by, t); err != nil {
+			panic(corrupt{fmt.Errorf("row %s %q: %w", r.table, r.key, err)})
+		}
 	}
 	return t
 }
@@ -214,7 +228,7 @@ func shared[T any](by Reader, r *record) *T {
 			return t
 		}
 	}
-	t := decode[T](r, mustOpenValue(by, r))
+	t := decode[T](by, r, mustOpenValue(by, r))
 	object := any(t)
 	if !r.cache.CompareAndSwap(nil, &object) {
 		if first, ok := (*r.cache.Load()).(*T); ok {

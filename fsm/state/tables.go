@@ -28,6 +28,11 @@ type TableOptions[T any] struct {
 	// "document.token".
 	Audit  Audit
 	Masked []string
+	// Store and Load let a table keep parts of large rows in contents. Put calls Store, which writes those parts and
+	// returns the row without them; it must not change its argument. Load puts them back into each row that is decoded,
+	// and must read nothing but contents.
+	Store func(tx *Tx, row *T) (*T, error)
+	Load  func(r Reader, row *T) error
 }
 
 // Audit says what audit records contain about a changed row.
@@ -51,6 +56,8 @@ type TableDef struct {
 	event     func(r Reader, row any) (org, object string, ok bool)
 	domain    func(r Reader, row any) string // nil for rows that are not encrypted
 	read      func(r Reader, rec *record) Row
+	store     func(tx *Tx, row any) (any, error)
+	load      func(r Reader, row any) error
 	audit     Audit
 	masked    []string
 }
@@ -61,6 +68,10 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 	d.read = func(r Reader, rec *record) Row { return P(shared[T](r, rec)) }
 	if o.Validate != nil {
 		d.check = func(row any) error { return o.Validate(row.(*T)) }
+	}
+	if o.Store != nil {
+		d.store = func(tx *Tx, row any) (any, error) { return o.Store(tx, row.(*T)) }
+		d.load = func(r Reader, row any) error { return o.Load(r, row.(*T)) }
 	}
 	if o.Event != nil {
 		d.event = func(r Reader, row any) (string, string, bool) { return o.Event(r, row.(*T)) }

@@ -129,7 +129,7 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 			return err
 		}
 	}
-	return nil
+	return a.uploadTrees(ctx)
 }
 
 // newDoc returns the document for creating an object. It leaves out fields that the server sets, fields that are separate files
@@ -158,7 +158,7 @@ func (o *Object) newDoc(org string) *ordered.Object {
 }
 
 // update updates an object: first the files and parameters that its document may refer to, then the document, the settings and
-// the contents. Deletions come last.
+// the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
 func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
 	var settings []any
@@ -168,7 +168,7 @@ func (a *applier) update(ctx context.Context) error {
 		item := without(items(o.Doc, f.list)[f.item])
 		var err error
 		switch {
-		case f.extra, f.list == "", f.list == contentPart:
+		case f.extra, f.list == "", f.list == contentPart, f.list == treePart:
 		case f.list == "settings":
 			settings = append(settings, item)
 		case items(a.d.server.Doc, f.list)[f.item] == nil:
@@ -206,7 +206,7 @@ func (a *applier) update(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
-	return nil
+	return a.uploadTrees(ctx)
 }
 
 // param returns the path parameter for an item of a list.

@@ -132,14 +132,21 @@ func fields(local, server *Object) []Field {
 		if !isContent(name) || string(a) == string(b) {
 			continue
 		}
-		f := Field{Name: name + " content", list: contentPart, item: name}
-		if utf8.Valid(a) && utf8.Valid(b) {
-			out = append(out, newField(f, string(a), string(b)))
-		} else {
-			out = append(out, newField(f, len(a), len(b)))
-		}
+		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, a, b))
+	}
+	for _, name := range slices.Sorted(maps.Keys(local.trees)) {
+		out = append(out, treeFields(name, server.trees[name], local.trees[name])...)
 	}
 	return out
+}
+
+// contentField adds two contents to a difference, or their sizes if they are binary.
+func contentField(f Field, server, folder []byte) Field {
+	f.Name += " content"
+	if utf8.Valid(server) && utf8.Valid(folder) {
+		return newField(f, string(server), string(folder))
+	}
+	return newField(f, len(server), len(folder))
 }
 
 // isContent reports whether a file of an object can be uploaded separately.

@@ -203,6 +203,9 @@ func (r *reader) contents(o *Object, folder string) error {
 	if !o.Type.Files {
 		return nil
 	}
+	if err := r.trees(o, folder); err != nil {
+		return err
+	}
 	entries, err := r.list(path.Join(folder, archive.FilesFolder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -117,7 +117,7 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 			return fmt.Errorf("read %s of %s: %w", name, o.Title(), err)
 		}
 	}
-	return nil
+	return f.trees(ctx, o)
 }
 
 // subtree reads an object and everything in it, and returns the objects in the order of creation.

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -19,6 +20,7 @@ type Object struct {
 	Contents map[string][]byte // by path in the object's folder: "files/nginx.conf", "thumb"
 	Instance *ordered.Object   // of a host that has one; only for export
 
+	trees      map[string]*filetree.Tree // of an application, by name
 	name       string
 	file, home string // paths in the layout, from archive.Paths
 	owner      *Object
@@ -28,7 +30,7 @@ type Object struct {
 
 // newObject returns an object without a document. owner is nil for the organization.
 func newObject(t model.Type, owner *Object, name string) *Object {
-	o, above := &Object{Type: t, owner: owner, name: name, Contents: map[string][]byte{}}, ""
+	o, above := &Object{Type: t, owner: owner, name: name, Contents: map[string][]byte{}, trees: map[string]*filetree.Tree{}}, ""
 	if owner != nil {
 		above = owner.home
 	}

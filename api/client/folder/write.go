@@ -13,11 +13,13 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
-// each calls file for each file of the tree, and folder for each collection, in the order of creation.
-func (t *Tree) each(file func(name string, content []byte) error, folder func(name string) error) error {
+// each calls file for each file of the tree, folder for each collection, and tree for each tree of an application, in the order of
+// creation.
+func (t *Tree) each(file func(name string, content []byte) error, folder func(name string) error, tree func(name string, t *filetree.Tree) error) error {
 	layout := archive.NewLayout()
 	for _, o := range t.Objects {
 		if err := writeDocument(o.file, o.Doc, file); err != nil {
@@ -34,6 +36,14 @@ func (t *Tree) each(file func(name string, content []byte) error, folder func(na
 				return err
 			}
 			if err := file(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
+				return err
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+			if err := model.CheckName("tree", name); err != nil {
+				return err
+			}
+			if err := tree(path.Join(o.home, archive.TreesFolder, archive.FileName(name, "")), o.trees[name]); err != nil {
 				return err
 			}
 		}
@@ -64,7 +74,7 @@ func (t *Tree) Pack(w io.Writer) error {
 	}
 	out, err := archive.NewWriter(w, archive.Manifest{Organization: t.Organization}, time.Now())
 	if err == nil {
-		err = t.each(out.File, out.Folder)
+		err = t.each(out.File, out.Folder, out.Tree)
 	}
 	if err != nil {
 		return err
@@ -105,7 +115,12 @@ func (t *Tree) Write(dir string, replace, private bool) error {
 		}
 		_, err = f.Write(content)
 		return errors.Join(err, f.Close())
-	}, folder)
+	}, folder, func(name string, tree *filetree.Tree) error {
+		if err := folder(name); err != nil {
+			return err
+		}
+		return tree.Write(root, name)
+	})
 }
 
 // clearFolder removes the files of an earlier export, or returns an error if the folder is not empty.

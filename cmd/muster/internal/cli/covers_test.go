@@ -117,6 +117,8 @@ func commandLines(file string) map[string]string {
 		lines["thumb.show@"+level] = "muster " + level + " thumb download x -"
 		lines["thumb.set@"+level] = "muster " + level + " thumb upload x " + file
 	}
+	lines["trees.content.show"] = "muster tree download x -" + settingsAt("application")
+	lines["trees.content.set"] = "muster tree upload x " + file + settingsAt("application")
 	hostLines(lines, file)
 	siteLines(lines, file)
 	return lines

@@ -41,7 +41,7 @@ func folderCommands() []command {
 			long: `Write an organization to a folder, in the layout of the published client:
 
   definition.json
-  applications/APPLICATION/definition.json, files/FILE, thumb, ` + foldersOf("application") + `
+  applications/APPLICATION/definition.json, files/FILE, trees/TREE/..., thumb, ` + foldersOf("application") + `
   distributions/DISTRIBUTION/..., platforms/PLATFORM/...
   ` + foldersOf("organization") + `
   environments/ENVIRONMENT/definition.json, hosts/HOST/definition.json, applications/APPLICATION.json,

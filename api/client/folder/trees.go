@@ -1,0 +1,127 @@
+package folder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
+)
+
+// treePart is the list of a Field for an entry of an application's tree. Its item is the name of the tree.
+const treePart = "tree"
+
+// treeNames returns the names of the trees that an object declares.
+func (o *Object) treeNames() []string {
+	if o.Type.Name != "application" {
+		return nil
+	}
+	return order(o.Doc, "trees")
+}
+
+// trees reads the trees of an application. Each is a folder or an archive.
+func (r *reader) trees(o *Object, folder string) error {
+	folder = path.Join(folder, archive.TreesFolder)
+	entries, err := r.list(folder)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	names := o.treeNames()
+	for _, e := range entries {
+		at := path.Join(folder, e.Name())
+		i := slices.IndexFunc(names, func(name string) bool { return archive.FileName(name, "") == e.Name() })
+		if i < 0 && isForeign(e.Name()) {
+			continue
+		}
+		if i < 0 {
+			return r.errorf(at, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
+		}
+		tree, err := filetree.Read(r.root.FS(), at)
+		if err != nil {
+			return r.errorf(at, "%s", err)
+		}
+		for _, content := range tree.Contents {
+			r.bytes += int64(len(content))
+		}
+		if r.entries += len(tree.Entries); r.entries > maxEntries || r.bytes > maxBytes {
+			return r.errorf(at, "the folder holds more than %d files or %d bytes", maxEntries, maxBytes)
+		}
+		o.trees[names[i]] = tree
+	}
+	return nil
+}
+
+// trees downloads the trees of an application.
+func (f *fetcher) trees(ctx context.Context, o *Object) error {
+	for _, name := range o.treeNames() {
+		var packed []byte
+		_, err := f.call(ctx, o.op("trees.content.show", f.org, "tree", name), &packed)
+		if err == nil {
+			o.trees[name], err = filetree.Unpack(packed)
+		}
+		if err != nil {
+			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
+		}
+	}
+	return nil
+}
+
+// uploadTrees uploads the trees of a new application, or those that differ.
+func (a *applier) uploadTrees(ctx context.Context) error {
+	o := a.d.local
+	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool { return f.list == treePart && f.item == name }) {
+			continue
+		}
+		packed, err := o.trees[name].Pack()
+		if err == nil {
+			err = a.tried(a.c.Upload(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed))
+		}
+		if err != nil {
+			return fmt.Errorf("tree %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// treeFields returns the entries of a tree that differ. server is nil if it has no such tree.
+func treeFields(name string, server, local *filetree.Tree) (out []Field) {
+	if server == nil {
+		server = &filetree.Tree{}
+	}
+	pairs := map[string][2]model.TreeEntry{} // by path
+	for _, e := range server.Entries {
+		pairs[e.Path] = [2]model.TreeEntry{e}
+	}
+	for _, e := range local.Entries {
+		pairs[e.Path] = [2]model.TreeEntry{pairs[e.Path][0], e}
+	}
+	for _, at := range slices.Sorted(maps.Keys(pairs)) {
+		a, b := pairs[at][0], pairs[at][1]
+		f := Field{Name: path.Join(archive.TreesFolder, name, at), list: treePart, item: name}
+		if was, is := describeEntry(a), describeEntry(b); was != is {
+			out = append(out, newField(f, was, is))
+		}
+		if a.Digest != "" && b.Digest != "" && a.Digest != b.Digest {
+			out = append(out, contentField(f, server.Contents[a.Digest], local.Contents[b.Digest]))
+		}
+	}
+	return out
+}
+
+// describeEntry returns the type and mode of an entry; nil for none.
+func describeEntry(e model.TreeEntry) any {
+	switch {
+	case e.Path == "":
+		return nil
+	case e.IsDir():
+		return fmt.Sprintf("directory, mode %o", e.Mode)
+	}
+	return fmt.Sprintf("file, mode %o", e.Mode)
+}

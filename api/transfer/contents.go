@@ -1,0 +1,76 @@
+package transfer
+
+import (
+	"context"
+	"path"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/filetree"
+)
+
+// upload is the content of a file, with its name in its object.
+type upload struct {
+	name string
+	file *archive.File
+}
+
+// fileContent imports the content of an object's file. Contents in one batch share a step, so that the object is written once.
+func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *archive.File) error {
+	if len(f.Content) > batchBytes { // so that the batch need not run twice
+		if _, err := state.StageContent(ctx, i.store, i.orgID, f.Content); err != nil {
+			return err
+		}
+	}
+	i.res.Imported["content"]++
+	if i.uploads[of] == nil {
+		i.batch = append(i.batch, step{f.Name, func(tx *state.Tx) error {
+			return orchestrate.PutFileContents(tx, i.orgID, of.id, func(yield func(string, []byte) bool) {
+				for _, u := range i.uploads[of] {
+					if i.at = u.file.Name; !yield(u.name, u.file.Content) {
+						return
+					}
+				}
+			})
+		}})
+	}
+	i.uploads[of] = append(i.uploads[of], upload{name, f})
+	return i.grow(ctx, len(f.Content))
+}
+
+// tree imports the content of an application's tree.
+func (i *importer) tree(ctx context.Context, of *folder, name string, f *archive.File) error {
+	tree, err := filetree.Unpack(f.Content)
+	if err != nil {
+		return err
+	}
+	size := 0
+	for _, e := range tree.Entries {
+		size += len(e.Path) + len(tree.Contents[e.Digest])
+	}
+	if err := i.in.Unpacked(int64(size)); err != nil {
+		return err
+	}
+	i.res.Imported["tree"]++
+	return i.add(ctx, f.Name, batchBytes, func(tx *state.Tx) error { return orchestrate.PutTree(tx, i.orgID, of.id, name, tree) })
+}
+
+// trees writes the trees of an object, if it is an application.
+func (e *exporter) trees(home, id string) error {
+	a, ok := state.Get[model.ApplicationRow](e.r, id)
+	if !ok {
+		return nil
+	}
+	for _, t := range a.Document.Trees {
+		tree, err := orchestrate.TreeContent(e.r, e.org.ID, id, t.Name)
+		if err != nil {
+			return err
+		}
+		if err := e.out.Tree(path.Join(home, archive.TreesFolder, archive.FileName(t.Name, "")), tree); err != nil {
+			return err
+		}
+	}
+	return nil
+}

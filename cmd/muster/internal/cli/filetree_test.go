@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/filetree"
+)
+
+// folder creates a folder with files, and returns its path.
+func (sh *shell) folder(name string, files fstest.MapFS) string {
+	sh.t.Helper()
+	dir := filepath.Join(sh.dir, name)
+	if err := os.CopyFS(dir, files); err != nil {
+		sh.t.Fatal(err)
+	}
+	return dir
+}
+
+// treeEquals checks that the tree t of an application is what a folder has.
+func (sh *shell) treeEquals(application, dir string) {
+	sh.t.Helper()
+	got, err1 := filetree.Unpack([]byte(sh.ok("tree download t - --application " + application)))
+	want, err2 := filetree.Read(os.DirFS(dir), ".")
+	if err1 != nil || err2 != nil || !reflect.DeepEqual(got, want) {
+		sh.t.Errorf("%s has %v (%v), want %v (%v)", application, got, err1, want, err2)
+	}
+}
+
+func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("application create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
+	source := sh.folder("source", fstest.MapFS{
+		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755}, "empty": {Mode: os.ModeDir}, "logo": {Data: []byte("\x00\xff")}, "a.json": {Data: []byte("one\n")},
+	})
+	sh.ok("tree upload t " + source + " --application site")
+	if _, errs, code := sh.run("tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
+		t.Errorf("upload of a text: %d %s", code, errs)
+	}
+	dir, file := filepath.Join(sh.dir, "export"), filepath.Join(sh.dir, "acme.tar.zst")
+	sh.ok("application clone site twin")
+	sh.ok("export " + dir)
+	sh.ok("diff " + dir + " --detailed-exitcode")
+	sh.ok("import " + dir + " -O folder")
+	sh.ok("apply -f " + dir + " -O applied")
+	sh.ok("organization export acme -f " + file)
+	sh.ok("organization import " + file + " --name file")
+	for _, application := range []string{"site", "twin", "site -O folder", "site -O applied", "site -O file"} {
+		sh.treeEquals(application, source)
+	}
+
+	edited := filepath.Dir(sh.file("export/applications/site/trees/t/a.json", "two\n"))
+	if err := os.Remove(filepath.Join(edited, "logo")); err != nil {
+		t.Fatal(err)
+	}
+	if got, _, _ := sh.run("diff " + dir); !strings.Contains(got, "trees/t/logo") || !strings.Contains(got, "+two") {
+		t.Errorf("diff: %s", got)
+	}
+	sh.ok("apply -f " + dir)
+	sh.treeEquals("site", edited)
+	sh.treeEquals("twin", source)
+}
+
+func TestThousandsOfFilesAreImportedAndExported(t *testing.T) {
+	t.Parallel()
+	n := 5000
+	if testing.Short() {
+		n = 200
+	}
+	sh := newShell(t)
+	doc, files := model.Application{Name: "many"}, fstest.MapFS{"definition.json": {Data: []byte(`{"name":"big"}`)}}
+	for i := range n {
+		name := fmt.Sprint("f", i)
+		doc.Files = append(doc.Files, model.File{Name: name, Path: "/srv/" + name})
+		files["applications/many/files/"+name] = &fstest.MapFile{Data: []byte(name)}
+	}
+	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
+	dir, file := sh.folder("big", files), filepath.Join(sh.dir, "big.tar.zst")
+	sh.ok("import " + dir + " -O big")
+	sh.ok("organization export big -f " + file)
+	sh.ok("organization import " + file + " --name copy")
+	sh.ok("diff " + dir + " -O copy --detailed-exitcode")
+	sh.ok("file update f77 --application many -O copy -f " + sh.file("mode.json", `{"mode":"600"}`))
+	if got := sh.ok("audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") || strings.Contains(got, "f78") {
+		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
+	}
+	sh.ok("organization delete copy")
+}

@@ -1,0 +1,165 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// Tree is a directory of an application with everything in it. Hosts get its entries as ordinary files and directories, which are
+// named TREE/PATH.
+type Tree struct {
+	Name          string     `json:"name"`          // unique among the trees and directories of the application; required
+	Path          string     `json:"path"`          // absolute path of the top directory on the machine; required
+	Owner         string     `json:"owner"`         // name or number, for everything in it; default root for new files
+	Group         string     `json:"group"`         // name or number, for everything in it; default root for new files
+	Mode          string     `json:"mode"`          // of all files, such as "640", which gives executable ones 750; default as uploaded
+	DirectoryMode string     `json:"directoryMode"` // of all directories, such as "750"; default as uploaded
+	Templates     []string   `json:"templates"`     // patterns of the files to render, such as `*.conf` (any directory) or `etc/*.ini`; default none
+	Delimiter     *Delimiter `json:"delimiter"`     // what encloses interpolations in the templates
+
+	directories []Directory
+	files       []File
+	preserved
+}
+
+// TreeEntry is a file or directory in a tree. The manifest of a tree is the list of its entries, sorted by path.
+type TreeEntry struct {
+	Path   string      `json:"path"`             // relative, with slashes
+	Mode   fs.FileMode `json:"mode"`             // permissions
+	Digest string      `json:"digest,omitempty"` // of a file's content; "" for a directory
+}
+
+// IsDir reports whether the entry is a directory.
+func (e TreeEntry) IsDir() bool { return e.Digest == "" }
+
+// ExpandTree sets the resources of one of the application's trees from its manifest.
+func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
+	if a.Files == nil {
+		a.Files = make(map[string]FileState, len(entries))
+	}
+	top := path.Clean(t.Path)
+	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode}}
+	t.files = make([]File, 0, len(entries))
+	for _, e := range entries {
+		name, where := t.Name+"/"+e.Path, top+"/"+e.Path
+		if e.IsDir() {
+			t.directories = append(t.directories, Directory{Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode))})
+			continue
+		}
+		a.Files[name] = FileState{Content: e.Digest}
+		t.files = append(t.files, File{
+			Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: t.fileMode(e.Mode), Delimiter: t.Delimiter, verbatim: !t.isTemplate(e.Path),
+		})
+	}
+}
+
+// TreeOf returns the name of the tree in the name of a file or directory, or false if it is not inside a tree.
+func TreeOf(name string) (string, bool) {
+	tree, _, ok := strings.Cut(name, "/")
+	return tree, ok
+}
+
+// DeclaredName returns the name of the tree for the valid name of an entry, and any other name as it is.
+func DeclaredName(name string) string {
+	if tree, entry, _ := strings.Cut(name, "/"); tree != "" && ValidTreePath(entry) {
+		return tree
+	}
+	return name
+}
+
+// ValidTreePath reports whether a path is clean and inside a tree, and can be shown in a line of a log.
+func ValidTreePath(entry string) bool {
+	misleads := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) }
+	return fs.ValidPath(entry) && !strings.ContainsFunc(entry, misleads)
+}
+
+// Resources returns the directories of an expanded tree, outermost first, and then its files.
+func (t *Tree) Resources() []Resource {
+	return appendResources(appendResources(nil, t.directories), t.files)
+}
+
+// Verbatim reports whether a file is written as it was uploaded, even if it is text.
+func (f *File) Verbatim() bool { return f.verbatim }
+
+func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
+
+// fileMode returns the mode of a file on the machine. With the tree's mode, all who may read an executable file may execute it.
+func (t *Tree) fileMode(uploaded fs.FileMode) string {
+	mode, err := strconv.ParseUint(t.Mode, 8, 12)
+	if err != nil { // not stated
+		return octal(uploaded)
+	}
+	if uploaded&0o100 != 0 {
+		mode |= (mode & 0o444) >> 2
+	}
+	return octal(fs.FileMode(mode))
+}
+
+func (t *Tree) isTemplate(file string) bool {
+	return slices.ContainsFunc(t.Templates, func(pattern string) bool {
+		whole, _ := path.Match(pattern, file) // validate has checked the pattern
+		base, _ := path.Match(pattern, path.Base(file))
+		return whole || base
+	})
+}
+
+func (t *Tree) validate(c *checker) {
+	err := cmp.Or(checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group), checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""))
+	if err != nil {
+		c.check(err)
+		return
+	}
+	c.unique("directory name", t.Name)
+	c.unique("path", path.Clean(t.Path))
+	for _, pattern := range t.Templates {
+		if _, err := path.Match(pattern, ""); err != nil || !fs.ValidPath(pattern) || strings.Contains(pattern, "**") {
+			c.fail("tree %q: templates has %q: write a pattern for names, such as *.conf, or for paths in the tree, such as etc/*.ini", t.Name, pattern)
+		}
+	}
+	for _, r := range t.Resources() {
+		if ref := r.Ref(); ref.Name != t.Name {
+			c.check(checkPath("file", ref.Name, "path", ref.Key))
+			c.unique("path", ref.Key)
+		}
+	}
+}
+
+// Tree returns a tree by name, or nil.
+func (a *Application) Tree(name string) *Tree {
+	return find(a.Trees, func(t *Tree) bool { return t.Name == name })
+}
+
+// AllFiles returns the files of the application and those of its trees.
+func (a *Application) AllFiles() []*File {
+	all := appendPointers(nil, a.Files)
+	for i := range a.Trees {
+		all = appendPointers(all, a.Trees[i].files)
+	}
+	return all
+}
+
+func appendPointers(out []*File, files []File) []*File {
+	for i := range files {
+		out = append(out, &files[i])
+	}
+	return out
+}
+
+// treeFile returns a file of a tree by its name, or nil.
+func (a *Application) treeFile(tree, name string) *File {
+	t := a.Tree(tree)
+	if t == nil {
+		return nil
+	}
+	i, ok := slices.BinarySearchFunc(t.files, name, func(f File, name string) int { return strings.Compare(f.Name, name) })
+	if !ok {
+		return nil
+	}
+	return &t.files[i]
+}

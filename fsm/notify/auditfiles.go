@@ -1,0 +1,39 @@
+package notify
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// withPagedFiles returns the row of an application before and after a change, with the files of the pages that differ instead of their
+// digests.
+func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
+	was, had := state.Get[model.ApplicationRow](a.before, c.Key)
+	is, has := state.Get[model.ApplicationRow](a.after, c.Key)
+	if !had || !has || len(was.Pages)+len(is.Pages) == 0 {
+		return c.Old, c.New
+	}
+	return withOwnPages(*was, is), withOwnPages(*is, was)
+}
+
+// withOwnPages returns a row as JSON, without the files of the pages that another row has too.
+func withOwnPages(row model.ApplicationRow, other *model.ApplicationRow) []byte {
+	shared := map[string]bool{}
+	for _, ref := range other.Pages {
+		shared[ref.Digest] = true
+	}
+	if len(row.Pages) > 0 {
+		row.Document.Files = nil
+	}
+	for _, ref := range row.Pages {
+		if !shared[ref.Digest] {
+			row.Document.Files = append(row.Document.Files, ref.Page.Files...)
+		}
+	}
+	states := map[string]model.FileState{}
+	for _, f := range row.Document.Files {
+		states[f.Name] = row.Files[f.Name]
+	}
+	row.Files = states
+	return model.ToJSON(row)
+}

@@ -1,0 +1,118 @@
+package orchestrate
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// An application with more than pageSize files stores them outside its row, as contents in two levels: the row names indexes, and an index
+// names pages. The number of a file decides its page, so a change of one file writes one page, one index and the row. Readers get the row
+// with all its files.
+const (
+	pageSize     = 32      // files in a page, and pages in an index
+	maxPageBytes = 4 << 20 // of all pages of an application
+)
+
+// applications defines the table of applications.
+func applications() state.TableDef {
+	o := objectOptions[model.ApplicationRow](sealed)
+	o.Load, o.Store = loadApplication, storeApplication
+	return state.Define(o)
+}
+
+// loadApplication adds the files of its pages and trees to a stored row.
+func loadApplication(r state.Reader, a *model.ApplicationRow) error {
+	files := 0
+	for _, digest := range a.FileIndexes {
+		index, err := state.DecodedContent[[]model.PageRef](r, a.OrgID, digest)
+		if err != nil {
+			return fmt.Errorf("read an index of files: %w", err)
+		}
+		for _, ref := range *index {
+			if ref.Page, err = state.DecodedContent[model.FilePage](r, a.OrgID, ref.Digest); err != nil {
+				return fmt.Errorf("read a page of files: %w", err)
+			}
+			a.Pages = append(a.Pages, ref)
+			files += len(ref.Page.Files)
+		}
+	}
+	if files > 0 {
+		a.Document.Files, a.Files = make([]model.File, 0, files), make(map[string]model.FileState, files)
+	}
+	for _, ref := range a.Pages {
+		a.Document.Files = append(a.Document.Files, ref.Page.Files...)
+		for i, st := range ref.Page.States {
+			a.Files[ref.Page.Files[i].Name] = st
+		}
+	}
+	return expandTrees(r, a)
+}
+
+// storeApplication writes the pages that changed, and returns the row to store. Error: TooLarge.
+func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.ApplicationRow, error) {
+	row := *a
+	row.FileIndexes, row.Files = nil, map[string]model.FileState{}
+	if len(a.Document.Files) <= pageSize {
+		for _, f := range a.Document.Files {
+			row.Files[f.Name] = a.Files[f.Name]
+		}
+		return &row, nil
+	}
+	row.Document.Files = nil
+	pages, err := storePages(tx, a)
+	if err != nil {
+		return nil, err
+	}
+	for index := range slices.Chunk(pages, pageSize) {
+		digest, err := state.PutList(tx, a.OrgID, model.ToJSON(index))
+		if err != nil {
+			return nil, err
+		}
+		row.FileIndexes = append(row.FileIndexes, digest)
+	}
+	return &row, nil
+}
+
+// storePages returns the pages of an application. It writes those that differ from the ones that the row was loaded from.
+func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, err error) {
+	loaded := map[int]model.PageRef{} // by the number of the first file
+	for _, ref := range a.Pages {
+		loaded[ref.Page.States[0].Number] = ref
+	}
+	size := 0
+	for files := a.Document.Files; len(files) > 0; {
+		page := firstPage(files, a.Files)
+		files = files[len(page.Files):]
+		ref, ok := loaded[page.States[0].Number]
+		if !ok || !slices.Equal(ref.Page.States, page.States) || !reflect.DeepEqual(ref.Page.Files, page.Files) {
+			text := model.ToJSON(page)
+			ref = model.PageRef{Size: len(text)}
+			if ref.Digest, err = state.PutList(tx, a.OrgID, text); err != nil {
+				return nil, err
+			}
+		}
+		pages, size = append(pages, ref), size+ref.Size
+	}
+	if size > maxPageBytes {
+		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, but the maximum is %d: move files into a tree, or to another application",
+			a.Name, size, maxPageBytes)
+	}
+	return pages, nil
+}
+
+// firstPage returns the page of the first of the files.
+func firstPage(files []model.File, states map[string]model.FileState) model.FilePage {
+	page := model.FilePage{States: make([]model.FileState, 0, pageSize)}
+	for i := range files {
+		st := states[files[i].Name]
+		if i > 0 && st.Number/pageSize != page.States[0].Number/pageSize {
+			break
+		}
+		page.Files, page.States = files[:i+1], append(page.States, st)
+	}
+	return page
+}

@@ -1,0 +1,143 @@
+package filetree
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Unpack reads a tar, tar.gz or zip archive. Errors are Invalid or TooLarge, and name the entry.
+func Unpack(archive []byte) (*Tree, error) {
+	b := newBuilder()
+	var err error
+	switch {
+	case bytes.HasPrefix(archive, []byte("PK\x03\x04")), bytes.HasPrefix(archive, []byte("PK\x05\x06")):
+		err = b.addZip(archive)
+	case bytes.HasPrefix(archive, []byte("\x1f\x8b")):
+		err = b.addGzip(archive)
+	default:
+		err = b.addTar(archive)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.tree(), nil
+}
+
+func damaged(err error) error {
+	return model.Errorf(model.Invalid, "this is not a complete tar, tar.gz or zip archive: %v", err)
+}
+
+func (b *builder) addGzip(archive []byte) error {
+	r, err := gzip.NewReader(bytes.NewReader(archive))
+	if err != nil {
+		return damaged(err)
+	}
+	plain, err := io.ReadAll(io.LimitReader(r, MaxArchive+1))
+	if err != nil {
+		return damaged(err)
+	}
+	if len(plain) > MaxArchive {
+		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes: split the tree, or make a package of it", MaxArchive)
+	}
+	return b.addTar(plain)
+}
+
+// tarEnd is the number of zero bytes that end a tar archive.
+const tarEnd = 1024
+
+func (b *builder) addTar(archive []byte) error {
+	rest := bytes.NewBuffer(archive)
+	r := tar.NewReader(rest)
+	for {
+		left := rest.Bytes()
+		h, err := r.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			// An archive that was cut between two entries would remove the missing files from machines.
+			if len(left) < tarEnd || len(bytes.Trim(rest.Bytes(), "\x00")) > 0 {
+				return damaged(errors.New("its end is missing, or data follows it"))
+			}
+			return nil
+		case err != nil:
+			return damaged(err)
+		}
+		mode := fs.FileMode(h.Mode).Perm()
+		switch h.Typeflag {
+		case tar.TypeReg, tar.TypeGNUSparse:
+		case tar.TypeXGlobalHeader: // git archive writes one
+			continue
+		case tar.TypeDir:
+			mode |= fs.ModeDir
+		case tar.TypeSymlink:
+			mode |= fs.ModeSymlink
+		case tar.TypeLink:
+			return model.Errorf(model.Invalid, "%.200q is a hard link: replace it by a copy, as tar --hard-dereference does", h.Name)
+		default:
+			mode |= fs.ModeIrregular
+		}
+		if err := b.add(h.Name, mode, func() (io.ReadCloser, error) { return io.NopCloser(r), nil }); err != nil {
+			return err
+		}
+	}
+}
+
+// maxZipHeaders bounds the memory for the directory of a zip archive, which is read as a whole. Headers of nested archives count too.
+const maxZipHeaders = 20 * model.MaxFiles
+
+func (b *builder) addZip(archive []byte) error {
+	if bytes.Count(archive, []byte("PK\x01\x02")) > maxZipHeaders {
+		return errTooMany()
+	}
+	r, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
+	if err != nil {
+		return damaged(err)
+	}
+	for _, f := range r.File {
+		const unix, macOS = 3, 19
+		name, mode := f.Name, f.Mode()
+		if system := f.CreatorVersion >> 8; system != unix && system != macOS || mode.Perm() == 0 { // it has no modes
+			name, mode = strings.ReplaceAll(name, `\`, "/"), mode.Type()|0o644
+			if mode.IsDir() || strings.HasSuffix(name, "/") {
+				mode = fs.ModeDir | 0o755
+			}
+		}
+		if err := b.add(name, mode, f.Open); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Pack returns the tree as a tar.gz archive.
+func (t *Tree) Pack() ([]byte, error) {
+	var out bytes.Buffer
+	compressed := gzip.NewWriter(&out)
+	w := tar.NewWriter(compressed)
+	for _, e := range t.Entries {
+		content := t.Contents[e.Digest]
+		h := &tar.Header{Name: e.Path, Typeflag: tar.TypeReg, Mode: int64(e.Mode), Size: int64(len(content))}
+		if e.IsDir() {
+			h.Name, h.Typeflag = e.Path+"/", tar.TypeDir
+		}
+		err := w.WriteHeader(h)
+		if err == nil {
+			_, err = w.Write(content)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("pack %q: %w", e.Path, err)
+		}
+	}
+	if err := errors.Join(w.Close(), compressed.Close()); err != nil {
+		return nil, fmt.Errorf("end the archive: %w", err)
+	}
+	return out.Bytes(), nil
+}

@@ -1,0 +1,138 @@
+// Package filetree reads and writes the content of an application's tree as an archive or a folder. It trusts neither: a tree has only
+// plain files and directories, all inside it, and its size is bounded.
+package filetree
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"io"
+	"io/fs"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Limits of a tree in bytes. The number of its entries is limited by model.MaxFiles.
+const (
+	MaxArchive = 64 << 20 // an archive, before and after decompression
+	maxBytes   = 32 << 20 // all files
+	maxFile    = 8 << 20
+	maxPath    = 1024
+)
+
+// gitFolder is left out of trees, so that a checkout does not bring its history and credentials to machines.
+const gitFolder = ".git"
+
+// Tree is the content of a tree.
+type Tree struct {
+	Entries  []model.TreeEntry // sorted by path, so each directory comes before what it contains
+	Contents map[string][]byte // by digest
+}
+
+// builder checks and collects entries.
+type builder struct {
+	entries  map[string]model.TreeEntry
+	given    map[string]bool // other entries are directories that paths imply
+	contents map[string][]byte
+	size     int
+}
+
+func newBuilder() *builder {
+	return &builder{entries: map[string]model.TreeEntry{}, given: map[string]bool{}, contents: map[string][]byte{}}
+}
+
+func (b *builder) tree() *Tree {
+	byPath := func(a, b model.TreeEntry) int { return strings.Compare(a.Path, b.Path) }
+	return &Tree{Entries: slices.SortedFunc(maps.Values(b.entries), byPath), Contents: b.contents}
+}
+
+// add adds an entry. It calls open for plain files only.
+func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser, error)) error {
+	if err := checkPath(name); err != nil {
+		return err
+	}
+	name = path.Clean(name)
+	switch {
+	case name == "." && mode.IsDir(), slices.Contains(strings.Split(name, "/"), gitFolder):
+		return nil
+	case name == ".":
+		return model.Errorf(model.Invalid, "a file has no name: give it one")
+	case mode&fs.ModeSymlink != 0:
+		return model.Errorf(model.Invalid, "%q is a symbolic link, but a tree has only files and directories: replace it by a copy, as tar --dereference does", name)
+	case !mode.IsDir() && !mode.IsRegular():
+		return model.Errorf(model.Invalid, "%q is a device, pipe or socket, but a tree has only files and directories: leave it out", name)
+	case b.given[name]:
+		return model.Errorf(model.Invalid, "%q is there twice: keep one", name)
+	}
+	b.given[name] = true
+	// Who else may write depends on the author's umask, and set-user-ID needs the explicit mode of a file.
+	e := model.TreeEntry{Path: name, Mode: mode&0o755 | 0o700}
+	if !mode.IsDir() {
+		digest, err := b.read(name, open)
+		if err != nil {
+			return err
+		}
+		e.Mode, e.Digest = mode&0o755|0o400, digest
+	}
+	return b.put(e)
+}
+
+// put stores an entry, and the directories above it.
+func (b *builder) put(e model.TreeEntry) error {
+	if old, ok := b.entries[e.Path]; ok && old.IsDir() != e.IsDir() {
+		return model.Errorf(model.Invalid, "%q is both a file and a directory: keep one", e.Path)
+	}
+	if b.entries[e.Path] = e; len(b.entries) > model.MaxFiles {
+		return errTooMany()
+	}
+	dir := path.Dir(e.Path)
+	if above, ok := b.entries[dir]; dir == "." || ok && above.IsDir() {
+		return nil
+	}
+	return b.put(model.TreeEntry{Path: dir, Mode: 0o755})
+}
+
+func errTooMany() error {
+	return model.Errorf(model.TooLarge, "the tree has more than %d files and directories: make a package of it", model.MaxFiles)
+}
+
+// read stores the content of a file, and returns its digest. It does not rely on the size that an archive states.
+func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string, error) {
+	r, err := open()
+	if err != nil {
+		return "", unreadable(name, err)
+	}
+	defer func() { _ = r.Close() }()
+	content, err := io.ReadAll(io.LimitReader(r, maxFile+1))
+	switch b.size += len(content); {
+	case err != nil:
+		return "", unreadable(name, err)
+	case len(content) > maxFile:
+		return "", model.Errorf(model.TooLarge, "%q has more than %d bytes: leave it out, or make a package of it", name, maxFile)
+	case b.size > maxBytes:
+		return "", model.Errorf(model.TooLarge, "with %q the files of the tree have more than %d bytes: split the tree, or make a package of it", name, maxBytes)
+	}
+	sum := sha256.Sum256(content)
+	digest := hex.EncodeToString(sum[:])
+	b.contents[digest] = content
+	return digest, nil
+}
+
+func unreadable(name string, err error) error {
+	return model.Errorf(model.Invalid, "%q cannot be read: %v", name, err)
+}
+
+func checkPath(name string) error {
+	switch {
+	case len(path.Clean(name)) > maxPath:
+		return model.Errorf(model.Invalid, "the path that begins with %.60q has %d bytes: shorten it to %d", name, len(name), maxPath)
+	case path.IsAbs(name) || slices.Contains(strings.Split(strings.ReplaceAll(name, `\`, "/"), "/"), ".."):
+		return model.Errorf(model.Invalid, "%.200q is absolute or contains \"..\": pack paths inside the tree, as tar -C FOLDER . does", name)
+	case !model.ValidTreePath(path.Clean(name)):
+		return model.Errorf(model.Invalid, "the name %.200q is not UTF-8 or contains a control character: rename it", name)
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package filetree
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Read reads the folder or archive with a name in a file system. It follows no links. If there is none, the error wraps fs.ErrNotExist;
+// other errors are those of Unpack.
+func Read(fsys fs.FS, name string) (*Tree, error) {
+	info, err := fs.Lstat(fsys, name)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read the tree: %w", err)
+	case info.IsDir():
+		return readFolder(fsys, name)
+	case !info.Mode().IsRegular() || info.Size() > MaxArchive:
+		return nil, model.Errorf(model.Invalid, "this must be a folder, or an archive of at most %d bytes", MaxArchive)
+	}
+	archive, err := fs.ReadFile(fsys, name)
+	if err != nil {
+		return nil, unreadable(name, err)
+	}
+	return Unpack(archive)
+}
+
+func readFolder(fsys fs.FS, top string) (*Tree, error) {
+	b := newBuilder()
+	err := fs.WalkDir(fsys, top, func(at string, d fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil {
+			info, err = d.Info()
+		}
+		switch {
+		case err != nil:
+			return unreadable(at, err)
+		case at == top:
+			return nil
+		case d.IsDir() && d.Name() == gitFolder:
+			return fs.SkipDir
+		}
+		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), func() (io.ReadCloser, error) { return fsys.Open(at) })
+	})
+	if err != nil {
+		return nil, err
+	}
+	return b.tree(), nil
+}
+
+// Write writes the tree into an empty folder below root, with its modes whatever the umask is.
+func (t *Tree) Write(root *os.Root, folder string) error {
+	for _, e := range t.Entries {
+		name := path.Join(folder, e.Path)
+		err := t.create(root, name, e)
+		if err == nil {
+			err = root.Chmod(name, e.Mode)
+		}
+		if err != nil {
+			return fmt.Errorf("write the tree: %w", err)
+		}
+	}
+	return nil
+}
+
+func (t *Tree) create(root *os.Root, name string, e model.TreeEntry) error {
+	if e.IsDir() {
+		return root.Mkdir(name, e.Mode)
+	}
+	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, e.Mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(t.Contents[e.Digest])
+	return errors.Join(err, f.Close())
+}
