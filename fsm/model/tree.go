@@ -76,7 +76,7 @@ func DeclaredName(name string) string {
 // ValidTreePath reports whether a path is clean and inside a tree, and can be shown in a line of a log.
 func ValidTreePath(entry string) bool {
 	misleads := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) }
-	return fs.ValidPath(entry) && !strings.ContainsFunc(entry, misleads)
+	return len(entry) < 4096 && fs.ValidPath(entry) && !strings.ContainsFunc(entry, misleads)
 }
 
 // Resources returns the directories of an expanded tree, outermost first, and then its files.
