@@ -103,14 +103,29 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 	k := keyOf(collection, id)
 	step, ok := c.releases[k]
 	if !ok && collection == packages { // it may go with another one
-		for _, other := range c.Unwanted(packages) {
-			c.Effect(ctx, packages, other)
-		}
+		c.planUnwanted(ctx, packages)
 	}
 	if ok && c.effects[k] == "" {
 		_, _ = c.plan(ctx, k, step) // the resource stays, and its own step reports the error
 	}
 	return cmp.Or(c.effects[k], resource.Stays)
+}
+
+func (c *Change) planUnwanted(ctx context.Context, collection string) {
+	for _, id := range c.Unwanted(collection) {
+		c.Effect(ctx, collection, id)
+	}
+}
+
+// Removed implements resource.Change.
+func (c *Change) Removed(ctx context.Context, collection string) (ids []string) {
+	c.planUnwanted(ctx, collection)
+	for k, effect := range c.effects {
+		if k.Collection == collection && effect == resource.Removed {
+			ids = append(ids, k.ID)
+		}
+	}
+	return ids
 }
 
 // Unwanted implements resource.Change.

@@ -75,6 +75,8 @@ type Change interface {
 	Effect(ctx context.Context, collection, id string) Effect
 	// Unwanted lists the resources that the change removes unless they are still needed.
 	Unwanted(collection string) []string
+	// Removed lists the resources that the change removes, including those that go with others.
+	Removed(ctx context.Context, collection string) []string
 	// Recorded lists the resources that applications declare or have left behind.
 	Recorded(collection string) []string
 	// Wanted returns the text that a step of the change applies to an attribute, or "".

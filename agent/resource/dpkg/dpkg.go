@@ -219,20 +219,16 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(name string) bool, error) {
 	all, err := r.Change.Once("dpkg removes", func() (any, error) {
 		paths := map[string]bool{}
-		for _, pkg := range r.Change.Unwanted("packages") {
-			if d.sys.Confined() || r.Change.Effect(ctx, "packages", pkg) != resource.Removed {
-				continue
-			}
-			// It prints nothing for a package that is gone.
-			list, err := d.sys.Run(ctx, sys.Command{Argv: []string{"dpkg-query", "--listfiles", "--", pkg}, Limit: 16 << 20})
-			if err != nil {
-				return nil, err
-			}
-			for line := range strings.SplitSeq(list.Stdout, "\n") {
-				paths[merged(line)] = true
-			}
+		removed := r.Change.Removed(ctx, "packages")
+		if len(removed) == 0 || d.sys.Confined() {
+			return paths, nil
 		}
-		return paths, nil
+		// It prints no paths for a package that is gone.
+		list, err := d.sys.Run(ctx, sys.Command{Argv: append([]string{"dpkg-query", "--listfiles", "--"}, removed...), Limit: 16 << 20})
+		for line := range strings.SplitSeq(list.Stdout, "\n") {
+			paths[merged(line)] = true
+		}
+		return paths, err
 	})
 	return func(name string) bool {
 		if !all.(map[string]bool)[merged(name)] {

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"regexp"
+	"errors"
 	"strings"
 	"testing"
 
@@ -20,7 +20,14 @@ func (r *rig) behaviour(name string, test func(r *rig)) {
 // predicted returns a dry run with each task on one line: "file /a => removed".
 func (r *rig) predicted(verb string, args ...string) string {
 	r.t.Helper()
-	return regexp.MustCompile(`\n {5}`).ReplaceAllString(r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...), " => ")
+	var out string
+	r.wait("the agent's answer", func() error { // a busy machine may miss the deadline
+		if out = r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...); strings.Contains(out, "warning:") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	return strings.ReplaceAll(out, "\n     ", " => ")
 }
 
 // uninstallAsPredicted checks the dry run of an uninstall, and then uninstalls. args are the application and flags.
@@ -54,7 +61,6 @@ func restoresFiles(r *rig) {
 		{"name":"x","path":"/srv/f/a/b/x"},{"name":"y","path":"/srv/f/a/y"},{"name":"z","path":"/srv/f/out/in/z"},{"name":"h","path":"/etc/hosts"}]}`, "same", "same")
 	r.sh("rm /srv/f/same; systemctl restart muster-agent")
 	r.muster("host", "update-file", host, "files", "same", "--wait")
-	r.waitMuster([]string{"host", "sensor", host, "hosts", "uptime"})
 	r.uninstallAsPredicted("files", "/srv/f/old => restored: content, owner daemon, mode 4750", "/srv/f/same => stays: it was there before",
 		"/srv/f/link => restored: the link to old", "/srv/f/a/b/x => removed: with /srv/f/a/b/, /srv/f/a/\n", "/srv/f/a/y => removed\n",
 		"/srv/f/dir => restored: mode 0755", "/srv/f/out => removed", "/etc/hosts => restored: content")
@@ -137,6 +143,8 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	for _, d := range []guest.Deb{
 		daemonDeb("t-old"), daemonDeb("t-new"), daemonDeb("t-shared"), conf("1"), conf("2"),
 		{Name: "t-dep-lib", Version: "1"}, {Name: "t-dep-tool", Version: "1", Depends: "t-dep-lib"},
+		{Name: "t-auto", Version: "1", Depends: "t-auto-old, t-auto-new, t-auto-kept"}, {Name: "t-auto-kept", Version: "1", Depends: "t-auto-deep"},
+		{Name: "t-auto-old", Version: "1"}, {Name: "t-auto-new", Version: "1"}, {Name: "t-auto-deep", Version: "1"},
 		{Name: "t-dep-rival", Version: "1", Control: []string{"Conflicts: t-dep-tool"}},
 		{Name: "t-dep-kill", Version: "1", Depends: "t-dep-lib", Scripts: map[string]string{
 			"postinst": "#!/bin/sh\nif mkdir /run/killed; then systemctl kill --kill-whom=main -s KILL muster-agent; fi",
@@ -146,7 +154,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	}
 	repo.Use(t, r.guest)
 	repo.Copy(t, r.guest, "/srv/debs")
-	r.sh("apt-get update; apt-get install -y t-old t-conf=1")
+	r.sh("apt-get update; apt-get install -y t-old t-conf=1 t-auto-old; apt-mark auto t-auto-old")
 	r.behaviour("KeepsPackageAndRestartsServiceWithOriginalFile", keepsPackage)
 	r.behaviour("RemovesOwnPackageWithItsServiceAndKeepsConffile", removesPackage)
 	r.behaviour("RestoresConffileToVersionOfUpgradedPackage", restoresConffiles)
@@ -155,6 +163,12 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 		r.install(`{"name":"killed","packages":[{"name":"t-dep-kill"},{"name":"t-dep-lib"}]}`)
 		r.muster("host", "uninstall", host, "killed", "--wait")
 		r.expect("test -d /run/killed;"+installedDebs("t-dep"), "")
+	})
+	r.behaviour("RemovesOnlyUnusedDependenciesThatPackageBrought", func(r *rig) {
+		r.install(`{"name":"auto","packages":[{"name":"t-auto"}]}`)
+		r.install(`{"name":"kept","packages":[{"name":"t-auto-kept"}]}`)
+		r.uninstallAsPredicted("auto", "package t-auto => removed: with t-auto-new\n")
+		r.expect(installedDebs("t-auto"), "t-auto-deep=1\nt-auto-kept=1\nt-auto-old=1")
 	})
 	r.behaviour("PurgesWhatWasThere", func(r *rig) {
 		r.muster("host", "install", host, "old", "--wait")
