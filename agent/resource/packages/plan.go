@@ -157,7 +157,7 @@ func parseSection(text, heading string) string {
 }
 
 // automaticDependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be removed
-// with them: nginx brings nginx-common, which in turn depends on nginx.
+// with them: a server may bring a plugin, which in turn depends on the server.
 func (c *Collection) automaticDependencies(ctx context.Context, names []string) ([]string, error) {
 	tree, err := c.query(ctx, append([]string{"apt-cache", "depends", exactNames, "--recurse", "--installed", "--no-suggests", "--no-conflicts",
 		"--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
