@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -44,7 +45,9 @@ func (m *Machine) inScope(ctx context.Context, argv []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()
 	// The exit status does not tell a failure of systemd-run from one of the program, so a scope is tried first.
-	if r, err := m.Run(ctx, Command{Argv: wrap("true")}); err != nil || r.ExitCode != 0 {
+	probe := exec.CommandContext(ctx, systemdRun, wrap("true")[1:]...)
+	probe.Env = []string{"PATH=" + SearchPath}
+	if probe.Run() != nil {
 		return argv
 	}
 	return wrap(argv...)
