@@ -1,11 +1,11 @@
 package api
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
@@ -17,8 +17,11 @@ const maxDryRunReads = 20
 
 func driftEndpoints() map[string]endpoint {
 	return map[string]endpoint{
+		"host.sync.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			return document.Sync(r, at.host, c.sees(r, at)), nil
+		}),
 		"host.applications.files.diff.show": {need: auth.ReadSecret, secrets: marksSecrets, run: func(c *call, view *state.View, at scope) (any, error) {
-			diff, err := c.fileDiff(view, at, c.params["app"], c.params["file"])
+			diff, err := c.fileDiff(view, at, c.params["app"], c.params["file"], false)
 			if err == nil {
 				err = c.stillAllowed(at)
 			}
@@ -27,9 +30,9 @@ func driftEndpoints() map[string]endpoint {
 	}
 }
 
-// fileDiff compares a file of a machine with its description. Files whose description has secrets are not read. The audit log records
+// fileDiff compares a file of a machine with what it should be, as plan.FileVersions.Diff does. The audit log records
 // the reading first, since any file may contain secrets.
-func (c *call) fileDiff(r state.Reader, at scope, app, file string) (spec.FileDiff, error) {
+func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
 	var out spec.FileDiff
 	if c.srv.cfg.Agents == nil {
 		return out, notImplemented(c.route)
@@ -37,25 +40,22 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string) (spec.FileDi
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return out, err
 	}
-	path, described, hidden, err := plan.DescribedFile(r, at.org.ID, at.host.ID, app, file, c.sees(r, at))
-	if out.Path = path; err != nil {
+	versions, err := plan.VersionsOf(r, at.org.ID, at.host.ID, app, file, c.sees(r, at))
+	if err != nil {
 		return out, err
 	}
-	if hidden {
-		out.Note = "the diff is not shown, because the file may contain secrets"
-		return out, nil
-	}
-	found, err := c.fetch(at, path)
+	out.Path = versions.Path
+	found, err := c.fetch(at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound
 	if err != nil && !missing {
 		return out, err
 	}
 	c.at, c.showsSecret = at, true
 	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name, "hosts", at.host.Name, "instance", "files"}, "/")
-	if err := c.auditSecretRead(object + path); err != nil {
+	if err := c.auditSecretRead(object + out.Path); err != nil {
 		return out, err
 	}
-	out.Diff, out.Lines, out.Note = plan.DiffFile(path, found, described, missing)
+	out.Diff, out.Lines, out.Note = versions.Diff(found, missing, repair)
 	return out, nil
 }
 
@@ -79,16 +79,13 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 					continue
 				}
 				reads++
-				diff, err := c.fileDiff(r, on, t.Application, t.File)
+				diff, err := c.fileDiff(r, on, t.Application, t.File, true)
 				if err != nil {
 					t.Note = "the file of the machine cannot be compared: " + err.Error()
 					reads = maxDryRunReads // so that machines that do not answer delay the dry run only once
 					continue
 				}
 				t.Diff, t.Note = diff.Diff, diff.Note
-				if diff.Lines > 0 {
-					t.Drift = strings.Replace(t.Drift, plan.ContentDiffers, fmt.Sprintf("%s (%d lines)", plan.ContentDiffers, diff.Lines), 1)
-				}
 			}
 		}
 	}

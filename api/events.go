@@ -173,7 +173,10 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 		if here.index == f.at.index && here.seen <= skip {
 			continue
 		}
-		docs = append(docs, spec.Event{Cursor: here.String(), Time: model.FormatTime(e.Time), Organization: orgName(view, e.Org), Kind: e.Kind, Object: e.Object, Actor: e.Actor, Waiting: waitingOf(view, e)})
+		docs = append(docs, spec.Event{
+			Cursor: here.String(), Time: model.FormatTime(e.Time), Organization: orgName(view, e.Org), Kind: e.Kind, Object: e.Object, Actor: e.Actor,
+			Waiting: waitingOf(view, e), EventNote: model.ParseEventNote(e.Note),
+		})
 	}
 	switch {
 	case all:

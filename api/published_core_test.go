@@ -203,13 +203,13 @@ func coreEndCases() []exchange {
 		{"GET", inAcme + "/audit/", "", 200, `"message":"deleted environments/Copy","username":"admin","userFullName":""`},
 		{"GET", inAcme + "/environments/Dev/audit/", "", 200, `"message":"deleted environments/Dev/settings/a b"`},
 		{"GET", web1 + "/audit/", "", 200, `"message":"updated environments/Dev/hosts/web1/groups/users"`},
-		{"GET", inAcme + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted"`},
+		{"GET", inAcme + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/agent/", "", 200, `{"count":0,"items":[]`},
 		{"GET", inAcme + "/other/", "", 200, `"message":"job clean up: DELETE_HOST`},
-		{"GET", inAcme + "/environments/Dev/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted"`},
+		{"GET", inAcme + "/environments/Dev/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/environments/Dev/agent/", "", 200, `{"count":0,"items":[]`},
 		{"GET", inAcme + "/environments/Dev/other/", "", 200, `"message":"Dev/idle: machine: stop begins, asked by admin"`},
-		{"GET", web1 + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted"`},
+		{"GET", web1 + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", web1 + "/other/", "", 200, `{"count":0,"items":[]`},
 	}
 }

@@ -207,7 +207,7 @@ func plainDoc(t *testing.T, body string) string {
 	strip = func(v any) any {
 		switch d := v.(type) {
 		case map[string]any:
-			for _, own := range []string{"uuid", "version", "access", "state", "reason", "failedChanges", "used", "lastRun", "lastError", "applicationkeys", "applicationKeys"} {
+			for _, own := range []string{"uuid", "version", "access", "state", "sync", "reason", "failedChanges", "used", "lastRun", "lastError", "applicationkeys", "applicationKeys"} {
 				delete(d, own)
 			}
 			for k := range d {

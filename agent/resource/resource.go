@@ -65,6 +65,12 @@ type Watcher interface {
 	Watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
+// Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is worth.
+type Explainer interface {
+	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.
+	Explain(ctx context.Context, id string, want json.RawMessage, observed State)
+}
+
 // Action is a verb that is not idempotent: "restart", "reload", "try-restart", "try-reload", "run".
 type Action struct {
 	Verb string          `json:"verb"`

@@ -23,6 +23,7 @@ func own() []Section {
 			{PUT, "{H}/instance/_upgrade_agent", "host.instance.upgrade_agent", 200, "trial", "empty", "Change"},
 			{PUT, "{H}/instance/_reenrol", "host.instance.reenrol", 200, "", "empty", "EnrolToken with its token, this once"},
 			{PUT, "{H}/instance/_separate", "host.instance.separate", 200, "", "empty", "EnrolToken with its token, this once"},
+			{GET, "{H}/sync", "host.sync.show", 200, "", "", "SyncStatus"},
 			{GET, "{H}/applications/{app}/files/{file}/diff", "host.applications.files.diff.show", 200, "", "", "FileDiff"},
 			{POST, "{H}/instance/token", "host.instance.token", 200, "", "empty", "EnrolToken with its token, until it is used"},
 			{GET, "{O}/machines/", "machines.list", 200, "", "", "list of Machine: pending work of drivers"},

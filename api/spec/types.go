@@ -25,7 +25,7 @@ type ChangeList struct {
 // FileDiff compares a file of a machine with its description.
 type FileDiff struct {
 	Path  string `json:"path"`
-	Diff  string `json:"diff"`           // unified, from the machine to the description; "" if nothing differs
+	Diff  string `json:"diff"`           // unified, between the versions that its first two lines name; "" if nothing differs
 	Lines int    `json:"lines"`          // how many differ
 	Note  string `json:"note,omitempty"` // why there is no diff
 }
@@ -150,6 +150,7 @@ type Event struct {
 	Object       string `json:"object"`                 // id of the object
 	Actor        string `json:"actor,omitempty"`        // who wrote it
 	Waiting      string `json:"waiting,omitempty"`      // of an open change, or a host whose agent came or went: why it waits, when this is sent
+	model.EventNote
 }
 
 // EventList is a list of events, oldest first. Cursor is the cursor for the next events, also if the list is empty.

@@ -174,13 +174,14 @@ type messageData struct {
 	Organization string `json:"organization"`
 	Object       string `json:"object"`
 	Actor        string `json:"actor"`
+	model.EventNote
 }
 
 // newDeliveryRequest returns the request for the delivery of an event.
 func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (*http.Request, error) {
 	d := &m.Deliveries[0]
 	body, err := json.Marshal(message{Type: d.Kind, Timestamp: d.Time.UTC().Format(time.RFC3339Nano),
-		Data: messageData{Cursor: d.Cursor, Organization: m.Organization, Object: d.Object, Actor: d.Actor}})
+		Data: messageData{Cursor: d.Cursor, Organization: m.Organization, Object: d.Object, Actor: d.Actor, EventNote: d.Note}})
 	if err != nil {
 		return nil, fmt.Errorf("encode the message: %w", err)
 	}

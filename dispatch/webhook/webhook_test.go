@@ -38,6 +38,7 @@ type receivedRequest struct {
 	id   string
 	kind string
 	good bool // the signature is valid
+	note model.EventNote
 }
 
 func newRig(t *testing.T) *rig {
@@ -60,7 +61,7 @@ func (r *rig) serve(w http.ResponseWriter, req *http.Request) {
 	key, _ := (&model.Webhook{SigningSecret: testSecret}).SigningKey()
 	id := req.Header.Get("webhook-id")
 	r.mu.Lock()
-	r.got = append(r.got, receivedRequest{id, m.Type, req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body)})
+	r.got = append(r.got, receivedRequest{id, m.Type, req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body), m.Data.EventNote})
 	status, hold := r.status, r.hold
 	r.mu.Unlock()
 	if hold != nil {
@@ -183,6 +184,33 @@ func TestEventsAreSent(t *testing.T) {
 	}
 	if log := r.logLines(model.DeliveryLogOf(r.org, r.hookID())); strings.Count(log, `"status":204`) != 2 {
 		t.Errorf("the log of deliveries: %s", log)
+	}
+}
+
+func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
+	r := newRig(t)
+	stop := r.lead()
+	r.waitForMark()
+	stop()
+	r.hook("compliance.created")
+	drift := &model.ComplianceRow{OrgID: r.org, Sync: model.SyncDrifted, Message: "/etc/motd: missing"}
+	r.do(func(tx *state.Tx) error {
+		e, err := orchestrate.CreateEnvironment(tx, r.org, model.Environment{Name: "Dev"})
+		if err != nil {
+			return err
+		}
+		h, err := orchestrate.CreateHost(tx, r.org, e.ID, model.Host{Name: "web1"})
+		if err != nil {
+			return err
+		}
+		drift.HostID = h.ID
+		return state.Put(tx, drift)
+	})
+	r.do(func(tx *state.Tx) error { state.Delete[model.ComplianceRow](tx, drift.Key()); return nil })
+	defer r.lead()()
+	r.until("a request", func() bool { return len(r.arrivals()) > 0 })
+	if got := r.arrivals()[0].note; got != (model.EventNote{Environment: "Dev", Host: "web1", Sync: drift.Sync, Message: drift.Message}) {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -17,7 +17,8 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange writes a change with the results of its tasks. Long texts are truncated, so that the change fits a commit.
+// PutChange writes a change with the results of its tasks. Long texts are truncated, so that the change fits a commit. When the
+// change ends, it records what the machine has got.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()
 	room := maxTexts
@@ -27,18 +28,30 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		r.Output = Truncate(r.Output, max(min(maxOutput, room-jsonLen(r.Error)), 0))
 		room -= jsonLen(r.Error) + jsonLen(r.Output)
 	}
-	return state.Put(tx, c)
+	old, had := state.Get[model.Change](tx, c.ID)
+	if err := state.Put(tx, c); err != nil || !had || !c.Done || old.Done && old.Outcomes == c.Outcomes {
+		return err
+	}
+	return recordApplied(tx, c, old.Done)
 }
 
-// CreateChange writes a new change. It stores the tasks of each application as a catalog, so that equal ones are stored once.
-func CreateChange(tx *state.Tx, c *model.Change) error {
-	c.Catalogs = nil
-	for from := 0; from < len(c.Tasks); {
+// CreateChange writes a new change with its tasks.
+func CreateChange(tx *state.Tx, c *model.Change) (err error) {
+	if c.Catalogs, err = putCatalogs(tx, c.OrgID, c.Tasks); err != nil {
+		return err
+	}
+	return PutChange(tx, c)
+}
+
+// putCatalogs stores the tasks of each application as a catalog, so that equal ones are stored once.
+func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog, error) {
+	var out []model.Catalog
+	for from := 0; from < len(all); {
 		to := from + 1
-		for to < len(c.Tasks) && c.Tasks[to].Origin.Application == c.Tasks[from].Origin.Application {
+		for to < len(all) && all[to].Origin.Application == all[from].Origin.Application {
 			to++
 		}
-		tasks := slices.Clone(c.Tasks[from:to])
+		tasks := slices.Clone(all[from:to])
 		for i := range tasks {
 			t := tasks[i].Planned()
 			t.Restart = slices.Clone(t.Restart)
@@ -47,14 +60,14 @@ func CreateChange(tx *state.Tx, c *model.Change) error {
 			}
 			tasks[i] = t
 		}
-		digest, err := state.PutList(tx, c.OrgID, model.ToJSON(tasks))
+		digest, err := state.PutList(tx, orgID, model.ToJSON(tasks))
 		if err != nil {
-			return err
+			return nil, err
 		}
-		c.Catalogs = append(c.Catalogs, model.Catalog{Digest: digest, Tasks: len(tasks)})
+		out = append(out, model.Catalog{Digest: digest, Tasks: len(tasks)})
 		from = to
 	}
-	return PutChange(tx, c)
+	return out, nil
 }
 
 // EndPending ends the pending tasks of a change with an error, and the change with them.

@@ -40,7 +40,8 @@ func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.Comp
 // objects. It does nothing if the host or its instance was deleted, or if no application on the host declares the resource any
 // more.
 func PutCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observed json.RawMessage) error {
-	return putCompliance(tx, hostID, o, expected, observed, &model.AlertMark{}, ComplianceLimits{Errors: math.MaxInt, Bytes: math.MaxInt})
+	seen := Observation{Origin: o, Expected: expected, Observed: observed}
+	return putCompliance(tx, hostID, seen, &model.AlertMark{}, ComplianceLimits{Errors: math.MaxInt, Bytes: math.MaxInt})
 }
 
 // ComplianceLimits bound the compliance errors of a host, since an agent may invent them.
@@ -50,7 +51,7 @@ type ComplianceLimits struct {
 }
 
 // putCompliance also records the alert that reported the error.
-func putCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observed json.RawMessage, by *model.AlertMark, limits ComplianceLimits) error {
+func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark, limits ComplianceLimits) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil
@@ -58,24 +59,42 @@ func putCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observ
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
 		return nil
 	}
-	row := complianceRow(tx, h, o)
+	row := complianceRow(tx, h, o.Origin)
 	if row.AppID == "" {
 		return nil
 	}
-	row.Expected, row.Observed, row.Since, row.Sequence = object(expected), object(observed), tx.Now(), by.Sequence
+	row.Expected, row.Observed, row.Since, row.Sequence = object(o.Expected), object(o.Observed), tx.Now(), by.Sequence
 	row.Resource = by.Resource
-	if old := lastReported(tx, row); old != nil {
+	if o.Resource == "" {
+		o.Resource = declaredKey(tx, row)
+	}
+	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	old := lastReported(tx, row)
+	if old != nil {
 		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
 			return nil
 		}
 		row.Since = old.Since
 	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); full || err != nil {
 		return err
-	} else if err := notify.Drift(tx, hostID, o, false); err != nil {
-		return err
+	}
+	if old == nil || old.Sync != row.Sync {
+		if err := notify.Drift(tx, o.Origin, row); err != nil {
+			return err
+		}
 	}
 	omitLargeStates(tx, row, limits.Bytes)
 	return state.Put(tx, row)
+}
+
+// declaredKey returns the path or name on the machine of the resource of a compliance error.
+func declaredKey(r state.Reader, c *model.ComplianceRow) string {
+	if a, ok := state.Get[model.ApplicationRow](r, c.AppID); ok {
+		if res := a.Document.Resource(c.Type, c.Name); res != nil {
+			return res.Ref().Key
+		}
+	}
+	return c.Name
 }
 
 // complianceIsFull reports whether a host has as many compliance errors as it may have. The last one is announced on the host.
@@ -155,7 +174,7 @@ func clearCompliance(tx *state.Tx, hostID string, o model.Origin, by *model.Aler
 		return nil
 	}
 	state.Delete[model.ComplianceRow](tx, row.Key())
-	return notify.Drift(tx, hostID, o, true)
+	return notify.Compliant(tx, hostID, o)
 }
 
 // ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may contain secrets that
@@ -179,7 +198,7 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
 	doc := model.ComplianceError{
 		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
-		Differences: plan.Differences(c),
+		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c),
 	}
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {
@@ -240,8 +259,7 @@ func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name strin
 	if err != nil {
 		return err
 	}
-	state.Delete[model.ComplianceRow](tx, c.Key())
-	return nil
+	return dismiss(tx, hostID, c)
 }
 
 // DeleteComplianceErrors deletes all compliance errors of a host. Error: NotFound.
@@ -249,8 +267,5 @@ func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
-	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		state.Delete[model.ComplianceRow](tx, k)
-	}
-	return nil
+	return dismiss(tx, hostID, state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID))...)
 }

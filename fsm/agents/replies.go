@@ -147,8 +147,13 @@ type Observation struct {
 // mark returns the row that records an alert.
 func (o Observation) mark(agentID string) *model.AlertMark {
 	return &model.AlertMark{
-		AgentID: agentID, Resource: state.Digest([]byte(o.Collection + "\x00" + o.Resource))[:32], Sequence: o.Sequence, At: o.At,
+		AgentID: agentID, Resource: resourceID(o.Collection, o.Resource), Sequence: o.Sequence, At: o.At,
 	}
+}
+
+// resourceID identifies a resource of a machine by a short text.
+func resourceID(collection, resource string) string {
+	return state.Digest([]byte(collection + "\x00" + resource))[:32]
 }
 
 // AlertRecorded reports whether an alert, or a newer one for its resource, was recorded.
@@ -183,8 +188,12 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 	if err := state.Put(tx, mark); err != nil {
 		return err
 	}
+	if err := endDismissal(tx, a.HostID, mark.Resource); err != nil {
+		return err
+	}
 	if o.Compliant {
 		return clearCompliance(tx, a.HostID, o.Origin, mark)
 	}
-	return putCompliance(tx, a.HostID, o.Origin, shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed)), mark, limits)
+	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
+	return putCompliance(tx, a.HostID, o, mark, limits)
 }

@@ -276,6 +276,9 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 			OrderNum: i, Description: fmt.Sprintf("Step %d", i), Status: model.TaskPending, Fail: "the content of this step was lost in the restore: rebuild the host",
 		})
 	}
+	if err := doubtApplied(tx, a.HostID); err != nil {
+		return nil, err
+	}
 	return c, CreateChange(tx, c)
 }
 

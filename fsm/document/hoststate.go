@@ -19,22 +19,26 @@ func HostState(r state.Reader, hostID string) model.HostState {
 	return doc.State
 }
 
-// setState sets the state of a host (contract section 4.1), the reason for it, and the changes that failed.
+// setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes that failed.
 func setState(r state.Reader, doc *model.Host, hostID string) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
 		doc.State = model.HostDefined
 		return
 	}
+	drift, found := driftOf(r, hostID)
+	doc.Sync = cmp.Or(drift, model.SyncPending)
 	if instance.Provisioning {
 		doc.State, doc.Reason = model.HostProvisioning, cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
 		if instance.State == model.InstanceError {
 			doc.State, doc.Reason = model.HostError, "its machine could not be made: "+instance.Error
+			doc.Sync = model.SyncUnknown
 		}
 		return
 	}
 	if why := agents.Problem(r, hostID); why != "" {
 		doc.State, doc.Reason = model.HostError, why
+		doc.Sync = cmp.Or(drift, model.SyncUnknown)
 		return
 	}
 	if first := agents.FirstOpen(r, hostID); first != nil {
@@ -50,24 +54,35 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 		return
 	}
 	var reasons []string
-	doc.State, doc.Failed = model.HostReady, failedChanges(r, instance)
+	failed, actions := failedChanges(r, instance)
+	doc.State, doc.Failed = model.HostReady, failed
 	for _, num := range doc.Failed {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok {
 			reasons = append(reasons, fmt.Sprintf("change %d failed (%s)", num, c.Description))
 		}
 	}
-	switch n := len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(hostID))); n {
-	case 0:
-	case 1:
-		reasons = append(reasons, "a resource has drifted")
-	default:
-		reasons = append(reasons, fmt.Sprintf("%d resources have drifted", n))
-	}
-	if len(reasons) > 0 {
+	if len(reasons) > 0 || len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(hostID))) > 0 {
 		doc.State = model.HostError
 	}
-	if why := agents.HostWaits(r, hostID); why != "" {
-		reasons = append(reasons, why)
+	reasons = append(reasons, found...)
+	behind, isBehind := state.Get[model.NotAppliedRow](r, hostID)
+	if isBehind {
+		reasons = append(reasons, behind.Message)
+	}
+	waits := agents.HostWaits(r, hostID)
+	if waits != "" {
+		reasons = append(reasons, waits)
+	}
+	switch {
+	case drift != "":
+	case awaitsComparison(r, instance):
+		reasons = append(reasons, "its description changed, and is being compared with what was applied")
+	case isBehind || actions:
+		doc.Sync = model.SyncNotApplied
+	case waits != "":
+		doc.Sync = model.SyncUnknown
+	default:
+		doc.Sync = model.InSync
 	}
 	doc.Reason = strings.Join(reasons, "; ")
 }
@@ -75,12 +90,12 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 // upcomingWaits is why a host waits for the changes of a write that concerns many hosts.
 const upcomingWaits = "its changes are being planned, one host after the other"
 
-// failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order.
-func failedChanges(r state.Reader, i *model.InstanceRow) []int {
-	var out []int
+// failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order. actions reports whether
+// the machine lacks an action of one, such as a restart.
+func failedChanges(r state.Reader, i *model.InstanceRow) (nums []int, actions bool) {
 	for _, f := range plan.Failures(r, i) {
-		out = append(out, f.Num)
+		nums, actions = append(nums, f.Num), actions || f.Action != nil
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+	slices.Sort(nums)
+	return slices.Compact(nums), actions
 }

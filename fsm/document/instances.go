@@ -65,6 +65,9 @@ func PendingPlans(r state.Reader, orgID string) ([]model.PendingPlan, error) {
 // DescribeDeferred returns a deferred plan as the API shows it among the changes to come.
 func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChange {
 	out := model.UpcomingChange{Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed", Created: model.FormatTime(p.Created), Actor: p.Actor}
+	if p.Unsent {
+		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
+	}
 	if p.Kind == model.DeferredApplication {
 		out.Description = "Apply application " + lookup.ApplicationName(r, p.AppID)
 	}

@@ -33,6 +33,7 @@ type Task struct {
 	Verb       string          `json:"verb"`
 	Want       json.RawMessage `json:"want,omitempty"`
 	Content    string          `json:"content,omitempty"` // digest of the rendered file
+	Inputs     string          `json:"inputs,omitempty"`  // for a file that may contain the time of its rendering: digest of all else that it depends on
 	Action     string          `json:"action,omitempty"`
 	Args       json.RawMessage `json:"args,omitempty"`
 	Restart    []int           `json:"restart,omitempty"`
@@ -57,6 +58,11 @@ func (t *Task) Planned() Task {
 	out.OrderNum, out.Status, out.Error, out.Output = 0, "", "", ""
 	out.Interrupted, out.Resolved, out.Changed, out.Reported = false, false, false, false
 	return out
+}
+
+// Attempted reports whether the task failed on the machine or was interrupted there, so that it may have had an effect.
+func (t *Task) Attempted() bool {
+	return t.Status == TaskError && t.Fail == "" && (t.Reported || t.Interrupted)
 }
 
 // Catalog is a list of planned tasks, stored as a content: a JSON array of Task.

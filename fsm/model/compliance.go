@@ -13,6 +13,8 @@ type ComplianceError struct {
 	CurrentState  json.RawMessage `json:"currentState"`  // an object, never null
 	ExpectedState json.RawMessage `json:"expectedState"` // an object, never null
 	Since         string          `json:"since,omitempty"`
+	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED or CANNOT_BE_CHECKED
+	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
 	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
 }
 
@@ -28,6 +30,8 @@ type ComplianceRow struct {
 	Expected    json.RawMessage `json:"expected"`
 	Observed    json.RawMessage `json:"observed"`
 	Since       time.Time       `json:"since"`
+	Sync        Sync            `json:"sync"` // SyncDrifted or SyncUnchecked
+	Message     string          `json:"message"`
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
 	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
 }

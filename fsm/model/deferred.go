@@ -10,7 +10,7 @@ type DeferredKind string
 
 // The kinds of deferred plans.
 const (
-	DeferredSettings    DeferredKind = "settings"    // settings changed: handlers run where effective values differ
+	DeferredSettings    DeferredKind = "settings"    // settings changed: files are written and handlers run where effective values differ
 	DeferredApplication DeferredKind = "application" // an application was edited: its hosts get the differences
 )
 
@@ -23,11 +23,13 @@ type DeferredPlan struct {
 	Created  time.Time    `json:"created"`
 	Actor    string       `json:"actor,omitempty"`
 	Cause    Cause        `json:"cause,omitzero"`
-	Owner    Owner        `json:"owner"`           // of settings
-	Keys     []string     `json:"keys,omitempty"`  // keys that were written
-	AppID    string       `json:"appId,omitempty"` // of the application
-	Force    bool         `json:"force,omitempty"` // apply everything, even without a difference
-	Hosts    int          `json:"hosts,omitempty"` // hosts with an instance that it may affect, for the quota
+	Owner    Owner        `json:"owner"`             // of settings
+	Keys     []string     `json:"keys,omitempty"`    // keys that were written
+	Readers  []string     `json:"readers,omitempty"` // ids of the applications whose templates may read the keys
+	Unsent   bool         `json:"unsent,omitempty"`  // hosts get no changes: what differs is not applied
+	AppID    string       `json:"appId,omitempty"`   // of the application
+	Force    bool         `json:"force,omitempty"`   // apply everything, even without a difference
+	Hosts    int          `json:"hosts,omitempty"`   // hosts with an instance that it may affect, for the quota
 	Undo     []byte       `json:"undo,omitempty"`
 	Content  string       `json:"content,omitempty"` // digest of the undo, if it is too long for a row
 }

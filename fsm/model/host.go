@@ -9,7 +9,7 @@ type HostState string
 const (
 	HostDefined      HostState = "DEFINED"      // it has no machine
 	HostProvisioning HostState = "PROVISIONING" // its machine is being created
-	HostReady        HostState = "READY"        // everything is applied
+	HostReady        HostState = "READY"        // nothing is pending, failed or drifted
 	HostUpdating     HostState = "UPDATING"     // a task is pending
 	HostError        HostState = "ERROR"        // a task of the last change failed, or there is a compliance error
 )
@@ -28,6 +28,7 @@ type Host struct {
 	Applications []string  `json:"applications"`
 	Settings     []Setting `json:"settings"`
 	State        HostState `json:"state,omitempty"`
+	Sync         Sync      `json:"sync,omitempty"`          // absent without a machine
 	Reason       string    `json:"reason,omitempty"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
 	Failed       []int     `json:"failedChanges,omitempty"` // changes with failures that nothing has resolved yet
 }

@@ -209,12 +209,12 @@ func hostType() Type {
 	return Type{
 		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
 		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "reason", "failedChanges", "instance"},
+		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "instance"},
 		Command: Command{
 			Noun: "host", Argument: "HOST", Summary: "Hosts: their applications, machines and changes",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
 				"  muster host run web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
-			Columns: []Column{{"NAME", "name"}, {"STATE", "state"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
+			Columns: []Column{{"NAME", "name"}, {"STATE", "state"}, {"SYNC", "sync"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
 			Flags: []Flag{
 				descriptionFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
 				{Name: "platform", Field: "platform", Help: "its platform (create only)"}, {Name: "distribution", Field: "distribution", Help: "its distribution (create only)"},

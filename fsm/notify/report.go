@@ -48,11 +48,16 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	return Host(tx, model.NotificationLogOf, model.NoticeError, c.HostID, text)
 }
 
-// Drift reports that a resource has drifted, or is compliant again.
-func Drift(tx *state.Tx, hostID string, o model.Origin, compliant bool) error {
-	action, text := model.NoticeDrift, "has drifted"
-	if compliant {
-		action, text = model.NoticeCompliant, "is compliant again"
+// Drift reports that a resource has drifted or cannot be checked.
+func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
+	what := o.ID()
+	if c.Sync == model.SyncDrifted {
+		what += " has drifted"
 	}
-	return Host(tx, model.NotificationLogOf, action, hostID, fmt.Sprintf("applications/%s/%s/%s %s", o.Application, o.Type, o.Name, text))
+	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, what+": "+c.Message)
+}
+
+// Compliant reports that a resource is compliant again.
+func Compliant(tx *state.Tx, hostID string, o model.Origin) error {
+	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.ID()+" is compliant again")
 }

@@ -58,6 +58,11 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 		}
 		d.Tasks[i].Content = digest
 	}
+	if len(d.Secrets) > 0 {
+		if err := agents.RecordSecrets(tx, h); err != nil {
+			return nil, err
+		}
+	}
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: hostID, OrderNum: counter.Next, Description: d.Description, Created: tx.Now(), Actor: from.Actor, Cause: from.Cause,
@@ -158,7 +163,10 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 		}
 	}
 	deleteChangeRow(tx, c)
-	return nil
+	if c.Done {
+		return nil
+	}
+	return agents.CompareApplied(tx, hostID)
 }
 
 // deleteChangeRow deletes a change and its order.
@@ -179,7 +187,10 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 			deleteChangeRow(tx, c)
 		}
 	}
-	return nil
+	if processedOnly {
+		return nil
+	}
+	return agents.CompareApplied(tx, hostID)
 }
 
 // CancelChange ends a change before its next task. If the agent has the change already, it finishes the current task; the change stays open

@@ -79,8 +79,10 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
 		return nil
 	}
+	compare := false
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		d := scope.Draft(tx, ctx)
+		compare = compare || d.Compare
 		_, err := queueNow(tx, hostID, d, from, from.Key())
 		if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
 			_, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
@@ -89,7 +91,10 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 			return err
 		}
 	}
-	return nil
+	if !compare {
+		return nil
+	}
+	return agents.CompareApplied(tx, hostID)
 }
 
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.

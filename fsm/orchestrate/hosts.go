@@ -1,12 +1,12 @@
 package orchestrate
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -93,18 +93,20 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	moved, renamed := env.ID != h.EnvID(), n.Name != h.Name
 	var keys []string // keys whose values may change for the host's own applications
 	if moved {
-		keys = plan.HandlerKeys(tx, hostID)
+		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
 	}
 	h.Name, h.Description, h.Labels, h.OwnerID = n.Name, n.Description, l.Labels, env.ID
 	h.Version++
 	if !renamed && !moved {
-		return h, state.Put(tx, h)
+		err = state.Put(tx, h)
+	} else if err = checkNameFree(tx, h); err == nil {
+		is := lookup.Path(tx, h)
+		err = withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
 	}
-	if err := checkNameFree(tx, h); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	is := lookup.Path(tx, h)
-	return h, withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
+	return h, hostVariableChanged(tx, lookup.OwnerOf(h))
 }
 
 // moveHost stores a host with a new name or environment, and updates its agent and the links to it.

@@ -28,6 +28,7 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 
 // installAll queues the installation of all applications of a host.
 func installAll(tx *state.Tx, hostID string) error {
+	agents.DeleteApplied(tx, hostID)
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		if _, err := QueueChange(tx, hostID, plan.Install(tx, ctx)); err != nil {
 			return err
@@ -108,6 +109,7 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 func deleteInstanceRows(tx *state.Tx, hostID string) {
 	deleteAgent(tx, hostID)
 	deleteMachineWork(tx, hostID)
+	agents.DeleteApplied(tx, hostID)
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}

@@ -108,7 +108,7 @@ func TestHostLogs(t *testing.T) {
 		t.Errorf("the agents' log: %q", got)
 	}
 	got := lines(model.NotificationLogOf(w.org))
-	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || got[1] != "Default/h1: applications/web/services/httpd has drifted" || got[2] != "Default/h1: applications/web/services/httpd is compliant again" {
+	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || !strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") || got[2] != "Default/h1: applications/web/services/httpd is compliant again" {
 		t.Errorf("notices: %q", got)
 	}
 }

@@ -74,7 +74,8 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	if err != nil {
 		return nil, err
 	}
-	if n.Name != o.Name {
+	renamed := n.Name != o.Name
+	if renamed {
 		if err := checkOrganizationName(tx, n.Name); err != nil {
 			return nil, err
 		}
@@ -84,7 +85,10 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	}
 	o.Name, o.Description = n.Name, n.Description
 	o.Version++
-	return o, state.Put(tx, o)
+	if err := state.Put(tx, o); err != nil || !renamed {
+		return o, err
+	}
+	return o, hostVariableChanged(tx, lookup.OwnerOf(o))
 }
 
 // ResetAccess replaces the secret key of an organization. Error: NotFound.
@@ -140,12 +144,16 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 	is := lookup.Path(tx, e)
-	return e, withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error {
+	err = withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error {
 		if err := state.Put(tx, e); err != nil {
 			return err
 		}
 		return moveLinks(tx, orgID, was, is)
 	}, is)
+	if err != nil {
+		return nil, err
+	}
+	return e, hostVariableChanged(tx, lookup.OwnerOf(e))
 }
 
 // DeleteEnvironment deletes an environment with its hosts in one transaction. Errors: NotFound, Conflict (InUseError: hosts with

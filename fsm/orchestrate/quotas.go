@@ -73,6 +73,9 @@ func upcomingChanges(r state.Reader, orgID string) int {
 // affectedHosts returns how many hosts with an instance a deferred plan may affect. It counts them only if the quota may be
 // exceeded; otherwise the lengths of ranges give an upper bound.
 func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
+	if p.Unsent {
+		return 0
+	}
 	r, past := tx.Untracked(), tx.Before()
 	scope := plan.NewScope(past, r, p)
 	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -33,7 +34,7 @@ func Tables() []state.TableDef {
 		ofOrganization(inClear, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
 		ofOrganization(inClear, state.AuditContent, func(t *model.EnrolToken) string { return t.OrgID }),
 		quotas(),
-		ofOrganization(sealed, state.AuditName, func(c *model.ComplianceRow) string { return c.OrgID }),
+		complianceErrors(), notApplied(),
 		ofOrganization(inClear, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
@@ -49,6 +50,7 @@ func Tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.Presence]{Event: presenceEvent}),
 		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
+		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),
@@ -128,6 +130,24 @@ func organizationOptions[T any, P row[T]](how storage, audit state.Audit, org fu
 func quotas() state.TableDef {
 	o := organizationOptions[model.QuotaRow](inClear, state.AuditContent, func(q *model.QuotaRow) string { return q.OrgID })
 	o.Unmetered = true
+	return state.Define(o)
+}
+
+// complianceErrors defines the table of compliance errors. Their events say what differs.
+func complianceErrors() state.TableDef {
+	o := organizationOptions[model.ComplianceRow](sealed, state.AuditName, func(c *model.ComplianceRow) string { return c.OrgID })
+	o.Note = func(r state.Reader, c *model.ComplianceRow) string {
+		return document.EventNote(r, c.HostID, c.Sync, c.Message)
+	}
+	return state.Define(o)
+}
+
+// notApplied defines the table of the hosts whose description is ahead of their machine. Their events name resources.
+func notApplied() state.TableDef {
+	o := organizationOptions[model.NotAppliedRow](sealed, state.AuditNothing, func(n *model.NotAppliedRow) string { return n.OrgID })
+	o.Note = func(r state.Reader, n *model.NotAppliedRow) string {
+		return document.EventNote(r, n.HostID, model.SyncNotApplied, n.Message)
+	}
 	return state.Define(o)
 }
 

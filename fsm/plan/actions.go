@@ -139,7 +139,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task) ([]byte, []model.Ow
 		return nil, nil, false
 	}
 	is := p.draft.Tasks[0]
-	t.Want, t.Content, t.Fail, t.Secret = is.Want, is.Content, is.Fail, is.Secret
+	t.Want, t.Content, t.Inputs, t.Fail, t.Secret = is.Want, is.Content, is.Inputs, is.Fail, is.Secret
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

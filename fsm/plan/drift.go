@@ -1,14 +1,14 @@
 package plan
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/aymanbagabas/go-udiff"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -16,7 +16,7 @@ import (
 )
 
 // maxDriftValue is the length in characters of a value in the text of a difference.
-const maxDriftValue = 40
+const maxDriftValue = 120
 
 // Differences describes how a resource differs from its description, as its agent reported: "mode 0600 instead of 0644".
 func Differences(c *model.ComplianceRow) []string {
@@ -26,9 +26,44 @@ func Differences(c *model.ComplianceRow) []string {
 	}
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		out = append(out, inWords(key, want[key], found[key]))
+		words := inWords(key, want[key], found[key])
+		added, counted := found["linesAdded"].(float64)
+		if removed, ok := found["linesRemoved"].(float64); ok && counted && key == "content" {
+			words += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
+		}
+		out = append(out, words)
 	}
 	return out
+}
+
+// Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead of 0644". key is
+// the path or name of the resource on the machine.
+func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
+	kind, words := model.SyncDrifted, cmp.Or(strings.Join(Differences(c), ", "), "it differs")
+	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
+		kind, words = model.SyncUnchecked, cannotBeChecked+strings.TrimPrefix(why, singular(c.Type)+" "+key+": ")
+	}
+	return kind, model.PlainText(title(c.Type, key) + ": " + words)
+}
+
+const cannotBeChecked = "cannot be checked: "
+
+// title names a resource in a sentence: "/etc/motd", "service nginx".
+func title(collection, key string) string {
+	if strings.HasPrefix(key, "/") {
+		return key
+	}
+	return singular(collection) + " " + key
+}
+
+func singular(collection string) string {
+	switch collection {
+	case model.TypeRepositories:
+		return "repository"
+	case model.TypeDirectories:
+		return "directory"
+	}
+	return strings.TrimSuffix(collection, "s")
 }
 
 func inWords(key string, want, found any) string {
@@ -45,7 +80,7 @@ func inWords(key string, want, found any) string {
 	}
 	switch key {
 	case "error":
-		return fmt.Sprintf("cannot be checked: %v", found)
+		return cannotBeChecked + fmt.Sprint(found)
 	case "content":
 		return ContentDiffers
 	case "passwordHash":
@@ -62,6 +97,9 @@ const ContentDiffers = "content differs"
 // driftValue returns a value as a short text, without the password in an address.
 func driftValue(v any) string {
 	text := fmt.Sprint(v)
+	if n, ok := v.(float64); ok { // without an exponent
+		text = strconv.FormatFloat(n, 'f', -1, 64)
+	}
 	if list, ok := v.([]any); ok {
 		texts := make([]string, len(list))
 		for i, e := range list {
@@ -77,57 +115,6 @@ func driftValue(v any) string {
 		return "none"
 	}
 	return text
-}
-
-// DescribedFile renders a file of an application for a host, and returns its path there. hidden reports whether the content depends on a
-// secret, or on what see hides. The errors are those of RenderHostFile.
-func DescribedFile(r state.Reader, orgID, hostID, appName, file string, see See) (path string, content []byte, hidden bool, err error) {
-	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
-	if err != nil {
-		return "", nil, false, err
-	}
-	f, err := lookup.FindAnyFile(app, file)
-	if err != nil {
-		return "", nil, false, err
-	}
-	content, sources, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, SeeAll)
-	return f.Path, content, len(SecretOwners(sources)) > 0 || !see.All(sources), err
-}
-
-// DiffFile returns the unified diff from a file of a machine to its described content, and the number of lines that differ. missing says
-// that the machine has no such file. note says why there is no diff.
-func DiffFile(path string, found, described []byte, missing bool) (diff string, lines int, note string) {
-	if !isText(found) || !isText(described) {
-		return "", 0, "binary file"
-	}
-	from := path + " (on the machine)"
-	if missing {
-		from = "/dev/null"
-	}
-	edits := udiff.Lines(string(found), string(described))
-	diff, err := udiff.ToUnified(from, path+" (as described)", string(found), edits, udiff.DefaultContextLines)
-	if err != nil {
-		return "", 0, "not shown: " + err.Error()
-	}
-	removed, added := 0, 0
-	for line := range strings.Lines(diff) {
-		switch {
-		case strings.HasPrefix(line, "-"):
-			removed++
-		case strings.HasPrefix(line, "+"):
-			added++
-		default: // the end of a block
-			lines += max(removed, added)
-			removed, added = 0, 0
-		}
-	}
-	if lines += max(removed, added); lines > 0 {
-		lines-- // the names of the files
-	}
-	if len(diff) > maxFileDiff {
-		return "", lines, "the diff is too long"
-	}
-	return diff, lines, ""
 }
 
 // drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported nothing.

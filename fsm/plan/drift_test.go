@@ -3,6 +3,7 @@ package plan_test
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -35,19 +36,22 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 	}
 }
 
-func TestDiffCountsLines(t *testing.T) {
-	for _, c := range []struct {
-		found, described string
-		lines            int
-		missing          bool
-	}{
-		{"a\nb\nc\n", "a\nB\nc\nd\n", 2, false}, {"", "a\nb\n", 2, true}, {"a\n", "a\n", 0, false}, {"-\n+\n", "-\n", 1, false}, {"a\n", "b", 1, false},
+func TestComplianceErrorReadsLikeASentence(t *testing.T) {
+	for sentence, c := range map[string][4]string{
+		"/etc/nginx/site.conf: content differs (+1 −2), mode 0600 instead of 0644": {
+			"files", "/etc/nginx/site.conf", `{"content":"1","mode":"0644"}`, `{"content":"2","mode":"0600","linesAdded":1,"linesRemoved":2}`},
+		"/a: content differs":                       {"files", "/a", `{"content":"1"}`, `{"content":"2","linesAdded":"x"}`},
+		"/a: cannot be checked: it is a directory":  {"files", "/a", `{"error":""}`, `{"error":"file /a: it is\na directory"}`},
+		"/srv: owner joe instead of root":           {"directories", "/srv", `{"owner":"root"}`, `{"owner":"joe"}`},
+		"service nginx: stopped instead of running": {"services", "nginx", `{"running":true}`, `{"running":false}`},
+		"package nginx: not installed":              {"packages", "nginx", `{"installed":true}`, `{"installed":false}`},
+		"user joe: uid 200000000 instead of 1000":   {"users", "joe", `{"uid":1000}`, `{"uid":200000000}`},
+		"group ops: missing":                        {"groups", "ops", `{"present":true}`, `{"present":false}`},
+		"repository main: it differs":               {"repos", "main", `{}`, `{}`},
 	} {
-		if diff, lines, note := plan.DiffFile("/f", []byte(c.found), []byte(c.described), c.missing); lines != c.lines || note != "" {
-			t.Errorf("%q to %q: %d lines, %s\n%s", c.found, c.described, lines, note, diff)
+		kind, got := plan.Sentence(&model.ComplianceRow{Type: c[0], Expected: json.RawMessage(c[2]), Observed: json.RawMessage(c[3])}, c[1])
+		if got != sentence || (kind == model.SyncUnchecked) != strings.Contains(c[2], "error") {
+			t.Errorf("%s %q, want %q", kind, got, sentence)
 		}
-	}
-	if diff, _, note := plan.DiffFile("/f", []byte{0}, nil, false); diff != "" || note == "" {
-		t.Errorf("a binary file: %q %q", diff, note)
 	}
 }

@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,6 +16,8 @@ type failure struct {
 	Num    int // of its change
 	Change string
 	exec   string // path of the file to run; "": another action
+	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it is nil.
+	Action *Unapplied
 }
 
 // Subject returns the resource of a task, and the part of it that the task concerns: "" for applying the resource, or an action.
@@ -34,6 +38,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			continue
 		}
 		c = lookup.WithTasks(r, c)
+		began := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskOK || t.Attempted() })
 		for k := range c.Tasks {
 			t := &c.Tasks[k]
 			what, part := Subject(t)
@@ -43,6 +48,10 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			f := failure{Num: c.OrderNum, Change: c.ID}
 			if t.Collection == collectionExecutables {
 				f.exec = t.Resource
+			}
+			if part != "" && began {
+				why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(part, ifRunning), c.OrderNum)
+				f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
 			}
 			left[[2]string{what, part}] = f
 			if first < 0 || c.OrderNum < first {

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -24,19 +23,38 @@ const MaxMasked = 64 << 10
 // maxCuts is the number of places in a text beside which parts of secrets are masked. The agent and the server make one each.
 const maxCuts = 4
 
-// MaskTexts masks the secrets of a host in texts that its machine reported, of at most MaxMasked bytes.
+// MaskTexts masks the present and former secrets of a host in texts that its machine reported, of at most MaxMasked bytes.
 func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
 		return texts
 	}
-	forms := formsOf(secretTexts(r, h))
+	forms := formsOf(knownSecrets(r, h))
 	out := make([]string, len(texts))
 	for i, text := range texts {
 		out[i] = maskForms(text, forms)
 	}
 	return out
 }
+
+// maxFormerSecrets is how many values stay masked for a host after it no longer has them.
+const maxFormerSecrets = 64
+
+// knownSecrets returns the former secret values of a host, the oldest first, and then the present ones.
+func knownSecrets(r state.Reader, h *model.HostRow) []string {
+	present := slices.Compact(slices.Sorted(slices.Values(secretTexts(r, h))))
+	var former []string
+	if a, ok := state.Get[model.AppliedRow](r, h.ID); ok && a.Secrets != "" {
+		if data, _ := state.Content(r, h.OrgID, a.Secrets); json.Unmarshal(data, &former) != nil {
+			return present // its organization is being deleted
+		}
+	}
+	former = slices.DeleteFunc(former, func(s string) bool { _, has := slices.BinarySearch(present, s); return has })
+	return append(former[max(0, len(former)-maxFormerSecrets):], present...)
+}
+
+// SecretHistory returns the content for AppliedRow.Secrets, with the present secrets of a host added.
+func SecretHistory(r state.Reader, h *model.HostRow) []byte { return model.ToJSON(knownSecrets(r, h)) }
 
 // formsOf returns the ways in which programs print secrets: as they are, line by line, and quoted for JSON, a shell or a URL.
 func formsOf(secrets []string) []string {
@@ -131,8 +149,7 @@ func atCuts(text string, forms []string) (found []span) {
 
 // alone reports whether a part of a text is not a part of a longer word.
 func alone(text string, from, to int) bool {
-	word := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
 	before, _ := utf8.DecodeLastRuneInString(text[:from])
 	after, _ := utf8.DecodeRuneInString(text[to:])
-	return !word(before) && !word(after)
+	return !isWordRune(before) && !isWordRune(after)
 }

@@ -28,6 +28,7 @@ type Draft struct {
 	Tasks       []model.Task
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
+	Compare   bool              // the tasks may leave the description ahead of the machine
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	templates map[string]string // what files are rendered from, by doneKey; "": nothing was uploaded
@@ -109,21 +110,19 @@ func applyExcept(r state.Reader, ctx *model.ContextRow, except map[model.Resourc
 	return p.draft
 }
 
-// Rebuild plans to apply all resources of all applications of a host, in the order of their installation.
+// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It first removes the resources
+// whose removal never reached the machine.
 func Rebuild(r state.Reader, hostID string) Draft {
-	var p *planner
+	host, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return Draft{}
+	}
+	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	p.removeLeftovers()
 	for _, ctx := range ContextsByPosition(r, hostID) {
-		if p == nil {
-			p = newPlanner(r, ctx)
-		} else if !p.setContext(ctx) {
-			continue
-		}
-		if p != nil {
+		if p.setContext(ctx) {
 			p.applyAll()
 		}
-	}
-	if p == nil {
-		return Draft{}
 	}
 	p.draft.Description = "Apply the whole expected state"
 	return p.draft
@@ -132,17 +131,6 @@ func Rebuild(r state.Reader, hostID string) Draft {
 // ContextsByPosition lists the applications of a host in order of installation.
 func ContextsByPosition(r state.Reader, hostID string) []*model.ContextRow {
 	return sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID)))
-}
-
-// RunHandlers plans the handlers of an application on a host for any of the keys.
-func RunHandlers(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
-	p := newPlanner(r, ctx)
-	if p == nil {
-		return Draft{}
-	}
-	p.draft.Description = "Run handlers of application " + p.app.Name + ": " + strings.Join(keys, ", ") + " changed"
-	p.handlers(keys...)
-	return p.draft
 }
 
 // resourceKey identifies a resource of a machine.
@@ -235,7 +223,7 @@ func (p *planner) apply(r model.Resource) {
 		}
 		p.want(t, want)
 	}
-	if isFile {
+	if isFile && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
 }
@@ -281,7 +269,7 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	case len(content) == 0:
 		want["content"] = ""
 	default:
-		t.Content = state.Digest(content)
+		t.Content, t.Inputs = state.Digest(content), p.inputs(f)
 		p.draft.Contents[len(p.draft.Tasks)] = content
 	}
 	return nil

@@ -194,7 +194,4 @@ func (p *planner) dropped(was *model.Application) (out []model.Resource) {
 }
 
 // noun names a resource with its kind: "file /etc/hosts".
-func noun(ref model.ResourceRef) string {
-	irregular := map[string]string{model.TypeDirectories: "directory", model.TypeRepositories: "repository"}
-	return cmp.Or(irregular[ref.Type], strings.TrimSuffix(ref.Type, "s")) + " " + ref.Key
-}
+func noun(ref model.ResourceRef) string { return singular(ref.Type) + " " + ref.Key }

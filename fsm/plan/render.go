@@ -23,6 +23,7 @@ type Renderer struct {
 	marks   marks
 	data    *freemarker.Value
 	err     error
+	timed   bool                    // a file so far may contain the time of its rendering
 	sources map[string]model.Source // by key, of the settings that renderings have read
 }
 
@@ -79,8 +80,8 @@ func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string,
 	return text, re.sourcesOf(read), err
 }
 
-// hostVariable is the template variable that describes the host.
-const hostVariable = "_host"
+// HostVariable is the template variable that describes the host.
+const HostVariable = "_host"
 
 // dataOf returns the data of a host's templates: the settings and _host. Errors are *freemarker.Error.
 func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage) (*freemarker.Value, error) {
@@ -91,7 +92,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	}
 	about.Set("name", freemarker.Text(host.Name))
 	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
-	vars[hostVariable] = nil
+	vars[HostVariable] = nil
 	data, size := freemarker.NewObject(), 0
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
 		if size += freemarker.JSONMemory(vars[key]); size > freemarker.MaxDataMemory {
@@ -101,7 +102,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 		var v *freemarker.Value
 		var err error
 		switch {
-		case key == hostVariable:
+		case key == HostVariable:
 			v = about.Value()
 		case len(vars[key]) > 0:
 			if v, err = freemarker.DecodeJSON(vars[key]); err != nil {
@@ -119,21 +120,27 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	if f.Verbatim() {
 		return storedContent(re.r, k, f.Name), nil, nil
 	}
-	start, end := f.Marks()
-	p := state.Cached(re.r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, f.Name, start, end}, func() (p parsed) {
-		if p.content = storedContent(re.r, k, f.Name); isText(p.content) {
-			p.template, p.err = parseTemplate(f, p.content)
-		}
-		return p
-	})
+	p := parsedFile(re.r, k, f)
 	switch {
 	case p.err != nil:
 		return nil, nil, p.err
 	case p.template == nil:
 		return bytes.Clone(p.content), nil, nil
 	}
+	re.timed = re.timed || p.timed()
 	text, read, err := re.render(context.Background(), p.template)
 	return []byte(text), read, err
+}
+
+// parsedFile returns the content of a file with its template.
+func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
+	start, end := f.Marks()
+	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, f.Name, start, end}, func() (p parsed) {
+		if p.content = storedContent(r, k, f.Name); isText(p.content) {
+			p.template, p.err = parseTemplate(f, p.content)
+		}
+		return p
+	})
 }
 
 // parsed is a file's content with its template, if it is text. It is cached, since many hosts have the same file.
@@ -142,6 +149,9 @@ type parsed struct {
 	template *freemarker.Template
 	err      error
 }
+
+// timed reports whether the template may read the clock.
+func (p parsed) timed() bool { return p.template != nil && bytes.Contains(p.content, []byte(".now")) }
 
 // parsedKey is the cache key of parsed.
 type parsedKey struct{ orgID, digest, name, start, end string }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -79,8 +78,8 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	return out
 }
 
-// eachHandlerOwner calls f for each owner of a place, with each application that has a handler for one of its keys.
-func (s *Scope) eachHandlerOwner(f func(o model.Owner, app *model.ApplicationRow)) {
+// eachUser calls f for each owner of a place, with each application that may use one of its keys.
+func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
 	if len(s.places) == 0 {
 		return
 	}
@@ -95,11 +94,16 @@ func (s *Scope) eachHandlerOwner(f func(o model.Owner, app *model.ApplicationRow
 	apps := state.List[model.ApplicationRow](s.after, model.ObjectsOf(s.Write.OrgID))
 	for _, o := range owners {
 		for _, app := range apps {
-			if slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return slices.ContainsFunc(keys[o], h.Triggers) }) {
+			if slices.ContainsFunc(keys[o], func(key string) bool { return s.mayUse(app, key) }) {
 				f(o, app)
 			}
 		}
 	}
+}
+
+// mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs.
+func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
+	return slices.Contains(s.Write.Readers, app.ID) || !s.Write.Unsent && hasHandler(app, key)
 }
 
 // Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
@@ -107,7 +111,7 @@ func (s *Scope) Size() (n int) {
 	if s.Write.Kind == model.DeferredApplication {
 		return len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
 	}
-	s.eachHandlerOwner(func(o model.Owner, app *model.ApplicationRow) {
+	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		below, bounded := hostsBelow(s.after, o)
 		if was, _ := hostsBelow(s.before, o); bounded {
 			below = max(below, was)
@@ -144,7 +148,7 @@ func (s *Scope) Contexts() []*model.ContextRow {
 		return sortContexts(state.List[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
 	}
 	var out []*model.ContextRow
-	s.eachHandlerOwner(func(o model.Owner, app *model.ApplicationRow) {
+	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		for _, ctx := range contextsFor(s.after, o, app.ID) {
 			if s.within(o, ctx) {
 				out = append(out, ctx)
@@ -198,7 +202,7 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 	return in(s.after) || in(s.before)
 }
 
-// keys returns the keys with handlers whose values may change for a context; with differ, only those whose values do change.
+// keys returns the keys that a context may use and whose values may change; with differ, only those whose values do change.
 func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
 	if !ok {
@@ -206,8 +210,7 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	}
 	var keys []string
 	for _, p := range s.places {
-		triggers := func(h model.Handler) bool { return h.Triggers(p.key) }
-		if slices.Contains(keys, p.key) || !slices.ContainsFunc(app.Document.Handlers, triggers) || !s.within(p.owner, ctx) {
+		if slices.Contains(keys, p.key) || !s.mayUse(app, p.key) || !s.within(p.owner, ctx) {
 			continue
 		}
 		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
@@ -225,9 +228,14 @@ func valueAt(r state.Reader, ctx *model.ContextRow, key string) string {
 	return string(e.Value)
 }
 
-// Affects reports whether a host with a machine may get changes, without planning them. With differ, handlers count only if a
+// Affects reports whether a host with a machine may get changes, without planning them. With differ, settings count only if a
 // value changes.
 func (s *Scope) Affects(hostID string, differ bool) bool {
+	return !s.Write.Unsent && s.Concerns(hostID, differ)
+}
+
+// Concerns is Affects, but also for a write that sends nothing.
+func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
 		return false
 	}
@@ -244,11 +252,11 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
 		return Draft{}
 	}
+	if s.Write.Unsent {
+		return Draft{Compare: len(s.keys(ctx, false)) > 0}
+	}
 	if s.Write.Kind == model.DeferredSettings {
-		if keys := s.keys(ctx, true); len(keys) > 0 {
-			return RunHandlers(r, ctx, keys)
-		}
-		return Draft{}
+		return s.settingsDraft(r, ctx)
 	}
 	was, ok := state.Get[model.ApplicationRow](s.before, ctx.AppID)
 	if !ok || ctx.AppID != s.Write.AppID {
@@ -298,7 +306,7 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 		old, ok := was[key]
 		t.Restart = slices.Clone(t.Restart)
 		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
-		same := ok && bytes.Equal(old.Want, t.Want) && old.Content == t.Content && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
+		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
 		same = same && (!t.Secret && !old.Secret || before.templates[key] == is.templates[key])
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
@@ -317,19 +325,4 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 	}
 	removal.finish()
 	return p.draft
-}
-
-// HandlerKeys returns the keys for which the host's applications have handlers.
-func HandlerKeys(r state.Reader, hostID string) []string {
-	var keys []string
-	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
-		if a, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok {
-			for _, h := range a.Document.Handlers {
-				keys = append(keys, h.On...)
-			}
-		}
-	}
-	keys = slices.DeleteFunc(keys, func(k string) bool { return strings.HasPrefix(k, "_") })
-	slices.Sort(keys)
-	return slices.Compact(keys)
 }

@@ -31,7 +31,7 @@ func (c *Commit) EncodedSize() int {
 		size += 1 + len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 	}
 	for i := range c.Events {
-		size += len(c.Events[i].Org) + len(c.Events[i].Object) + 9
+		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) + 12
 	}
 	for i := range c.Appends {
 		size += c.Appends[i].size()
@@ -41,7 +41,7 @@ func (c *Commit) EncodedSize() int {
 
 // Encode appends the encoded commit to buf: format byte, ID, then Base, Epoch, Term and Schema as uvarints, the actor,
 // reads (kind, table, name), writes (flags, table, key, ranges, value), events (index of the write, organization,
-// object) and log records (log, data). The length of each list and string precedes it as a uvarint.
+// object, note) and log records (log, data). The length of each list and string precedes it as a uvarint.
 func (c *Commit) Encode(buf []byte) []byte {
 	buf = append(buf, commitFormat)
 	buf = append(buf, c.ID[:]...)
@@ -80,6 +80,7 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = binary.AppendUvarint(buf, uint64(e.Write))
 		buf = appendText(buf, e.Org)
 		buf = appendText(buf, e.Object)
+		buf = appendText(buf, e.Note)
 	}
 	buf = binary.AppendUvarint(buf, uint64(len(c.Appends)))
 	for i := range c.Appends {
@@ -125,7 +126,7 @@ func DecodeCommit(data []byte) (*Commit, error) {
 		if write > math.MaxInt32 {
 			d.fail("an event without a write")
 		}
-		return WriteEvent{Write: int(write), Org: d.text(), Object: d.text()}
+		return WriteEvent{Write: int(write), Org: d.text(), Object: d.text(), Note: d.text()}
 	})
 	c.Appends = decodeList(&d, 2, func() LogAppend { return LogAppend{Log: d.text(), Data: d.data()} })
 	return c, d.end()

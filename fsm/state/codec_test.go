@@ -40,7 +40,7 @@ func randomCommit(r *rand.Rand) *state.Commit {
 		}
 		c.Writes = append(c.Writes, w)
 		if r.IntN(2) == 0 {
-			c.Events = append(c.Events, state.WriteEvent{Write: len(c.Writes) - 1, Org: text(), Object: text()})
+			c.Events = append(c.Events, state.WriteEvent{Write: len(c.Writes) - 1, Org: text(), Object: text(), Note: text()})
 		}
 	}
 	for range r.IntN(3) {

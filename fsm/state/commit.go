@@ -63,6 +63,7 @@ type WriteEvent struct {
 	Write  int    // index in the commit's Writes; ascending
 	Org    string // the organization's id, or ""
 	Object string // the changed object; "" means the row's key
+	Note   string // see TableOptions.Note
 }
 
 // Outcome is the result of proposing a commit.

@@ -17,6 +17,7 @@ type Event struct {
 	Kind    string    // table and change: "host.created", "host.updated", "host.deleted"
 	Object  string    // the row's key, or another name that its table chooses
 	Actor   string    // who made the change; "" for the cluster itself
+	Note    string    // see TableOptions.Note
 }
 
 // DefaultEventBytes is the default of Options.EventBytes.
@@ -41,6 +42,9 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 			object = ""
 		}
 		p.event = &WriteEvent{Org: org, Object: object}
+		if def.note != nil && p.rec != nil {
+			p.event.Note = def.note(tx.Untracked(), row)
+		}
 	}
 }
 
@@ -54,7 +58,7 @@ type ring struct {
 }
 
 func (e *Event) cost() int {
-	return eventCost + len(e.Org) + len(e.Kind) + len(e.Object) + len(e.Actor)
+	return eventCost + len(e.Org) + len(e.Kind) + len(e.Object) + len(e.Actor) + len(e.Note)
 }
 
 // add appends an event and deletes the oldest ones beyond the limit.
@@ -110,7 +114,7 @@ func (b *Batch) addEvents(c *Commit, pos uint32) {
 	for _, n := range c.Events {
 		w := &c.Writes[n.Write]
 		e := Event{Version: Version{Index: b.next.index, Pos: pos + uint32(n.Write)}, Time: time.Unix(0, b.next.time).UTC(),
-			Org: intern(n.Org), Kind: intern(w.Table + w.verb()), Object: strings.Clone(n.Object), Actor: intern(c.Actor)}
+			Org: intern(n.Org), Kind: intern(w.Table + w.verb()), Object: strings.Clone(n.Object), Actor: intern(c.Actor), Note: strings.Clone(n.Note)}
 		if n.Object == "" {
 			e.Object = strings.Clone(w.Key)
 		}

@@ -17,6 +17,8 @@ type TableOptions[T any] struct {
 	// For a deletion, row is the deleted row. Reads through r see the transaction's own writes and cause no conflicts.
 	// Without Event, changes of the table cause no events.
 	Event func(r Reader, row *T) (org, object string, ok bool)
+	// Note returns a short text for the event about a row that is put. It is not encrypted. Reads through r are like those of Event.
+	Note func(r Reader, row *T) string
 	// Secret hides the table's values, also from tools that inspect a data folder.
 	Secret bool
 	// Unmetered excludes the table's rows from the stored bytes of organizations.
@@ -54,6 +56,7 @@ type TableDef struct {
 	fields    map[string]bool
 	check     func(row any) error
 	event     func(r Reader, row any) (org, object string, ok bool)
+	note      func(r Reader, row any) string
 	domain    func(r Reader, row any) string // nil for rows that are not encrypted
 	read      func(r Reader, rec *record) Row
 	store     func(tx *Tx, row any) (any, error)
@@ -75,6 +78,9 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 	}
 	if o.Event != nil {
 		d.event = func(r Reader, row any) (string, string, bool) { return o.Event(r, row.(*T)) }
+	}
+	if o.Note != nil {
+		d.note = func(r Reader, row any) string { return o.Note(r, row.(*T)) }
 	}
 	if o.Sealed != nil {
 		d.domain = func(r Reader, row any) string { return o.Sealed(r, row.(*T)) }

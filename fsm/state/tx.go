@@ -52,9 +52,12 @@ func newTx(v *View, o TxOptions) *Tx {
 }
 
 // Cached returns make(), which it calls only once for each key in a transaction. The result must depend on the key
-// alone, as it is shared. With other readers than a *Tx, Cached calls make every time.
+// alone, as it is shared. With readers that belong to no transaction, Cached calls make every time.
 func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 	tx, ok := r.(*Tx)
+	if of, derived := r.(*txReader); derived {
+		tx, ok = of.tx, true
+	}
 	if !ok {
 		return make()
 	}
@@ -187,8 +190,8 @@ func (tx *Tx) assemble() (*Commit, error) {
 			ofContents += n
 		}
 		if p.event != nil {
-			size += len(p.event.Org) + len(p.event.Object) + 5
-			c.Events = append(c.Events, WriteEvent{Write: len(c.Writes), Org: p.event.Org, Object: p.event.Object})
+			size += len(p.event.Org) + len(p.event.Object) + len(p.event.Note) + 7
+			c.Events = append(c.Events, WriteEvent{Write: len(c.Writes), Org: p.event.Org, Object: p.event.Object, Note: p.event.Note})
 		}
 		c.Writes = append(c.Writes, w)
 	}

@@ -15,30 +15,10 @@ func complianceCommand() command {
 		example: "  muster compliance list --host web1\n  muster compliance show applications/nginx/files/nginx.conf --host web1\n" +
 			"  muster host update-file web1 nginx nginx.conf --dry-run\n  muster host update-file web1 nginx nginx.conf --wait",
 		sub: []command{
-			{use: "list", short: "List what differs, with diffs of files", route: "host.compliance.list", long: diffHelp, send: func(s *session, op client.Op) error {
-				items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
-				if err == nil {
-					err = s.printDrift(op, items, listedLines)
-				}
-				if err != nil || !s.tabular() {
-					return err
-				}
-				return s.noteWaiting(op.Params)
-			}},
-			{use: "show ID", short: "Show what differs at one resource, with the whole diff of a file", long: diffHelp, run: func(s *session) error {
-				op, err := s.complianceError("host.compliance.show")
-				if err != nil {
-					return err
-				}
-				var doc json.RawMessage
-				if err := s.cl.Call(s.ctx, op, &doc); err != nil {
-					return err
-				}
-				if s.whole() {
-					return s.printDocument(doc)
-				}
-				return s.printDrift(op, []json.RawMessage{doc}, 0)
-			}},
+			{use: "status", short: "Show whether the host is in sync, or why not", route: "host.sync.show", long: syncHelp, columns: columns("SYNC", "sync", "REASON", "reason")},
+			{use: "list", short: "List what has drifted, cannot be checked or is not applied", route: "host.compliance.list", long: diffHelp, send: listDrift,
+				flags: func(f *pflag.FlagSet) { f.Bool("diff", false, "also print the diffs of files") }},
+			{use: "show ID", short: "Show what differs at one resource, with the diff of a file", long: diffHelp, run: showDrift},
 			{use: "delete [ID]", short: "Delete one, or all", flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all of the host") }, run: func(s *session) error {
 				if s.on("all") == (len(s.args) == 1) {
 					return usagef("give either the ID of one, or --all")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,91 +12,135 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/plan"
 )
 
-const diffHelp = "The diff leads from the file on the machine to its description. The agent is asked for the file, which needs the group users or\n" +
-	"admin and is recorded in the audit log. Files with secrets have no diff. -o json prints the states as the agent reported them."
+const syncHelp = `A host is IN_SYNC only if none of these applies:
 
-const (
-	listedDiffs = 10 // files with a diff in a list
-	listedLines = 30 // of each diff in a list
-)
+  DRIFTED            the machine changed
+  CANNOT_BE_CHECKED  the agent fails to compare a resource
+  PENDING            a change is on its way
+  NOT_APPLIED        the description changed, and the machine did not get it
+  UNKNOWN            the agent is offline, so drift would not be reported
 
-// collections are the words in the IDs of compliance errors, by the type in their documents.
-func collections() map[string]string {
-	all := map[string]string{}
-	for _, word := range []string{model.TypeServices, model.TypePackages, model.TypeUsers, model.TypeGroups, model.TypeRepositories, model.TypeFiles} {
-		all[model.ResourceType(word)] = word
-	}
-	return all
+-o json also prints each resource, with the command that brings it in sync.`
+
+const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a drifted file leads
+from what was applied to the machine; that of a file that is not applied leads from the machine to the description.
+Secrets are masked. The agent is asked for the file, which needs the group users or admin and is recorded in the audit log.
+-o json prints the compliance errors as the agent reported them; muster compliance status -o json also has what is not applied.`
+
+// syncStatus returns why a host is not in sync.
+func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, err error) {
+	err = s.cl.Call(s.ctx, client.Op{Name: "host.sync.show", Params: host}, &status)
+	return status, err
 }
 
-// printDrift prints how resources differ from their description, in words and with diffs of at most lines lines; 0 means all.
-func (s *session) printDrift(op client.Op, items []json.RawMessage, lines int) error {
+// listDrift prints the resources of a host that are not in sync.
+func listDrift(s *session, op client.Op) error {
 	if s.whole() {
+		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+		if err != nil {
+			return err
+		}
 		return s.printList(items, nil)
 	}
-	var b strings.Builder
-	diffs, failed := 0, ""
-	for i, item := range items {
-		var c model.ComplianceError
-		if err := json.Unmarshal(item, &c); err != nil {
-			return fmt.Errorf("reading a compliance error: %w", err)
-		}
-		collection := collections()[c.Type]
-		id := "applications/" + c.Application + "/" + collection + "/" + c.Name
-		if at := slices.Index(c.Differences, plan.ContentDiffers); at >= 0 && s.tabular() && failed == "" && diffs < listedDiffs {
-			diffs++
-			diff, err := s.fileDiff(op.Params, c.Application, c.Name)
-			if err != nil {
-				failed = err.Error()
-			}
-			if diff.Lines > 0 {
-				c.Differences[at] += fmt.Sprintf(" (%d lines)", diff.Lines)
-			}
-			if diff.Note != "" {
-				fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
-			}
-			writeDiff(&b, id, diff.Diff, lines)
-		}
-		what := field(parse(c.ExpectedState), "path")
-		if what == "" {
-			what = strings.TrimSuffix(collection, "s") + " " + c.Name
-		}
-		doc, _ := parse(item).(map[string]any) // it was decoded just now
-		doc["id"], doc["difference"] = id, what+": "+strings.Join(c.Differences, ", ")
-		items[i] = model.ToJSON(doc)
+	status, err := s.syncStatus(op.Params)
+	if err == nil {
+		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
 	}
-	if err := s.printList(items, columns("ID", "id", "DIFFERENCE", "difference")); err != nil || !s.tabular() {
+	if err != nil || !s.tabular() {
 		return err
 	}
-	if failed != "" {
-		s.note("there are no diffs: %s", oneLine(failed))
+	if status.Sync == model.SyncPending || status.Sync == model.SyncUnknown {
+		s.note("the host is not known to be in sync: %s", oneLine(status.Reason))
 	}
-	_, err := io.WriteString(s.w, b.String())
-	return err
+	return s.noteWaiting(op.Params)
 }
 
-// fileDiff returns the diff from a file of a host's machine to its description.
-func (s *session) fileDiff(host map[string]string, app, file string) (diff spec.FileDiff, err error) {
-	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
-	op.Params["app"], op.Params["file"] = app, file
-	return diff, s.cl.Call(s.ctx, op, &diff)
-}
-
-// writeDiff writes the first lines of a diff after an empty line.
-func writeDiff(b *strings.Builder, id, diff string, most int) {
-	all := strings.Split(strings.TrimSuffix(diff, "\n"), "\n")
-	if diff == "" {
-		return
+// showDrift prints one resource that is not in sync.
+func showDrift(s *session) error {
+	op, err := s.complianceError("host.compliance.show")
+	if err != nil {
+		return err
 	}
-	b.WriteString("\n")
-	for i, line := range all {
-		if i == most && most > 0 {
-			fmt.Fprintf(b, "… %d more lines: muster compliance show %s\n", len(all)-most, oneLine(id))
-			return
+	id := strings.Trim(s.args[0], "/")
+	if !s.whole() {
+		status, err := s.syncStatus(op.Params)
+		if err != nil {
+			return err
 		}
-		b.WriteString(oneLine(line) + "\n")
+		if found := slices.DeleteFunc(status.Resources, func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
+			return s.printDrift(op.Params, found, true)
+		}
 	}
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+	if s.whole() {
+		return s.printDocument(doc)
+	}
+	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
+}
+
+// printDrift prints a sentence for each resource, the diffs of files if they are wanted, and the commands that repair the resources.
+func (s *session) printDrift(host map[string]string, resources []model.SyncResource, diffs bool) error {
+	rows := [][]string{{"ID", "DIFFERENCE"}}
+	var ids, commands []string
+	for _, r := range resources {
+		rows = append(rows, []string{oneLine(cmp.Or(r.ID, "-")), oneLine(r.Message)})
+		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
+			ids = append(ids, r.ID)
+		}
+		if r.Command != "" && !slices.Contains(commands, r.Command) {
+			commands = append(commands, r.Command)
+		}
+	}
+	if s.tabular() { // a sentence stays on one line, so that it can be searched for
+		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
+			return err
+		}
+	}
+	for _, id := range slices.Compact(ids) {
+		text := ""
+		if !s.tabular() {
+			text = oneLine(id) + "\n"
+		} else if diffs {
+			text, diffs = s.fileDiff(host, id)
+		}
+		if _, err := io.WriteString(s.w, text); err != nil {
+			return err
+		}
+	}
+	if s.tabular() {
+		for _, command := range commands {
+			s.note("to apply the description: %s", oneLine(command))
+		}
+	}
+	return nil
+}
+
+// fileDiff returns the diff of a resource after an empty line, or "" if it has none. more is false if other diffs would fail too.
+func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
+	parts := strings.SplitN(id, "/", 4)
+	if len(parts) != 4 || parts[2] != model.TypeFiles {
+		return "", true
+	}
+	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
+	op.Params["app"], op.Params["file"] = parts[1], parts[3]
+	var diff spec.FileDiff
+	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
+		s.note("there is no diff of %s: %s", oneLine(id), oneLine(err.Error()))
+		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
+	}
+	var b strings.Builder
+	if diff.Note != "" {
+		fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
+	} else if diff.Diff != "" {
+		b.WriteString("\n")
+	}
+	for line := range strings.Lines(diff.Diff) {
+		b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
+	}
+	return b.String(), true
 }

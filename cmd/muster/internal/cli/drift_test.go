@@ -65,12 +65,12 @@ func TestDriftIsReadable(t *testing.T) {
 	stop := sh.agent("")
 	sh.ok("host install web1 web --wait")
 	stop()
-	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`, `{"content":"sha256:2e","mode":"0600"}`)
+	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`, `{"content":"sha256:2e","mode":"0600","linesAdded":2,"linesRemoved":1}`)
 	sh.drifts("services", "nginx", `{"running":true}`, `{"running":false}`)
-	const diff = "\n-hello you\n+hello world\n second\n-third line\n"
-	for _, line := range []string{"compliance list --host web1", "compliance show applications/web/files/motd --host web1"} {
+	const diff = "\n-hello world\n+hello you\n second\n+third line\n"
+	for _, line := range []string{"compliance list --diff --host web1", "compliance show applications/web/files/motd --host web1"} {
 		got := sh.ok(line)
-		if !strings.Contains(got, "/etc/motd: content differs (2 lines), mode 0600 instead of 0644") || !strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
+		if !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
@@ -81,11 +81,17 @@ func TestDriftIsReadable(t *testing.T) {
 		t.Errorf("the documents: %s", got)
 	}
 	for line, want := range map[string]string{
-		"host update-file web1 web motd --dry-run":     "content differs (2 lines), mode 0600 instead of 0644\n     --- /etc/motd",
+		"host update-file web1 web motd --dry-run":     "content differs (+2 −1), mode 0600 instead of 0644\n     --- /etc/motd",
 		"compliance rebuild --host web1 --dry-run":     "on the machine: stopped instead of running",
 		"host update-service web1 web nginx --dry-run": "on the machine: stopped instead of running",
 	} {
 		if got := sh.ok(line); !strings.Contains(got, want) || strings.Contains(got, "masked secrets") {
+			t.Errorf("muster %s:\n%s", line, got)
+		}
+	}
+
+	for _, line := range []string{"events", "events -o json", "compliance list --host web1 -o json", "compliance status --host web1 -o json"} {
+		if got := sh.ok(line); !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, "DRIFTED") {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
@@ -95,18 +101,18 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("user create ray --new-password-file " + pw)
 	sh.ok("group add readonly ray --environment=")
 	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "ray", pw
-	if got := sh.ok("compliance list --host web1"); !strings.Contains(got, "content differs, mode") || strings.Contains(got, "third") {
+	if got := sh.ok("compliance list --diff --host web1"); !strings.Contains(got, "content differs (+2 −1), mode") || strings.Contains(got, "third") {
 		t.Errorf("a reader sees:\n%s", got)
 	}
 
-	// A file with a secret has no diff.
+	// Secrets are masked.
 	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "admin", sh.file("pw", "correct horse\n")
 	sh.ok("setting delete greeting")
 	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"
-	for _, line := range []string{"compliance list --host web1", "compliance show applications/web/files/motd --host web1", "host update-file web1 web motd --dry-run", "host show web1"} {
-		if got := sh.ok(line); strings.Contains(got, "hunter") || !strings.Contains(got, "secret") && line != "host show web1" {
-			t.Errorf("muster %s shows a secret, or does not say why there is no diff:\n%s", line, got)
+	for _, line := range []string{"compliance list --diff --host web1", "compliance show applications/web/files/motd --host web1", "host update-file web1 web motd --dry-run", "host show web1"} {
+		if got := sh.ok(line); strings.Contains(got, "hunter") || !strings.Contains(got, "hello ********") && line != "host show web1" {
+			t.Errorf("muster %s shows a secret, or no diff:\n%s", line, got)
 		}
 	}
 }

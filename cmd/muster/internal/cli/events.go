@@ -3,6 +3,8 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"io"
+	"strings"
 	"time"
 
 	"github.com/mattn/go-runewidth"
@@ -73,6 +75,9 @@ func printEvents(s *session) error {
 			if s.form == formTable {
 				line = runewidth.Truncate(line, tableWidth, "…")
 			}
+			if s.tabular() && e.Message != "" {
+				line += "\n" + noteLine(e.EventNote)
+			}
 			if _, err := fmt.Fprintln(s.w, line); err != nil {
 				return err
 			}
@@ -80,7 +85,38 @@ func printEvents(s *session) error {
 		if follow {
 			all = nil
 		} else if list.Count == 0 {
-			return s.printList(all, columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind", "OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting"))
+			return s.printEventList(all)
 		}
 	}
+}
+
+// printEventList prints events. In a table, the sentence of an event has a line of its own, so that it is never truncated.
+func (s *session) printEventList(all []json.RawMessage) error {
+	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind", "OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
+	if s.form != formTable {
+		return s.printList(all, cols)
+	}
+	var table, out strings.Builder
+	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
+		return err
+	}
+	row := -1 // the heading
+	for line := range strings.Lines(table.String()) {
+		out.WriteString(line)
+		if strings.HasPrefix(line, " ") { // a wrapped cell
+			continue
+		}
+		if row >= 0 {
+			if note := model.ParseEventNote(string(all[row])); note.Message != "" {
+				out.WriteString(noteLine(note) + "\n")
+			}
+		}
+		row++
+	}
+	_, err := io.WriteString(s.w, out.String())
+	return err
+}
+
+func noteLine(n model.EventNote) string {
+	return oneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
 }

@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -103,7 +101,7 @@ func showHost(s *session, op client.Op) error {
 	if err := json.Unmarshal(whole, &host); err != nil {
 		return fmt.Errorf("reading the host: %w", err)
 	}
-	where := fmt.Sprintf("--host %s -E %s -O %s", shellWord(host.Name), shellWord(host.Environment), shellWord(host.Organization))
+	where := host.Flags()
 	for _, num := range host.Failed {
 		var ch client.Change
 		params := maps.Clone(op.Params)
@@ -118,18 +116,13 @@ func showHost(s *session, op client.Op) error {
 		s.noteFailures(ch)
 		s.note("  to repeat what failed: muster change retry %d --wait %s", num, where)
 	}
-	if host.State == model.HostError && len(host.Failed) == 0 {
+	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
+		s.note("  to apply the description: muster compliance rebuild --wait %s", where)
+	}
+	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || host.State == model.HostError && len(host.Failed) == 0 {
 		s.note("  to see more: muster compliance list %s", where)
 	}
 	return nil
-}
-
-// shellWord quotes a name for a shell if it needs that.
-func shellWord(name string) string {
-	if regexp.MustCompile(`^[\w.@:+-]+$`).MatchString(name) {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
 
 func releaseFlag(f *pflag.FlagSet) { f.String("release", "", "version of the package") }

@@ -1,0 +1,112 @@
+package model
+
+import (
+	"encoding/json"
+	"strings"
+)
+
+// Sync says whether a machine matches its description, or why not (contract section 4.2).
+type Sync string
+
+// The values of Sync. A host has the first that applies.
+const (
+	SyncDrifted    Sync = "DRIFTED"           // the machine changed
+	SyncUnchecked  Sync = "CANNOT_BE_CHECKED" // the agent fails to compare a resource
+	SyncPending    Sync = "PENDING"           // a change is open, or a write is still being planned
+	SyncNotApplied Sync = "NOT_APPLIED"       // the description changed, and the machine did not get it
+	SyncUnknown    Sync = "UNKNOWN"           // no difference is known, but the agent cannot report one
+	InSync         Sync = "IN_SYNC"
+)
+
+// SyncStatus is the document that lists why a host is not in sync.
+type SyncStatus struct {
+	Sync      Sync           `json:"sync,omitempty"` // absent for a host without a machine
+	Reason    string         `json:"reason,omitempty"`
+	Resources []SyncResource `json:"resources"`
+}
+
+// SyncResource is a resource that is not in sync. One that has drifted and is not applied is listed twice.
+type SyncResource struct {
+	ID      string `json:"id"` // applications/APPLICATION/COLLECTION/NAME; "" if the resources are not named
+	Sync    Sync   `json:"sync"`
+	Message string `json:"message"`
+	Command string `json:"command,omitempty"` // the command line that brings it in sync
+}
+
+// ID returns the identifier of a resource in contract section 4.4.
+func (o Origin) ID() string { return "applications/" + o.Application + "/" + o.Type + "/" + o.Name }
+
+// AppliedRow records what a host's machine has got. It outlives the changes.
+type AppliedRow struct {
+	OrgID  string `json:"orgId"`
+	HostID string `json:"hostId"`
+	// Catalogs hold the tasks that reached the machine, the oldest first. The last task of a resource counts.
+	Catalogs []Catalog `json:"catalogs,omitempty"`
+	// Compare says that the catalogs are to be compared with the description once the host has no open change.
+	Compare bool `json:"compare,omitempty"`
+	// Dismissed lists the drifted resources whose compliance errors were deleted, as in AlertMark.
+	Dismissed []string `json:"dismissed,omitempty"`
+	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they change.
+	Secrets string `json:"secrets,omitempty"`
+}
+
+// Table names the table.
+func (*AppliedRow) Table() string { return "applied" }
+
+// Key returns the host's id.
+func (a *AppliedRow) Key() string { return a.HostID }
+
+// Ranges returns none.
+func (*AppliedRow) Ranges() []string { return nil }
+
+// Parent returns the host.
+func (a *AppliedRow) Parent() (table, key string) { return "host", a.HostID }
+
+// NotAppliedRow exists while the description of a host is ahead of its machine.
+type NotAppliedRow struct {
+	OrgID   string `json:"orgId"`
+	HostID  string `json:"hostId"`
+	Message string `json:"message"` // names the first resources; all who may read the host may see it
+}
+
+// Table names the table.
+func (*NotAppliedRow) Table() string { return "notapplied" }
+
+// Key returns the host's id.
+func (n *NotAppliedRow) Key() string { return n.HostID }
+
+// Ranges returns none.
+func (*NotAppliedRow) Ranges() []string { return nil }
+
+// Parent returns the host.
+func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
+
+// EventNote is what an event says about a host that is not in sync, as of the time of the event.
+type EventNote struct {
+	Environment string `json:"environment,omitempty"`
+	Host        string `json:"host,omitempty"`
+	Sync        Sync   `json:"sync,omitempty"`
+	Message     string `json:"message,omitempty"`
+}
+
+// ParseEventNote returns the note of an event. It is empty if the event has none.
+func ParseEventNote(note string) EventNote {
+	var n EventNote
+	if note == "" || json.Unmarshal([]byte(note), &n) != nil {
+		return EventNote{}
+	}
+	return n
+}
+
+// Flags returns the flags that name the host on the command line, quoted for a shell.
+func (h *Host) Flags() string {
+	return "--host " + ShellWord(h.Name) + " -E " + ShellWord(h.Environment) + " -O " + ShellWord(h.Organization)
+}
+
+// ShellWord quotes a name for a shell if it needs that.
+func ShellWord(name string) string {
+	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.@:+-") == "" {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}

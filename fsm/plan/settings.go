@@ -1,0 +1,149 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Readers returns the ids of the installed applications whose templates may read a written setting, or one that links to it. The write
+// keeps them, so that no template is parsed to tell whether it concerns a host.
+func (s *Scope) Readers() []string {
+	var keys, apps []string
+	owners := map[model.Owner]bool{}
+	for _, p := range s.places {
+		if keys = append(keys, p.key); !owners[p.owner] {
+			owners[p.owner] = true
+			apps = append(apps, installedBelow(s.after, p.owner)...)
+		}
+	}
+	slices.Sort(keys)
+	slices.Sort(apps)
+	keys = slices.Compact(keys)
+	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
+		app, ok := state.Get[model.ApplicationRow](s.after, id)
+		return !ok || !slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+			return freemarker.MayUse(string(storedContent(s.after, app, f.Name)), keys...) && mayRead(s.after, app, f, keys)
+		})
+	})
+}
+
+// installedBelow returns the ids of the applications that may get the settings of an owner.
+func installedBelow(r state.Reader, o model.Owner) (apps []string) {
+	switch o.Level {
+	case model.LevelContext:
+		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelHost:
+		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
+			if len(state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))) > 0 {
+				apps = append(apps, id)
+			}
+		}
+	}
+	return apps
+}
+
+// usesKey is the cache key of the variables that a template may read.
+type usesKey struct{ template *freemarker.Template }
+
+// usesOf returns the variables that a file may read.
+func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses {
+	state.Admit(r, k.Base().OrgID)
+	t := parsedFile(r, k, f).template
+	if t == nil {
+		return freemarker.Uses{}
+	}
+	return state.Cached(r, usesKey{t}, t.Uses)
+}
+
+func mayRead(r state.Reader, app *model.ApplicationRow, f *model.File, keys []string) bool {
+	return slices.ContainsFunc(keys, usesOf(r, app, f).Reads)
+}
+
+func hasHandler(app *model.ApplicationRow, key string) bool {
+	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
+}
+
+// settingsDraft plans what changed settings mean for a context: first the files whose rendering changes, then the handlers. A file that
+// reads secrets is written if it may read a changed key: whether its content differs would tell the writer something about them.
+func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
+	keys := s.keys(ctx, true)
+	if len(keys) == 0 {
+		return Draft{}
+	}
+	p, was := newPlanner(r, ctx), newPlanner(s.before, ctx)
+	if p == nil || was == nil {
+		return Draft{}
+	}
+	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
+	named := slices.Clone(handled)
+	for _, f := range model.TemplatesOf(p.app) {
+		if !slices.Contains(s.Write.Readers, ctx.AppID) || !mayRead(r, p.app, f, keys) {
+			continue
+		}
+		p.apply(f)
+		if is := p.draft.Tasks[len(p.draft.Tasks)-1]; !s.Write.Force && !is.Secret && was.plansSame(f, &is) {
+			p.dropLastFile()
+			// The state before a deferred plan includes later writes, so the machine may have yet another content.
+			p.draft.Compare = s.Write.Sequence > 0
+			continue
+		}
+		uses := usesOf(r, p.app, f)
+		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
+	}
+	p.handlers(handled...)
+	what := "Update files"
+	if len(handled) > 0 {
+		what = "Run handlers"
+	}
+	slices.Sort(named)
+	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
+	return p.draft
+}
+
+// plansSame reports whether the planner renders a file like a task does, without reading secrets.
+func (p *planner) plansSame(f *model.File, t *model.Task) bool {
+	p.apply(f)
+	own := &p.draft.Tasks[len(p.draft.Tasks)-1]
+	return !own.Secret && own.Fail == t.Fail && sameContent(own, t)
+}
+
+// dropLastFile removes the task of the file that was just added.
+func (p *planner) dropLastFile() {
+	last := len(p.draft.Tasks) - 1
+	delete(p.done, doneKey(&p.draft.Tasks[last]))
+	delete(p.draft.Contents, last)
+	p.draft.Tasks, p.files = p.draft.Tasks[:last], p.files[:len(p.files)-1]
+}
+
+// inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as applied.
+func (p *planner) inputs(f *model.File) string {
+	if !p.data.timed {
+		return ""
+	}
+	file := parsedFile(p.r, p.app, f)
+	if !file.timed() {
+		return ""
+	}
+	start, end := f.Marks()
+	all, uses := []string{string(file.content), start, end}, usesOf(p.r, p.app, f)
+	if uses.Reads(HostVariable) {
+		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
+	}
+	for _, e := range resolveOwner(p.r, lookup.OwnerOf(p.ctx)) {
+		if uses.Reads(e.Key) {
+			all = append(all, e.Key, string(e.Value))
+		}
+	}
+	return state.Digest(model.ToJSON(all))
+}
