@@ -46,7 +46,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	d := bus.Diagnosis{Now: o.Now}
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
-		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enrol-token create to a file, and name it with --token-file."
+		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enrol-token create --token-only to a file, and name it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
 			cfg.TLS = (&pin{digest: o.Token.CA}).config()
@@ -70,7 +70,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 			cfg.TLS.Time = o.Now
 		}
 		cfg.Login, d.Permission = o.login, o.mayWork
-		d.Unknown = "The host may be deleted, forgotten or enrolled again. Give the agent a new token from muster enrol-token create, " +
+		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enrol-token create, " +
 			"or if the host still has a machine, from: " + id.reenrolCommand()
 	}
 	conn, err := bus.New(cfg)

@@ -64,8 +64,8 @@ func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
 }
 
 func (id *Identity) otherMachineAdvice() string {
-	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and a new token from: muster enrol-token create. "+
-		"If it replaces %[1]s, give it the token from: %s", id.Host, id.reenrolCommand())
+	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and paste the line from: muster enrol-token create. "+
+		"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrolCommand())
 }
 
 func (id *Identity) reenrolCommand() string {

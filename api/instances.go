@@ -223,7 +223,8 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 	if err := revoke(tx, at.org.ID, at.host.ID, id); err != nil {
 		return nil, err
 	}
-	return spec.EnrolToken{ID: id, Organization: at.org.Name, Environment: at.env.Name, Uses: 1, Expires: model.FormatTime(tx.Now().Add(separateLife)), Token: text}, nil
+	row, _ := state.Get[model.EnrolToken](tx, id)
+	return c.newEnrolToken(tx, at, row, text), nil
 }
 
 // showMachineToken returns the enrolment token of a host's machine, for people who create the machine by hand.

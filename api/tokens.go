@@ -80,12 +80,17 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := enrolToken(tx, at, row)
+	return c.newEnrolToken(tx, at, row, token), nil
+}
+
+// newEnrolToken returns the document of a token with its secret text and the line that installs an agent.
+func (c *call) newEnrolToken(r state.Reader, at scope, row *model.EnrolToken, token string) spec.EnrolToken {
+	answer := enrolToken(r, at, row)
 	answer.Token = token
 	if c.srv.cfg.InstallLine != nil {
 		answer.Line, answer.Warnings = c.srv.cfg.InstallLine(c.req, token)
 	}
-	return answer, nil
+	return answer
 }
 
 func enrolToken(r state.Reader, at scope, t *model.EnrolToken) spec.EnrolToken {

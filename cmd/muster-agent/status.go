@@ -99,7 +99,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		return invalid(errors.New("the address of the bus is missing"), "Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
 	}
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
-		return invalid(err, "Write the whole token of muster enrol-token create to this file.")
+		return invalid(err, "Write the whole token of muster enrol-token create --token-only to this file.")
 	}
 	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrolOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -133,7 +134,8 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 
 	r.bootWithService(host, shared)
 	r.contains(r.sh("! muster-agent doctor"), "muster host reenrol web1")
-	token := r.muster("host", "reenrol", host)
+	r.contains(r.muster("host", "reenrol", host), "/agent/install.sh")
+	token, _, _ := strings.Cut(r.muster("host", "reenrol", host, "--token-only"), "\n")
 	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster host reenrol web1") // the host has no agent now
 	r.sh("test ! -e /etc/f")
 	r.write(agentToken, token)

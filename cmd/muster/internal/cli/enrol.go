@@ -20,7 +20,7 @@ func enrolTokenCreate() command {
 			f.StringSlice("label", nil, "label of its hosts, as `KEY=VALUE`; may be repeated")
 			f.StringSlice("application", nil, "application to install on its hosts; may be repeated")
 			_ = f.SetAnnotation("application", namesType, []string{"application"}) // the flag is there
-			f.Bool("token-only", false, "print only the token, for the agent's --token-file")
+			tokenOnlyFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
 			uses, err := s.cmd.Flags().GetInt("uses")
@@ -31,6 +31,10 @@ func enrolTokenCreate() command {
 			op.Body = spec.EnrolTokenRequest{Uses: &uses, Expires: s.text("expires"), Labels: labels, Applications: s.list("application")}
 			return err
 		}}
+}
+
+func tokenOnlyFlag(f *pflag.FlagSet) {
+	f.Bool("token-only", false, "print only the token, for the agent's --token-file")
 }
 
 // printInstallLine prints the line to standard output, and explanations to standard error.

@@ -48,11 +48,11 @@ func machineCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
 			}},
-		{use: "reenrol HOST", short: "Print the token with which a reinstalled machine becomes its host again", route: "host.instance.reenrol", send: printToken,
+		{use: "reenrol HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.instance.reenrol", send: printInstallLine, flags: tokenOnlyFlag,
 			long: "The host keeps its changes, settings and applications, and the applications are installed again when the machine\n" +
 				"enrols. The keys of its present agent are refused at once, and pending changes are cancelled. The token works once,\n" +
 				"for this host, within a day; run the command again for another.",
-			example: "  muster host reenrol web1 -O acme -E Dev > token      # copy it to /etc/muster-agent/token on the machine"},
+			example: "  muster host reenrol web1 -O acme -E Dev      # paste the printed line on the machine"},
 		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrols again", route: "host.instance.separate", send: printToken,
 			long: "If a machine was copied together with its agent's state directory, both have the same identity, and the host gets no\n" +
 				"changes while both run. This command refuses the keys of both. The machine whose agent gets the printed token is the\n" +
