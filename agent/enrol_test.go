@@ -53,7 +53,7 @@ func TestEnrol(t *testing.T) {
 	if err := Enrol(t.Context(), s, opts); err != nil {
 		t.Fatal(err)
 	}
-	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", Key: o.Token.Key, Epoch: 1, Token: o.Token.ID, PinnedCA: true}
+	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", Key: o.Token.Key, Epoch: 1, Token: o.Token.ID, PinnedCA: true, Bus: []string{o.URL}}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
