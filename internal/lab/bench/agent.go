@@ -1,16 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
@@ -46,7 +47,7 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return fmt.Errorf("the built agent: %w", err)
 	}
-	s, err := startSite(ctx, r)
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return err
 	}
@@ -65,24 +66,6 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	return nil
 }
 
-// startSite starts one node with an organization and an environment.
-func startSite(ctx context.Context, r *run) (*site.Site, error) {
-	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
-	if err != nil {
-		return nil, err
-	}
-	c, err := s.Client(0)
-	if err == nil {
-		err = errors.Join(
-			c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": s.Org}}, nil),
-			c.Call(ctx, client.Op{Name: "environments.create", Params: s.Params(), Body: map[string]string{"name": s.Env}}, nil))
-	}
-	if err != nil {
-		return nil, errors.Join(err, s.Stop())
-	}
-	return s, nil
-}
-
 // managedHost is a host whose agent keeps a set of files.
 type managedHost struct {
 	client       *client.Client
@@ -92,8 +75,12 @@ type managedHost struct {
 	installation time.Duration
 }
 
-// startHost starts an agent and installs count files, which are divided among applications.
+// maxCreated is the number of files up to which the agent creates them. More exist already, since each waits for the disk.
+const maxCreated = 1000
+
+// startHost starts an agent in a new organization and installs count files, which are divided among applications.
 func startHost(ctx context.Context, r *run, s *site.Site, name string, count, applications int) (h *managedHost, err error) {
+	s.Org = name
 	h = &managedHost{params: s.Params("host", name)}
 	if h.client, err = s.Client(0); err != nil {
 		return nil, err
@@ -101,23 +88,21 @@ func startHost(ctx context.Context, r *run, s *site.Site, name string, count, ap
 	if h.files, err = newFileSet(filepath.Join(r.dir, name), count); err != nil {
 		return nil, err
 	}
+	if count > maxCreated {
+		if err := h.files.write(); err != nil {
+			return nil, err
+		}
+	}
+	r.log("uploading %d files", count)
+	if err := h.upload(ctx, s, applications); err != nil {
+		return nil, fmt.Errorf("upload: %w", err)
+	}
 	token, err := s.EnrolToken(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
 	if h.agent, err = s.StartAgent(site.AgentConfig{Host: name, TokenFile: token}); err != nil {
 		return nil, err
-	}
-	r.log("uploading %d files", count)
-	var uploads errgroup.Group
-	uploads.SetLimit(4)
-	for i := range applications {
-		uploads.Go(func() error {
-			return h.upload(ctx, s, fmt.Sprint(name, i), i*count/applications, (i+1)*count/applications)
-		})
-	}
-	if err := uploads.Wait(); err != nil {
-		return nil, fmt.Errorf("upload: %w", err)
 	}
 	err = site.WaitFor(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
 		var host model.Host
@@ -137,12 +122,24 @@ func startHost(ctx context.Context, r *run, s *site.Site, name string, count, ap
 	return h, err
 }
 
-// upload creates an application with some of the files.
-func (h *managedHost) upload(ctx context.Context, s *site.Site, app string, from, to int) error {
-	err := h.client.Call(ctx, client.Op{Name: "applications.create", Params: s.Params(), Body: h.files.application(app, from, to)}, nil)
-	for i := from; i < to && err == nil; i++ {
-		op := client.Op{Name: "files.content.set", Level: "application", Params: s.Params("app", app, "file", fileName(i))}
-		err = h.client.Upload(ctx, op, fileName(i), []byte(content(i)))
+// upload imports the site's organization, with its environment and the applications.
+func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int) error {
+	var packed bytes.Buffer
+	w, err := archive.NewWriter(&packed, archive.Manifest{Organization: s.Org}, time.Now())
+	if err != nil {
+		return err
+	}
+	err = w.JSON(archive.Definition, map[string]string{"name": s.Org})
+	for a := range applications {
+		name, from, to := fmt.Sprint(s.Org, a), a*h.files.count/applications, (a+1)*h.files.count/applications
+		err = errors.Join(err, w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
+		for i := from; i < to && err == nil; i++ {
+			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))
+		}
+	}
+	err = errors.Join(err, w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
+	if err == nil {
+		_, err = h.client.ImportOrganization(ctx, s.Org, "", &packed, int64(packed.Len()))
 	}
 	return err
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
+
+	"github.com/muster-hq/muster/internal/lab/site"
 )
 
 // damagedFiles is the number of files that a repair has to write.
@@ -46,7 +49,7 @@ func comparisons() (out []comparison) {
 const (
 	rowWatchMemory = "agent idle with 1,000 watched files, resident MB"
 	rowWatchTime   = "agent idle with 1,000 watched files, % of a core"
-	rowInstall     = "first installation of 10,000 files, s"
+	rowInstall     = "first installation of 1,000 files, s"
 
 	watchMemoryBudget = 30  // MB
 	watchTimeBudget   = 0.1 // % of a core
@@ -65,7 +68,7 @@ func convergeSection() section {
 
 func runConverge(ctx context.Context, r *run) (err error) {
 	count := pick(r, 1000, 20)
-	s, err := startSite(ctx, r)
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return err
 	}
@@ -78,7 +81,7 @@ func runConverge(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
-	r.add(Against(rowInstall, large.installation.Seconds(), None()))
+	r.add(Against(rowInstall, small.installation.Seconds(), None()))
 	puppet, err1 := commandTool(r, toolPuppet, count, describeForPuppet)
 	cfengine, err2 := commandTool(r, toolCFEngine, count, describeForCFEngine)
 	alone, err3 := commandTool(r, toolAlone, count, r.describeForAgent)
