@@ -12,6 +12,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -22,12 +23,14 @@ const historyFile = "history.json"
 
 // history is what earlier runs of an application did. It decides which handlers are due. It contains no values, only their digests.
 type history struct {
-	Seed      string            `json:"seed"`                // key of the digests, and of the salts of passwords
-	Installed bool              `json:"installed,omitempty"` // a run has succeeded
-	Applied   map[string]string `json:"applied,omitempty"`   // settings of the last run that succeeded
-	Attempted map[string]string `json:"attempted,omitempty"` // settings of the last run
-	Done      []string          `json:"done,omitempty"`      // actions that succeeded with Attempted in runs that failed
-	Secret    []string          `json:"secret,omitempty"`    // sorted paths of the files that may contain secrets
+	Seed        string            `json:"seed"`                  // key of the digests, and of the salts of passwords
+	Installed   bool              `json:"installed,omitempty"`   // a run has succeeded
+	Applied     map[string]string `json:"applied,omitempty"`     // settings of the last run that succeeded
+	Attempted   map[string]string `json:"attempted,omitempty"`   // settings of the last run
+	Done        []string          `json:"done,omitempty"`        // actions that succeeded with Attempted in runs that failed
+	SecretFiles []string          `json:"secretFiles,omitempty"` // sorted paths of the files that may contain secrets
+	Secrets     []string          `json:"secrets,omitempty"`     // secret settings of the last run
+	Rotated     bool              `json:"rotated,omitempty"`     // Secrets changed since a run succeeded, so files may contain unknown ones
 }
 
 // readHistory returns the history in a directory, or a new one.
@@ -48,11 +51,16 @@ func readHistory(dir string) (h history, stored []byte, err error) {
 // attempt notes the settings of a run, and returns the keys whose handlers are due.
 func (h *history) attempt(doc *model.Application, settings []plan.Effective) (keys []string) {
 	now := map[string]string{}
+	var secrets []string
 	for _, s := range settings {
 		mac := hmac.New(sha256.New, []byte(h.Seed))
 		mac.Write(model.ToJSON([]any{s.Key, s.Value}))
 		now[s.Key] = hex.EncodeToString(mac.Sum(nil))
+		if model.ParseSecrecy(s.Schema) != nil {
+			secrets = append(secrets, now[s.Key])
+		}
 	}
+	h.Secrets, h.Rotated = secrets, h.Rotated || !slices.Equal(secrets, h.Secrets)
 	if !maps.Equal(now, h.Attempted) {
 		h.Attempted, h.Done = now, nil
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,6 +20,11 @@ const maxCompared = 1 << 20
 
 // describe puts a difference into the words of a compliance error.
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
+	if e, ok := r.collections[s.Collection].(resource.Explainer); ok {
+		e.Explain(ctx, s.Resource, agent.WantOf(s), d.Observed)
+		// The diff leads from the machine to the description, unlike that of a compliance error.
+		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
+	}
 	row := &model.ComplianceRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
 	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
 	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles && (missing || d.Observed["content"] != nil) {
@@ -39,10 +45,15 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	if !missing && !found.End || len(r.contents[s.Content]) > maxCompared {
 		return "no diff: the file is too large"
 	}
-	if _, secret := slices.BinarySearch(r.history.Secret, s.Resource); secret {
-		return "no diff: the file contains secrets"
+	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, plan.SeeAll)
+	if err != nil {
+		return "no diff: " + r.mask(err.Error())
 	}
-	diff, _, note := plan.DiffFile(s.Resource, found.Data, r.contents[s.Content], missing)
+	_, mayHave := slices.BinarySearch(r.history.SecretFiles, s.Resource)
+	if _, reads := slices.BinarySearch(r.secret, s.Resource); mayHave && (!reads || r.history.Rotated) {
+		versions.MaskUnknownLines()
+	}
+	diff, _, note := versions.Diff(found.Data, missing, true)
 	if note != "" {
 		return "no diff: " + note
 	}

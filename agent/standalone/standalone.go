@@ -41,7 +41,7 @@ type Options struct {
 	Stdout, Stderr io.Writer
 }
 
-// Summary counts the steps of a run by their outcomes. In a dry run, Changed would change something, and Failed cannot be checked.
+// Summary counts the steps of a run by their outcomes. In a dry run, Changed would change something, and Failed would fail or cannot be checked.
 type Summary struct{ Changed, Unchanged, Failed, Skipped int }
 
 // run is the state of Apply.
@@ -165,7 +165,7 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	}
 	h := &r.history
 	h.Installed, h.Applied, h.Done = true, h.Attempted, nil
-	h.Secret = r.secret
+	h.SecretFiles, h.Rotated = r.secret, false
 	return r.saveHistory()
 }
 
@@ -221,7 +221,7 @@ func (r *run) plan() error {
 		leaveRestartsToHandlers(r.steps)
 	}
 	slices.Sort(r.secret)
-	r.history.Secret = slices.Compact(slices.Sorted(slices.Values(append(r.history.Secret, r.secret...))))
+	r.history.SecretFiles = slices.Compact(slices.Sorted(slices.Values(append(r.history.SecretFiles, r.secret...))))
 	return nil
 }
 

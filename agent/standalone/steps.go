@@ -48,7 +48,7 @@ func (r *run) runSteps(ctx context.Context) error {
 			}
 		case f.err != nil && !mayBeProvided(s, changedCollections):
 			r.summary.Failed++
-			r.print("failed", s, "cannot be checked: "+r.mask(f.err.Error()))
+			r.print("failed", s, r.mask(f.err.Error()))
 		case f.err != nil || f.sentence != "":
 			if f.err != nil {
 				f.sentence = "can be checked only after the changes above: " + r.mask(f.err.Error())
@@ -89,6 +89,9 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
 	d, err := c.Check(ctx, s.Resource, agent.WantOf(s))
+	if p, ok := c.(resource.Previewer); ok && r.DryRun && err == nil && !d.Empty() {
+		err = p.Preview(ctx, s.Resource, s.Want)
+	}
 	switch {
 	case err != nil:
 		return finding{err: err}

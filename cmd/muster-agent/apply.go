@@ -63,7 +63,7 @@ func parseApply(name string, args []string, stderr io.Writer) (o standalone.Opti
 	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
 	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
 	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but handlers' programs run unconfined")
-	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default /var/lib/muster-agent (below --root), for other users than root ~/.local/state/muster-agent")
+	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
 	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
 	var paths []string
 	for {
@@ -120,11 +120,17 @@ func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.S
 }
 
 // standaloneState returns the default of --state.
-func standaloneState(root string) string {
-	if home, err := os.UserHomeDir(); err == nil && root == "" && os.Geteuid() != 0 {
-		return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent")
+func standaloneState(root string, stderr io.Writer) (string, error) {
+	set := flag.NewFlagSet("muster-agent", flag.ContinueOnError)
+	state := set.String("state", "/var/lib/muster-agent", "")
+	if root != "" {
+		return filepath.Join(root, *state), nil
 	}
-	return filepath.Join(root, "/var/lib/muster-agent")
+	if home, err := os.UserHomeDir(); err == nil && os.Geteuid() != 0 {
+		return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent"), nil
+	}
+	err := parseWithConfig(set, nil, stderr)
+	return *state, err
 }
 
 func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
@@ -138,7 +144,12 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		}
 		defer os.Remove(root)
 	}
-	o.State, o.Confined = cmp.Or(o.State, standaloneState(root)), root != "" && root != "/"
+	if o.State == "" {
+		if o.State, err = standaloneState(root, stderr); err != nil {
+			return err
+		}
+	}
+	o.Confined = root != "" && root != "/"
 	o.Log, o.Stdin, o.Stdout, o.Stderr = newLog(stderr, slog.LevelWarn), os.Stdin, stdout, stderr
 	o.Collections = func(contents func(string) ([]byte, error)) ([]resource.Collection, func(), error) {
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {

@@ -87,7 +87,7 @@ func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
 	if err := os.Chmod(filepath.Join(r.root, "etc/web.conf"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.run("apply --dry-run --diff --set port=90", 2, "content differs", "mode 0600 instead of 0644", "-port 81\n+port 91\n")
+	r.run("apply --dry-run --diff --set port=90", 2, "content differs (+1 −1)", "mode 0600 instead of 0644", "-port 81\n+port 91\n")
 	r.expect("etc/web.conf", "port 81\nversion 3.10\n")
 	r.app = filepath.Join(r.app, "definition.yaml")
 	r.run("apply --diff --set port=90 --set version=[1]", 2, "+port 91")
@@ -127,7 +127,7 @@ func TestInvalidApplicationChangesNothing(t *testing.T) {
 func TestCheckFailsForWhatCannotBeChecked(t *testing.T) {
 	r := newTrial(t, "name: a\nfiles: [{name: a, path: /a}, {name: b, path: /b}]")
 	r.write(r.root, "a/inside", "")
-	r.run("check", 1, "failed /a: cannot be checked", "would change /b")
+	r.run("check", 1, "failed /a: a directory is in its place", "would change /b")
 	r.run("apply", 4, "failed /a: a directory is in its place", "1 skipped")
 	r.expectMissing("b")
 }
@@ -173,8 +173,10 @@ handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"
 `, "files/conf", "user=anna\npassword=${pw}\nloud=${pw?upper_case}\n", "files/show", "#!/bin/sh\necho 'it is ${pw}'\n")
 	out := r.run("apply --diff --secret pw="+r.write(r.app, "pw", "hunter-one\nhunter-line\n"), 2, "    it is ********")
 	secret := "--diff --secret pw=" + r.write(r.app, "pw", "hunter-two\n")
-	out += r.run("check "+secret, 2) + r.run("apply "+secret, 2)
+	out += r.run("check "+secret, 2, " user=anna\n", "+password=********\n") + r.run("apply "+secret, 2)
 	r.expect("conf", "user=anna\npassword=hunter-two\nloud=HUNTER-TWO\n")
+	r.write(r.root, "conf", "user=bert\npassword=hunter-by-hand\nloud=HUNTER-TWO\n")
+	out += r.run("check "+secret, 2, "-user=bert\n")
 	r.write(r.app, "files/conf", "user=anna\n")
 	out += r.run("check --diff --set pw=public", 2)
 	err := filepath.WalkDir(filepath.Join(r.root, "var"), func(name string, _ os.DirEntry, err error) error {

@@ -99,9 +99,14 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 	return u.String(), lines, ""
 }
 
-// DiffFile is FileVersions.Diff from a file of a machine to a content without secrets.
-func DiffFile(path string, found, described []byte, missing bool) (diff string, lines int, note string) {
-	return (&FileVersions{Path: path, described: version{"as described", described, true}}).Diff(found, missing, true)
+// MaskUnknownLines makes Diff mask each line as a whole that the description lacks, apart from the values of secrets. Use it if the
+// machine's file may contain secrets of which there is no record.
+func (v *FileVersions) MaskUnknownLines() {
+	known := map[string]bool{}
+	for line := range strings.SplitSeq(string(v.described.content), "\n") {
+		known[v.mask.apply(line)] = true
+	}
+	v.mask.known = known
 }
 
 func (v version) label(path string) string {
@@ -116,6 +121,7 @@ func countLines(text string) int { return len(slices.Collect(strings.Lines(text)
 // lineMask masks secrets in the lines of a file. It knows their present and former values. It also knows their places, since a template
 // may transform a secret, and somebody may have typed another one on the machine.
 type lineMask struct {
+	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
 	forms  []string        // of the known values
 	public map[string]bool // the lines that depend on no secret
 	leads  []string        // texts after which a line has a secret
@@ -180,6 +186,9 @@ func (m *lineMask) apply(line string) string {
 	}
 	if shown < len(text) {
 		text = text[:shown] + lookup.MaskText
+	}
+	if m.known != nil && !m.known[text] && !public {
+		text = lookup.MaskText
 	}
 	return text + end
 }
