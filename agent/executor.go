@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	jsonv2 "github.com/go-json-experiment/json"
+
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
@@ -173,14 +175,14 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 
 // readCatalogs returns the steps of catalogs.
 func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
-	var out []step
+	out := make([]step, 0, (&wire.Order{Catalogs: catalogs}).Steps())
 	for _, c := range catalogs {
 		data, err := a.contents.get(c.Digest)
 		if err != nil {
 			return nil, err
 		}
-		var steps []wire.Step
-		if err := json.Unmarshal(data, &steps); err != nil {
+		steps := make([]wire.Step, 0, c.Steps)
+		if err := jsonv2.Unmarshal(data, &steps); err != nil {
 			return nil, fmt.Errorf("the steps cannot be read: %w", err)
 		}
 		if len(steps) != c.Steps {
@@ -209,7 +211,7 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 // holdChecks suspends the checks of the steps' resources, each until its last step is over: the states between two steps are not drift.
 // release(i) resumes the check of the i-th step's resource, release(-1) all; with check, it is checked at once.
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
-	held := map[int]*watch{}
+	held := make([]*watch, len(steps))
 	for i, s := range steps {
 		if w := a.watches[s.Collection]; w != nil {
 			w.hold(s.Resource)
@@ -219,7 +221,7 @@ func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	one := func(i int, check bool) {
 		if w := held[i]; w != nil {
 			w.release(steps[i].Resource, check)
-			delete(held, i)
+			held[i] = nil
 		}
 	}
 	return func(i int, check bool) {

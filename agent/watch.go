@@ -94,8 +94,8 @@ func (w *watch) hold(id string) {
 // release ends one hold. After the last, id is checked at once, or at the next interval if it has just been checked.
 func (w *watch) release(id string, check bool) {
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	if w.held[id]--; w.held[id] > 0 {
-		w.mu.Unlock()
 		return
 	}
 	delete(w.held, id)
@@ -104,8 +104,9 @@ func (w *watch) release(id string, check bool) {
 		w.due[id] = time.Now()
 	} else if !ok {
 		w.due[id] = time.Now().Add(jitterInterval(w.a.interval))
+	} else {
+		return // the schedule stays as it is
 	}
-	w.mu.Unlock()
 	wakeUp(w.wake)
 }
 

@@ -123,12 +123,18 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 // loadContents reads the contents that lie beside the document.
 func (d *description) loadContents(dir string) error {
 	doc := &d.app.Document
-	for i := range doc.Files {
-		f := &doc.Files[i]
-		source := filepath.Join(dir, archive.FilesFolder, archive.FileName(f.Name, ""))
-		content, err := os.ReadFile(source)
+	source := func(i int) string {
+		return filepath.Join(dir, archive.FilesFolder, archive.FileName(doc.Files[i].Name, ""))
+	}
+	contents, errs := make([][]byte, len(doc.Files)), make([]error, len(doc.Files))
+	firstFailure(len(doc.Files), func(i int) bool {
+		contents[i], errs[i] = os.ReadFile(source(i))
+		return true
+	})
+	for i, content := range contents {
+		f, err := &doc.Files[i], errs[i]
 		if errors.Is(err, fs.ErrNotExist) {
-			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source))
+			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source(i)))
 			continue
 		} else if err != nil {
 			return err

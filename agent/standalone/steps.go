@@ -28,11 +28,15 @@ func (r *run) runSteps(ctx context.Context) error {
 		return err
 	}
 	changed, changedCollections := make([]bool, len(r.steps)), map[string]bool{}
+	next := 0 // first step that may have something to do
 	for i, s := range r.steps {
 		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] || slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
 		skipping := !r.DryRun && r.summary.Failed > 0
 		var f finding
-		if !skipping {
+		if !skipping && i > next {
+			next = i + r.countUnchangedFiles(ctx, r.steps[i:])
+		}
+		if !skipping && i == next {
 			f = r.check(ctx, s, restart)
 		}
 		switch {
@@ -63,6 +67,19 @@ func (r *run) runSteps(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// countUnchangedFiles returns how many of the first steps are files that are as described. It checks them concurrently.
+func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
+	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
+	defer cancel()
+	return firstFailure(len(steps), func(i int) bool {
+		if steps[i].Collection != model.TypeFiles {
+			return false
+		}
+		d, err := r.collections[model.TypeFiles].Check(ctx, steps[i].Resource, agent.WantOf(steps[i]))
+		return err == nil && d.Empty()
+	})
 }
 
 // mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file or the unit of a service.

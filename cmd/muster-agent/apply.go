@@ -11,13 +11,13 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/standalone"
+	"github.com/muster-hq/muster/internal/heap"
 )
 
 // Exit codes of apply and check. Those of apply add up.
@@ -157,7 +157,7 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		}
 		return collections(root, o.State, contents)
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // most of what a run allocates is needed until it ends
+	defer heap.Loading()() // most of what a run allocates is needed until it ends
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once

@@ -25,8 +25,9 @@ import (
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
-// defaultMemory is the soft memory limit unless GOMEMLIMIT is set.
-const defaultMemory = 48 << 20
+// defaultMemory is the soft memory limit unless GOMEMLIMIT is set. An order of 10,000 steps must fit, or it spends its time
+// collecting garbage.
+const defaultMemory = 96 << 20
 
 // trialRun is how long a binary on trial keeps running after it has reached the bus, so that an early crash shows.
 const trialRun = time.Second

@@ -3,8 +3,6 @@ package lookup
 import (
 	"slices"
 
-	jsonv2 "github.com/go-json-experiment/json"
-
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -36,10 +34,13 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 // catalogTasks returns the tasks of a catalog as they were planned. The result is shared.
 func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.Task {
 	return state.Cached(r, catalog, func() []model.Task {
-		tasks := make([]model.Task, 0, catalog.Tasks)
-		if data, ok := state.Content(r, orgID, catalog.Digest); !ok || jsonv2.Unmarshal(data, &tasks) != nil || len(tasks) != catalog.Tasks {
+		tasks, err := state.DecodedContent[[]model.Task](r, orgID, catalog.Digest)
+		if err != nil {
+			state.Content(r, orgID, catalog.Digest) // fails the reader if the catalog exists but cannot be decrypted
+		}
+		if err != nil || len(*tasks) != catalog.Tasks {
 			return make([]model.Task, catalog.Tasks) // its organization is being deleted
 		}
-		return tasks
+		return *tasks
 	})
 }

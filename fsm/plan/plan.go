@@ -168,7 +168,9 @@ func (p *planner) want(t model.Task, want map[string]any) int {
 
 // applyAll adds all resources of the application.
 func (p *planner) applyAll() {
-	for _, r := range inOrder(&p.app.Document) {
+	all := inOrder(&p.app.Document)
+	p.draft.Tasks = slices.Grow(p.draft.Tasks, len(all))
+	for _, r := range all {
 		p.apply(r)
 	}
 }
