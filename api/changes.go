@@ -38,7 +38,11 @@ func changeEndpoints() map[string]endpoint {
 			return orchestrate.FollowRollout(r, at.org.ID, c.params["plan"], at.role.May(auth.Read), at.mayRead, c.sees(r, at))
 		}),
 		"host.changes.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, c.flag("show_processed", false), c.sees(r, at))
+			filter, err := c.changeFilter()
+			if err != nil {
+				return nil, err
+			}
+			changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
 			if err != nil {
 				return nil, err
 			}
@@ -66,6 +70,19 @@ func changeEndpoints() map[string]endpoint {
 			return c.queuedAnswer(tx, at, change, err)
 		})),
 	}
+}
+
+// changeFilter reads the query of a list of changes.
+func (c *call) changeFilter() (f orchestrate.ChangeFilter, err error) {
+	f.Processed = c.flag("show_processed", false)
+	for name, value := range map[string]*int{"from": &f.From, "last": &f.Last} {
+		if text := c.query.Get(name); text != "" {
+			if *value, err = strconv.Atoi(text); err != nil || *value < 0 {
+				return f, model.Errorf(model.Invalid, "%s is %.40q: it must be a whole number, 0 or more", name, text)
+			}
+		}
+	}
+	return f, nil
 }
 
 // withCause adds the request that caused a change, if the caller may see where it was done.

@@ -166,7 +166,7 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 	}
 	view := r.db.Local()
 	host, _ := state.Get[model.HostRow](view, m.host)
-	changes, err := orchestrate.Changes(view, host.OrgID, m.host, false, plan.SeeAll)
+	changes, err := orchestrate.Changes(view, host.OrgID, m.host, orchestrate.ChangeFilter{}, plan.SeeAll)
 	if err != nil || len(changes) != 2 {
 		t.Fatalf("open: %+v, %v", changes, err)
 	}
@@ -185,7 +185,7 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 	if c := m.waitDone(more); c.Failed() {
 		t.Errorf("the change from after the restore: %+v", c)
 	}
-	if changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host, true, plan.SeeAll); changes[0].Waiting+changes[1].Waiting != "" {
+	if changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll); changes[0].Waiting+changes[1].Waiting != "" {
 		t.Errorf("the changes still show a reason: %+v", changes)
 	}
 	if m.runs("once") != 1 || m.runs("more") != 1 {

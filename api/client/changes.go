@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -51,7 +52,7 @@ func (c *Client) Changes(ctx context.Context, host map[string]string, processed 
 
 // LastChange returns the number of a host's newest change, -1 if there is none.
 func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, error) {
-	all, err := c.Changes(ctx, host, true)
+	all, err := List[Change](ctx, c, Op{Name: "host.changes.list", Params: host, Query: url.Values{"show_processed": {"true"}, "last": {"1"}}})
 	last := -1
 	for _, ch := range all {
 		last = max(last, ch.OrderNum)
@@ -62,10 +63,10 @@ func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, e
 // blockFor is how long the server may wait for something new before it answers.
 const blockFor = 30 * time.Second
 
-// changesAfter returns a host's changes once there is something newer than position at, or immediately if at is "". coming means
-// that more changes are being planned. next is the position of this answer.
-func (c *Client) changesAfter(ctx context.Context, host map[string]string, at string) (list []Change, coming bool, next string, err error) {
-	q := url.Values{"show_processed": {"true"}}
+// changesAfter returns a host's changes with a number above after once there is something newer than position at, or immediately if at
+// is "". coming means that more changes are being planned. next is the position of this answer.
+func (c *Client) changesAfter(ctx context.Context, host map[string]string, after int, at string) (list []Change, coming bool, next string, err error) {
+	q := url.Values{"show_processed": {"true"}, "from": {strconv.Itoa(max(after+1, 0))}}
 	if at != "" {
 		wait := blockFor
 		if limit := c.cfg.HTTP.Timeout; limit > 0 {
@@ -99,7 +100,7 @@ func (c *Client) WaitChanges(ctx context.Context, host map[string]string, after 
 	var last []Change
 	at := ""
 	for {
-		all, coming, next, err := c.changesAfter(ctx, host, at)
+		all, coming, next, err := c.changesAfter(ctx, host, after, at)
 		code := model.CodeOf(err)
 		news := false
 		switch {

@@ -85,6 +85,7 @@ type ChangeView struct {
 	Waiting      string     `json:"waiting,omitempty"`   // while it is open: why it is not done yet
 	Cancelled    bool       `json:"cancelled,omitempty"` // while it is open: it ends as soon as the agent knows
 	Tasks        []TaskView `json:"tasks"`
+	Abridged     bool       `json:"abridged,omitempty"` // in a long list: Tasks has only the first failed and the first pending task
 }
 
 // TaskView is the document of a task (contract section 3.3).

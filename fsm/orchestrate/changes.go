@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/document"
@@ -75,23 +76,60 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 	return c, agents.CreateChange(tx, c)
 }
 
-// Changes lists the open changes of a host by number; with processed, all changes. Texts that may contain what see hides are left out.
+// ChangeFilter selects changes of a host. The zero value selects the open ones.
+type ChangeFilter struct {
+	Processed bool // also those that are done
+	From      int  // lowest number
+	Last      int  // only this many of the newest; 0: all
+}
+
+// maxListedTasks is the number of tasks from which the older changes of a list are abridged: a host may have 1,000 changes of 10,000 tasks.
+const maxListedTasks = 50_000
+
+// Changes lists changes of a host by number. Texts that may contain what see hides are left out.
 // Error: NotFound (the host).
-func Changes(r state.Reader, orgID, hostID string, processed bool, see plan.See) ([]model.ChangeView, error) {
+func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See) ([]model.ChangeView, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 	rng := model.OpenChangesOf(hostID)
-	if processed {
+	if f.Processed {
 		rng = model.ChangesOf(hostID)
 	}
 	out := []model.ChangeView{}
 	first := agents.FirstOpen(r, hostID)
-	for _, c := range agents.ByNumber(state.List[model.Change](r, rng)) {
-		out = append(out, changeView(r, h, first, c, see))
+	tasks := 0
+	for _, c := range slices.Backward(agents.ByNumber(state.List[model.Change](r, rng))) {
+		if c.OrderNum < f.From || f.Last > 0 && len(out) == f.Last {
+			break
+		}
+		view := changeView
+		if tasks >= maxListedTasks {
+			view = abridgedView
+		}
+		v := view(r, h, first, c, see)
+		out, tasks = append(out, v), tasks+len(v.Tasks)
 	}
+	slices.Reverse(out)
 	return out, nil
+}
+
+// abridgedView is like changeView, with only the tasks from which clients derive the state of the change.
+func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
+	row := *c
+	if c.Done && !c.Failed() { // its catalogs need not be read
+		row.Catalogs, row.Outcomes, row.Results = nil, "", nil
+	}
+	v := changeView(r, h, first, &row, see)
+	all := v.Tasks
+	v.Tasks, v.Abridged = []model.TaskView{}, true
+	for _, status := range []model.TaskStatus{model.TaskError, model.TaskPending} {
+		if i := slices.IndexFunc(all, func(t model.TaskView) bool { return t.Status == status }); i >= 0 {
+			v.Tasks = append(v.Tasks, all[i])
+		}
+	}
+	return v
 }
 
 // changeView returns the document of a change. first is the open change of the host with the lowest number.

@@ -114,7 +114,7 @@ func (w *world) open(hostID string) []*model.Change {
 	w.t.Helper()
 	var out []*model.Change
 	view := w.db.Local()
-	cs, err := orchestrate.Changes(view, w.org, hostID, false, plan.SeeAll)
+	cs, err := orchestrate.Changes(view, w.org, hostID, orchestrate.ChangeFilter{}, plan.SeeAll)
 	if err != nil {
 		w.t.Fatal(err)
 	}

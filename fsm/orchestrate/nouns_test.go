@@ -111,7 +111,7 @@ func TestChangesOfAHost(t *testing.T) {
 	for _, v := range []string{"1", "2", "3"} {
 		w.set(w.owner(model.LevelHost, h), model.Setting{Key: "port", Value: value(v)})
 	}
-	all, err := orchestrate.Changes(w.db.Local(), w.org, h, true, plan.SeeAll)
+	all, err := orchestrate.Changes(w.db.Local(), w.org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if err != nil || len(all) != 4 {
 		t.Fatalf("%d changes, %v", len(all), err)
 	}
@@ -133,7 +133,7 @@ func TestChangesOfAHost(t *testing.T) {
 		t.Errorf("change 0: %v", err)
 	}
 	w.do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.org, h, false) })
-	left, _ := orchestrate.Changes(w.db.Local(), w.org, h, true, plan.SeeAll)
+	left, _ := orchestrate.Changes(w.db.Local(), w.org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if len(left) != 1 || left[0].OrderNum != 1 {
 		t.Errorf("left: %+v", left)
 	}
@@ -337,10 +337,13 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		"environment": func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, other, w.env) },
 		"application": func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, other, appID) },
 		"file":        func(tx *state.Tx) error { _, err := orchestrate.FileContent(tx, other, appID, "conf"); return err },
-		"changes":     func(tx *state.Tx) error { _, err := orchestrate.Changes(tx, other, h, true, plan.SeeAll); return err },
-		"compliance":  func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, other, h) },
-		"instance":    func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, other, h) },
-		"resolve":     func(tx *state.Tx) error { _, err := plan.Resolve(tx, other, h, appID); return err },
+		"changes": func(tx *state.Tx) error {
+			_, err := orchestrate.Changes(tx, other, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+			return err
+		},
+		"compliance": func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, other, h) },
+		"instance":   func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, other, h) },
+		"resolve":    func(tx *state.Tx) error { _, err := plan.Resolve(tx, other, h, appID); return err },
 		"install": func(tx *state.Tx) error {
 			_, err := orchestrate.InstallApplication(tx, other, h, model.ApplicationContext{Application: "web"})
 			return err

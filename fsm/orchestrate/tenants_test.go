@@ -101,8 +101,11 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := plan.RenderHostFile(tx, o, h, "full", "a", plan.SeeAll)
 			return err
 		},
-		"origin":         func(tx *state.Tx) error { _, err := plan.Origin(tx, o, h, "full", "k"); return err },
-		"changes":        func(tx *state.Tx) error { _, err := orchestrate.Changes(tx, o, h, true, plan.SeeAll); return err },
+		"origin": func(tx *state.Tx) error { _, err := plan.Origin(tx, o, h, "full", "k"); return err },
+		"changes": func(tx *state.Tx) error {
+			_, err := orchestrate.Changes(tx, o, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+			return err
+		},
 		"change":         func(tx *state.Tx) error { _, err := orchestrate.GetChange(tx, o, h, 0, plan.SeeAll); return err },
 		"change delete":  func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, o, h, 0) },
 		"changes delete": func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, o, h, false) },

@@ -78,13 +78,19 @@ func waitingOf(changes []client.Change) string {
 	return ""
 }
 
-// noteFailures prints the failed tasks of a change, and returns their number.
+// noteFailures prints the first failed tasks of a change, and returns the number of all.
 func (s *session) noteFailures(ch client.Change) (failed int) {
+	const shown = 5 // one failure makes a host skip thousands of tasks
 	for _, t := range ch.Tasks {
-		if t.Status == model.TaskError {
-			failed++
+		if t.Status != model.TaskError {
+			continue
+		}
+		if failed++; failed <= shown {
 			s.note("%s", oneLine(fmt.Sprintf("change %d, task %d, %s: %s", ch.OrderNum, t.OrderNum, t.Description, t.Error)))
 		}
+	}
+	if failed > shown {
+		s.note("change %d: and %d more; muster change show lists all tasks", ch.OrderNum, failed-shown)
 	}
 	return failed
 }

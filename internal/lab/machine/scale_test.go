@@ -1,0 +1,175 @@
+package machine
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+)
+
+// Each application of the large host has a directory, a script and largeFiles files: 500 resources.
+const (
+	largeApplications = 20
+	largeFiles        = 498
+)
+
+// largeHost is a host with 10,000 resources.
+type largeHost struct {
+	*rig
+	api   *client.Client
+	seen  int // number of the last change that was looked at
+	kills int
+}
+
+func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
+	h := &largeHost{rig: start(t)}
+	var err error
+	h.api, err = h.site.Client(0)
+	h.must(err)
+	h.seen, err = h.api.LastChange(t.Context(), h.site.Params("host", host))
+	h.must(err)
+	var names []string
+	for i := range largeApplications {
+		names = append(names, h.describe(i))
+	}
+
+	for _, name := range names {
+		h.change(name, 1, "host", "install", host, name)
+	}
+	installed := h.checkFiles()
+	h.change("", 3, "compliance", "rebuild", "--host", host)
+	if written := rewritten(installed, h.checkFiles()); len(written) > 0 {
+		t.Errorf("applying again wrote %d files, such as %s", len(written), written[0])
+	}
+
+	var drifted, script []string
+	for i, n := range rand.Perm(largeApplications * largeFiles)[:100] {
+		path := largePath(n/largeFiles, n%largeFiles)
+		drifted, script = append(drifted, path), append(script, []string{"rm ", "chmod 600 ", "echo changed > "}[i%3]+path)
+	}
+	h.sh(strings.Join(script, "\n"))
+	h.kill()
+	h.contains(h.waitDrift(100), drifted...)
+	h.change("", 3, "compliance", "rebuild", "--host", host)
+	h.waitDrift(0)
+	slices.Sort(drifted)
+	if written := rewritten(installed, h.checkFiles()); !slices.Equal(written, drifted) {
+		t.Errorf("the repair wrote %v, want %v", written, drifted)
+	}
+	h.expect("cat /srv/runs", strings.Join(names, "\n"))
+	h.waitMuster([]string{"host", "show", host}, "READY")
+	h.checkLongHistory()
+	t.Logf("the agent was killed %d times", h.kills)
+}
+
+func largePath(app, file int) string { return fmt.Sprintf("/srv/app%02d/%03d", app, file) }
+
+// describe creates an application whose script logs each of its runs. Each file contains its path.
+func (h *largeHost) describe(app int) string {
+	type object = map[string]any
+	name := fmt.Sprintf("app%02d", app)
+	files := []object{{"name": "script", "path": "/srv/" + name + "/script", "mode": "755"}}
+	for i := range largeFiles {
+		files = append(files, object{"name": strconv.Itoa(i), "path": largePath(app, i), "mode": "644"})
+	}
+	doc, err := json.Marshal(object{
+		"name": name, "files": files, "directories": []object{{"name": "top", "path": "/srv/" + name}},
+		"handlers": []object{{"on": []string{"_install"}, "do": []object{{"action": "execute", "resource": "file://script"}}}},
+	})
+	h.must(err)
+	h.create(string(doc), "script", "#!/bin/sh\necho "+name+" >> /srv/runs\n")
+	for i := range largeFiles {
+		op := client.Op{Name: "files.content.set", Level: "application", Params: h.site.Params("app", name, "file", strconv.Itoa(i))}
+		h.must(h.api.Upload(h.t.Context(), op, "content", []byte(largePath(app, i))))
+	}
+	return name
+}
+
+// kill ends the agent at a random moment within the next 0.7 seconds. systemd starts it again.
+func (h *largeHost) kill() {
+	<-time.After(rand.N(700 * time.Millisecond))
+	h.waitSh("pkill -KILL -x muster-agent")
+	h.kills++
+}
+
+// change runs a command, kills the agent meanwhile, and waits for the changes. Only the script of the application app may be
+// interrupted; as an operator would, change then looks whether it has run.
+func (h *largeHost) change(app string, kills int, command ...string) {
+	h.t.Helper()
+	h.muster(command...)
+	for range kills {
+		h.kill()
+	}
+	ctx, cancel := context.WithTimeout(h.t.Context(), limit)
+	defer cancel()
+	changes, err := h.api.WaitChanges(ctx, h.site.Params("host", host), h.seen, time.Second, func([]client.Change) {})
+	if len(changes) == 0 || ctx.Err() != nil {
+		h.t.Fatalf("%v: %d changes, %v", command, len(changes), err)
+	}
+	for _, c := range changes {
+		h.seen = c.OrderNum
+		for i, task := range c.Tasks {
+			if task.Error != "" && (app == "" || !task.Interrupted || i < len(c.Tasks)-1) {
+				h.t.Fatalf("%v: %s: %s", command, task.Description, task.Error)
+			}
+		}
+		if !c.Failed() {
+			continue
+		}
+		h.waitSh("! pgrep -f '/" + app + "/[s]cript'")
+		if strings.Contains(h.sh("cat /srv/runs || true"), app) {
+			h.muster("change", "delete", strconv.Itoa(c.OrderNum), "--host", host)
+		} else {
+			h.change(app, 0, "change", "retry", strconv.Itoa(c.OrderNum), "--host", host)
+		}
+	}
+}
+
+// checkFiles checks that the directories have the described files and no others. It returns when each inode was last changed, by path.
+func (h *largeHost) checkFiles() map[string]string {
+	h.t.Helper()
+	changed := map[string]string{}
+	for line := range strings.Lines(h.sh(`find /srv/app* -type f ! -name script -printf '%p %m %C@\n'`)) {
+		f := strings.Fields(line)
+		if text, err := os.ReadFile(filepath.Join(h.guest.Root, f[0])); err != nil || string(text) != f[0] || f[1] != "644" {
+			h.t.Fatalf("%s has mode %s and contains %q: %v", f[0], f[1], text, err)
+		}
+		changed[f[0]] = f[2]
+	}
+	if len(changed) != largeApplications*largeFiles {
+		h.t.Fatalf("the host has %d files, want %d", len(changed), largeApplications*largeFiles)
+	}
+	return changed
+}
+
+// checkLongHistory checks that a list of changes stays bounded, and still has each change.
+func (h *largeHost) checkLongHistory() {
+	for range 3 {
+		h.change("", 0, "compliance", "rebuild", "--host", host)
+	}
+	changes, err := h.api.Changes(h.t.Context(), h.site.Params("host", host), true)
+	h.must(err)
+	if first, last := changes[0], changes[len(changes)-1]; len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
+		h.t.Errorf("change %d is listed with %d tasks, change %d with %d", first.OrderNum, len(first.Tasks), last.OrderNum, len(last.Tasks))
+	}
+}
+
+// rewritten returns the sorted paths whose times differ.
+func rewritten(before, after map[string]string) (paths []string) {
+	for path, at := range after {
+		if before[path] != at {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
+}
