@@ -142,7 +142,7 @@ func TestEnrolment(t *testing.T) {
 		{"used up", enrolment("two", "a4", "h4"), model.Forbidden, "valid for 2 enrolment(s) and is used up"},
 		{"expired", enrolment("old", "a4", "h4"), model.Forbidden, "expired at"},
 		{"unknown token", enrolment("none", "a4", "h4"), model.NotFound, "ask for a new one"},
-		{"a name with a machine", enrolment("any", "a4", "planned"), model.Conflict, "choose another name"},
+		{"a name with a machine", enrolment("any", "a4", "planned"), model.Conflict, "another name"},
 		{"an agent with another token", enrolment("any", "a2", "h2"), model.Conflict, "enrolled already"},
 		{"an agent's id with another key", impostor, model.Conflict, "enrolled already"},
 		{"no name", enrolment("any", "a4", ""), model.Invalid, "--name"},
