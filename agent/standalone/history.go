@@ -31,6 +31,7 @@ type history struct {
 	SecretFiles []string          `json:"secretFiles,omitempty"` // sorted paths of the files that may contain secrets
 	Secrets     []string          `json:"secrets,omitempty"`     // secret settings of the last run
 	Rotated     bool              `json:"rotated,omitempty"`     // Secrets changed since a run succeeded, so files may contain unknown ones
+	Timed       map[string]string `json:"timed,omitempty"`       // digests of the files that print the time, by that of their path and inputs
 }
 
 // readHistory returns the history in a directory, or a new one.
@@ -53,9 +54,7 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 	now := map[string]string{}
 	var secrets []string
 	for _, s := range settings {
-		mac := hmac.New(sha256.New, []byte(h.Seed))
-		mac.Write(model.ToJSON([]any{s.Key, s.Value}))
-		now[s.Key] = hex.EncodeToString(mac.Sum(nil))
+		now[s.Key] = h.digest(s.Key, s.Value)
 		if model.ParseSecrecy(s.Schema) != nil {
 			secrets = append(secrets, now[s.Key])
 		}
@@ -75,6 +74,13 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 		}
 	}
 	return keys
+}
+
+// digest returns a keyed digest of values.
+func (h *history) digest(values ...any) string {
+	mac := hmac.New(sha256.New, []byte(h.Seed))
+	mac.Write(model.ToJSON(values))
+	return hex.EncodeToString(mac.Sum(nil))
 }
 
 // actionKey identifies an action in history.Done.

@@ -95,7 +95,7 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 		r.collections[c.Name()] = c
 	}
 	if o.DryRun {
-		if err = r.plan(); err == nil {
+		if err = r.plan(ctx); err == nil {
 			err = r.runSteps(ctx)
 		}
 	} else {
@@ -150,7 +150,7 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	if err != nil || r.summary.Failed > 0 {
 		return err
 	}
-	if err := r.plan(); err != nil {
+	if err := r.plan(ctx); err != nil {
 		return err
 	}
 	if err := r.saveHistory(); err != nil {
@@ -189,7 +189,7 @@ func (r *run) saveHistory() error {
 }
 
 // plan sets the steps: all resources, then the handlers that are due. A template that cannot be rendered is an error.
-func (r *run) plan() error {
+func (r *run) plan(ctx context.Context) error {
 	r.rows.Add(&model.OrgKey{OrgID: r.app.OrgID, Seed: []byte(r.history.Seed)})
 	settings, err := plan.Resolve(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
 	if err != nil {
@@ -197,6 +197,7 @@ func (r *run) plan() error {
 	}
 	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.app.Document, settings))
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
+	timed := map[string]string{}
 	for i, t := range draft.Tasks {
 		if t.Fail != "" {
 			return fmt.Errorf("%s\nNothing was changed. If a setting is missing, give it with --set KEY=VALUE or --secret KEY=FILE", r.mask(t.Fail))
@@ -213,10 +214,18 @@ func (r *run) plan() error {
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
 			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),
 		}
+		if t.Inputs != "" { // the template prints the time, which alone is no reason to write the file
+			key, last := r.history.digest(t.Resource, t.Inputs), s
+			if last.Content = r.history.Timed[key]; last.Content != "" && r.countUnchangedFiles(ctx, []wire.Step{last}) == 1 {
+				s = last
+			}
+			timed[key] = s.Content
+		}
 		if s.Verb != wire.VerbAct || !slices.Contains(r.history.Done, actionKey(s)) { // actions come last, so Restart stays valid
 			r.steps = append(r.steps, s)
 		}
 	}
+	r.history.Timed = timed
 	if r.history.Installed {
 		leaveRestartsToHandlers(r.steps)
 	}

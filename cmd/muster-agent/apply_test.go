@@ -198,3 +198,13 @@ func TestApplyWritesATree(t *testing.T) {
 	r.write(r.root, "srv/t/a.js", "edited")
 	r.run("check --set port=80 --diff", 2, "/srv/t/a.js", "edited")
 }
+
+func TestApplyKeepsAFileThatDiffersOnlyInTheTime(t *testing.T) {
+	r := newTrial(t, "name: a\nfiles: [{name: f, path: /f}]", "files/f", "${port} at ${.now?long?c}")
+	r.run("apply --set port=1", 2)
+	r.run("apply --set port=1", 0)
+	r.run("check --set port=1", 0)
+	r.run("apply --set port=2", 2)
+	r.write(r.root, "f", "edited")
+	r.run("apply --set port=2", 2)
+}
