@@ -126,7 +126,7 @@ func transcript(t *testing.T, secret string) []string {
 			s.carryOut("", false)
 			note("arne", "GET", "/organizations/acme/plans/"+wrote.header.Get("X-Muster-Plan"), "")
 		}
-		for _, path := range []string{"/changes/?show_processed=true", "", "/compliance/", "/applications/" + app, "/instance/"} {
+		for _, path := range []string{"/changes/?show_processed=true", "", "/sync", "/compliance/", "/applications/" + app, "/instance/"} {
 			note("arne", "GET", web1+path, "")
 		}
 		note("arne", "GET", inAcme+"/notification/", "")
