@@ -249,6 +249,25 @@ func TestSettingOfManyHostsIsPendingUntilItIsPlanned(t *testing.T) {
 	w.expect(inSync)
 }
 
+func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
+	w := newSynced(t)
+	for i := range 40 {
+		w.host(fmt.Sprint("n", i), "site")
+	}
+	env, all := w.owner(model.LevelEnvironment, w.env), []model.Setting{plainSetting("name", "1")}
+	for i := range 100 {
+		all = append(all, plainSetting(fmt.Sprint("key", i), "1"))
+	}
+	w.do(func(tx *state.Tx) error {
+		return orchestrate.BulkSettings(tx, env, all, true, orchestrate.Trigger{Handlers: true})
+	})
+	for _, id := range state.Keys[model.HostRow](w.db.Local(), model.ObjectsOf(w.env)) {
+		w.finish(id)
+	}
+	w.save(env, plainSetting("name", "2"))
+	w.expect(aBehind)
+}
+
 func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 	w := newSynced(t)
 	w.online(false)

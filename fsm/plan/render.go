@@ -30,9 +30,9 @@ type Renderer struct {
 // newRenderer returns a Renderer that masks what see hides.
 func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See) *Renderer {
 	state.Admit(r, host.OrgID)
-	out := &Renderer{r: r, chain: ChainOf(r, owner), marks: newMarks(r, owner.OrgID), sources: map[string]model.Source{}}
+	out := &Renderer{r: r, chain: listedChain(r, owner), marks: newMarks(r, owner.OrgID), sources: map[string]model.Source{}}
 	vars := map[string]json.RawMessage{}
-	for _, e := range resolveOwner(r, owner) {
+	for _, e := range out.chain.resolve(r) {
 		if see != nil {
 			secrecy := out.marks.of(out.chain, e.Key, nil)
 			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)

@@ -22,8 +22,22 @@ type Effective struct {
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
 type Chain struct {
 	Owners    []model.Owner
-	host      string             // id; "" above hosts
-	Templated model.TemplatedRow // its parameters apply; may be nil
+	host      string                       // id; "" above hosts
+	Templated model.TemplatedRow           // its parameters apply; may be nil
+	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
+}
+
+// listedChain is ChainOf for resolving many keys. A transaction then records one read for each owner instead of one for each owner and
+// key, which would not fit into a commit for many hosts.
+func listedChain(r state.Reader, o model.Owner) Chain {
+	c := ChainOf(r, o)
+	c.listed = map[string]*model.SettingRow{}
+	for _, owner := range c.Owners {
+		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
+			c.listed[s.Key()] = s
+		}
+	}
+	return c
 }
 
 // ChainOf returns the chain of an owner.
@@ -104,8 +118,10 @@ func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	return resolveOwner(r, o), nil
 }
 
-func resolveOwner(r state.Reader, o model.Owner) []Effective {
-	c := ChainOf(r, o)
+func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChain(r, o).resolve(r) }
+
+// resolve returns the effective settings, by key.
+func (c Chain) resolve(r state.Reader) []Effective {
 	var out []Effective
 	for _, key := range c.keys(r) {
 		if e, ok := resolveKey(r, c, key, nil); ok {
@@ -195,7 +211,11 @@ func asTyped(value, schema json.RawMessage) json.RawMessage {
 func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
 	var found *model.SettingRow
 	for _, o := range slices.Backward(c.Owners) {
-		row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, key))
+		at := model.SettingKey(o.ID, key)
+		row, ok := c.listed[at]
+		if c.listed == nil {
+			row, ok = state.Get[model.SettingRow](r, at)
+		}
 		if !ok {
 			continue
 		}

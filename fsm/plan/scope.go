@@ -202,11 +202,20 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 	return in(s.after) || in(s.before)
 }
 
+// manyKeys is the number of written keys up to which they are read one by one, so that writes of other keys do not conflict.
+const manyKeys = 8
+
 // keys returns the keys that a context may use and whose values may change; with differ, only those whose values do change.
 func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
 	if !ok {
 		return nil
+	}
+	var was, is Chain
+	if o := lookup.OwnerOf(ctx); differ && len(s.places) > manyKeys {
+		was, is = listedChain(s.before, o), listedChain(s.after, o)
+	} else if differ {
+		was, is = ChainOf(s.before, o), ChainOf(s.after, o)
 	}
 	var keys []string
 	for _, p := range s.places {
@@ -214,7 +223,7 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 			continue
 		}
 		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
-		if !differ || forced || valueAt(s.before, ctx, p.key) != valueAt(s.after, ctx, p.key) {
+		if !differ || forced || valueAt(s.before, was, p.key) != valueAt(s.after, is, p.key) {
 			keys = append(keys, p.key)
 		}
 	}
@@ -223,8 +232,8 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 }
 
 // valueAt returns the effective value as JSON, or "".
-func valueAt(r state.Reader, ctx *model.ContextRow, key string) string {
-	e, _ := resolveKey(r, ChainOf(r, lookup.OwnerOf(ctx)), key, nil)
+func valueAt(r state.Reader, c Chain, key string) string {
+	e, _ := resolveKey(r, c, key, nil)
 	return string(e.Value)
 }
 

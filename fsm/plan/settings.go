@@ -140,7 +140,7 @@ func (p *planner) inputs(f *model.File) string {
 	if uses.Reads(HostVariable) {
 		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
 	}
-	for _, e := range resolveOwner(p.r, lookup.OwnerOf(p.ctx)) {
+	for _, e := range p.data.chain.resolve(p.r) {
 		if uses.Reads(e.Key) {
 			all = append(all, e.Key, string(e.Value))
 		}
