@@ -84,7 +84,8 @@ func (g *Guest) boot(dir, base string, o Options) error {
 			return err
 		}
 	}
-	options := "lowerdir=" + base + ",upperdir=" + upper + ",workdir=" + work
+	// No guest outlives the host's page cache, so none has to wait for the disk.
+	options := "volatile,lowerdir=" + base + ",upperdir=" + upper + ",workdir=" + work
 	if err := unix.Mount("overlay", g.Root, "overlay", 0, options); err != nil {
 		return fmt.Errorf("mount the overlay: %w", err)
 	}

@@ -1,8 +1,9 @@
 package machine
 
 import (
+	"archive/tar"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -66,31 +68,28 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 		t.Errorf("the repair wrote %v, want %v", written, drifted)
 	}
 	h.expect("cat /srv/runs", strings.Join(names, "\n"))
-	h.waitMuster([]string{"host", "show", host}, "READY")
+	h.waitMuster([]string{"host", "show", host}, "READY", "IN_SYNC")
 	h.checkLongHistory()
 	t.Logf("the agent was killed %d times", h.kills)
 }
 
 func largePath(app, file int) string { return fmt.Sprintf("/srv/app%02d/%03d", app, file) }
 
-// describe creates an application whose script logs each of its runs. Each file contains its path.
+// describe creates an application whose script logs each of its runs. Each file contains its path. The files are uploaded as a tree,
+// which is one request; on the host each is a resource.
 func (h *largeHost) describe(app int) string {
-	type object = map[string]any
 	name := fmt.Sprintf("app%02d", app)
-	files := []object{{"name": "script", "path": "/srv/" + name + "/script", "mode": "755"}}
+	h.create(fmt.Sprintf(`{"name":%[1]q,"trees":[{"name":"t","path":"/srv/%[1]s"}],"files":[{"name":"script","path":"/opt/%[1]s/script","mode":"755"}],
+		"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://script"}]}]}`, name),
+		"script", "#!/bin/sh\necho "+name+" >> /srv/runs\n")
+	files := fstest.MapFS{}
 	for i := range largeFiles {
-		files = append(files, object{"name": strconv.Itoa(i), "path": largePath(app, i), "mode": "644"})
+		files[filepath.Base(largePath(app, i))] = &fstest.MapFile{Data: []byte(largePath(app, i)), Mode: 0o644}
 	}
-	doc, err := json.Marshal(object{
-		"name": name, "files": files, "directories": []object{{"name": "top", "path": "/srv/" + name}},
-		"handlers": []object{{"on": []string{"_install"}, "do": []object{{"action": "execute", "resource": "file://script"}}}},
-	})
-	h.must(err)
-	h.create(string(doc), "script", "#!/bin/sh\necho "+name+" >> /srv/runs\n")
-	for i := range largeFiles {
-		op := client.Op{Name: "files.content.set", Level: "application", Params: h.site.Params("app", name, "file", strconv.Itoa(i))}
-		h.must(h.api.Upload(h.t.Context(), op, "content", []byte(largePath(app, i))))
-	}
+	var archive strings.Builder
+	w := tar.NewWriter(&archive)
+	h.must(errors.Join(w.AddFS(files), w.Close()))
+	h.muster("tree", "upload", "t", h.local("t.tar", archive.String()), "--application", name)
 	return name
 }
 
@@ -138,7 +137,7 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 func (h *largeHost) checkFiles() map[string]string {
 	h.t.Helper()
 	changed := map[string]string{}
-	for line := range strings.Lines(h.sh(`find /srv/app* -type f ! -name script -printf '%p %m %C@\n'`)) {
+	for line := range strings.Lines(h.sh(`find /srv/app* -type f -printf '%p %m %C@\n'`)) {
 		f := strings.Fields(line)
 		if text, err := os.ReadFile(filepath.Join(h.guest.Root, f[0])); err != nil || string(text) != f[0] || f[1] != "644" {
 			h.t.Fatalf("%s has mode %s and contains %q: %v", f[0], f[1], text, err)
