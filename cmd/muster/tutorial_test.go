@@ -36,7 +36,7 @@ func TestTutorial(t *testing.T) {
 		t.Skip("-short: starts a process for each command of the pages")
 	}
 	t.Run("tutorial", func(t *testing.T) { t.Parallel(); runPage(t, "docs/tutorial.md", 9) })
-	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/applications.md", 2) })
+	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/applications.md", 3) })
 }
 
 // runPage runs the commands of a page, which has at least least blocks of them, in a folder beside simulated machines.

@@ -156,3 +156,30 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 		t.Error("a content outlives its tree")
 	}
 }
+
+func TestManifestKeepsItsContentsIfAFileHadTheSameBytes(t *testing.T) {
+	w := newWorld(t)
+	id := w.app(withTree)
+	w.content(id, "own", string(model.ToJSON([]model.TreeEntry{{Path: "a", Mode: 0o644, Digest: state.Digest([]byte("needed"))}})))
+	w.do(w.putTree(id, "a", "needed"))
+	if w.collectContents(); !w.stores("needed") {
+		t.Error("a content of the tree was deleted")
+	}
+}
+
+func TestTreeWithThousandsOfFilesReachesItsHosts(t *testing.T) {
+	w := newWorld(t)
+	id := w.app(withTree)
+	h := w.host("h1", "site")
+	var pairs []string
+	for i := range thousands() {
+		pairs = append(pairs, fmt.Sprint("f", i), fmt.Sprint(i))
+	}
+	for _, upload := range [][]string{pairs, nil} {
+		w.do(w.putTree(id, upload...))
+		w.planAll()
+		if got := strings.Count(w.takeResources(h), "/s/f"); got != thousands() {
+			t.Errorf("%d files are written or removed", got)
+		}
+	}
+}

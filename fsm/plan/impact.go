@@ -169,8 +169,8 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	for i, hd := range app.Document.Handlers {
 		run[i] = slices.ContainsFunc(keys, hd.Triggers)
 		for _, do := range hd.Do {
-			if kind, name, _ := do.Target(); run[i] && kind == "file" && do.Action == "update" {
-				written[name] = true
+			if run[i] && do.Action == "update" {
+				written[do.Resource] = true
 			}
 		}
 	}
@@ -219,7 +219,8 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 		return
 	}
 	for _, f := range model.TemplatesOf(k) {
-		if written[f.Name] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
+		tree, inTree := model.TreeOf(f.Name)
+		if written["file://"+f.Name] || inTree && written["tree://"+tree] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}
 		if _, ok := x.see(lookup.OwnerOf(h)); !ok {

@@ -121,10 +121,13 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 		return "", err
 	}
 	tx.row(tableCollected, lastCollection)
-	if tx.peek(tableContents, key) != nil { // not tracked: see collect.go
+	if rec := tx.peek(tableContents, key); rec != nil { // not tracked: see collect.go
 		if tx.peek(tableUnreferenced, key) != nil {
 			tx.contents = append(tx.contents, newContent{domain: domain, key: key, head: contentHead{digest: digest}})
 			keepContent(tx, key)
+		}
+		if list != 0 {
+			return digest, markAsList(tx, domain, rec)
 		}
 		return digest, nil
 	}
@@ -136,6 +139,16 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 	c.head.list = list
 	tx.contents = append(tx.contents, c)
 	return digest, putPacked(tx, c)
+}
+
+// markAsList makes an existing content a list. Somebody may have uploaded the same bytes as a file before.
+func markAsList(tx *Tx, domain string, rec *record) error {
+	head, err := headOf(tx, rec)
+	if err != nil || head.list != 0 {
+		return err
+	}
+	head.list = 1
+	return putFor(tx, domain, tableContents, rec.key, head.encode())
 }
 
 func newHead(content []byte, digest string) contentHead {

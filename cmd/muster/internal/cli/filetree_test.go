@@ -83,7 +83,7 @@ func TestThousandsOfFilesAreImportedAndExported(t *testing.T) {
 	}
 	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
 	dir, file := sh.folder("big", files), filepath.Join(sh.dir, "big.tar.zst")
-	sh.ok("import " + dir + " -O big")
+	sh.ok("organization import " + dir)
 	sh.ok("organization export big -f " + file)
 	sh.ok("organization import " + file + " --name copy")
 	sh.ok("diff " + dir + " -O copy --detailed-exitcode")
