@@ -27,7 +27,9 @@ func work(r spec.Route) string {
 		return "manage"
 	case verb == "clone" && starts("environments.", "hosts.", "platforms.", "distributions."):
 		return "copy"
-	case starts("applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
+	case verb == "reenrol", verb == "separate": // the token gives the host's secrets
+		return "enrol"
+	case starts("trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
 		return "design"
 	}
 	return "operate"
@@ -36,8 +38,8 @@ func work(r spec.Route) string {
 // mayWork returns the kinds of writes that the members of a group may do.
 func mayWork() map[string][]string {
 	return map[string][]string{
-		model.GroupAdmin:      {"manage", "copy", "design", "operate"},
-		model.GroupUsers:      {"copy", "design", "operate"},
+		model.GroupAdmin:      {"manage", "enrol", "copy", "design", "operate"},
+		model.GroupUsers:      {"enrol", "copy", "design", "operate"},
 		model.GroupAuditors:   {"design", "operate"},
 		model.GroupArchitects: {"design"},
 		model.GroupReadonly:   nil,
