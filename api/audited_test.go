@@ -97,6 +97,7 @@ func (a *auditWatch) check(t testing.TB, v *state.View, route spec.Route, id, us
 			t.Errorf("audit: %s %s: %d records: %+v", r.Method, r.URL.Path, len(recs), recs)
 		}
 	case !done || r.Method == http.MethodHead:
+		recs = slices.DeleteFunc(recs, readsMachineFile)
 		// These record the request before they do it, so a record may
 		// belong to a request that failed.
 		if before := []string{"account.register", "cluster.join", "webhooks.run"}; len(recs) > 0 && !slices.Contains(before, route.Name) {
@@ -115,6 +116,11 @@ func (a *auditWatch) check(t testing.TB, v *state.View, route spec.Route, id, us
 		a.written[route.Name+"@"+route.Level] = true
 		a.mu.Unlock()
 	}
+}
+
+// readsMachineFile reports whether a record is about reading a file of a machine, as a dry run does to show a repair.
+func readsMachineFile(rec model.AuditRecord) bool {
+	return rec.Read && strings.Contains(rec.Object, "/instance/files/")
 }
 
 // recordsOf returns the audit records of a request from all logs.

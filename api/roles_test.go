@@ -87,6 +87,11 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			a := answers[0]
 			tries += len(answers)
 			for _, a := range answers {
+				for _, rec := range recordsOf(t, w.db.Local(), a.Header().Get(spec.HeaderRequestID)) {
+					if readsMachineFile(rec) { // one commit each
+						index++
+					}
+				}
 				if hasSecret := strings.Contains(a.Body.String(), "s3cret"); hasSecret && slices.Contains(mayWork()[m.group], "copy") {
 					shown++
 				} else if hasSecret {

@@ -167,8 +167,10 @@ func hostLines(lines map[string]string, file string) {
 		lines["host.changes."+v] = "muster change " + args + " --host h -E e"
 	}
 	for v, args := range map[string]string{"list": "list", "show": "show applications/a/users/f", "delete": "delete applications/a/users/f", "clear": "delete --all", "rebuild": "rebuild"} {
-		lines["host.compliance."+v] = "muster compliance " + args + " --host h -E e -o json"
+		lines["host.compliance."+v] = "muster compliance " + args + " --host h -E e"
 	}
+	lines["host.compliance.list"] += " -o json" // tables make more requests
+	lines["host.compliance.show"] += " -o json"
 	lines["host.sync.show"] = "muster compliance status --host h -E e"
 	lines["host.preview"] = "muster template preview --host h --template " + file + " -E e"
 	lines["host.applications.origin-settings.show"] = "muster setting origin x --host h --application a -E e"
