@@ -132,7 +132,7 @@ func instanceEndpoints() map[string]endpoint {
 			_, err := document.Instance(tx, at.org.ID, at.host.ID)
 			return nil, err
 		}),
-		"host.instance.token":         acting(auth.Operate, holdsSecrets, showMachineToken),
+		"host.instance.token":         acting(auth.ReadSecret, holdsSecrets, showMachineToken),
 		"host.instance.separate":      replace(orchestrate.Separate),
 		"host.instance.reenrol":       replace(orchestrate.Reenrol),
 		"host.instance.upgrade_agent": acting(auth.Operate, noSecrets, upgradeAgent),

@@ -27,7 +27,7 @@ func work(r spec.Route) string {
 		return "manage"
 	case verb == "clone" && starts("environments.", "hosts.", "platforms.", "distributions."):
 		return "copy"
-	case verb == "reenrol", verb == "separate": // the token gives the host's secrets
+	case verb == "reenrol", verb == "separate", r.Name == "host.instance.token": // the token gives the host's secrets
 		return "enrol"
 	case starts("trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
 		return "design"
