@@ -5,12 +5,16 @@ SHELL       := /bin/bash
 
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
-GOBUILD  := CGO_ENABLED=0 go build -trimpath -ldflags '$(LDFLAGS)'
+GOBUILD  := go build -ldflags '$(LDFLAGS)'
 FUZZTIME ?= 10s
 TEMPLATETIME ?= 60s
 SERVER_ARCHS ?= amd64 arm64
 LONG     ?= 10m
 RACE     ?= $(shell go list ./... | grep -v /internal/lab/)
+
+# Programs, tests and checks are compiled alike, so that each package is compiled once.
+export CGO_ENABLED := 0
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 .PHONY: help build packages setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo clean
 
@@ -41,7 +45,7 @@ test-lab: setup ## only the packages that test with guest systems, real daemons 
 	@scripts/gotest -timeout 25m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
 
 race: ## the short tests of everything that runs in one process, under the race detector
-	@scripts/gotest -race -short -timeout 25m $(RACE)
+	@CGO_ENABLED=1 scripts/gotest -race -short -timeout 25m $(RACE)
 
 check: ## format, vet, static analysis, import table, tidy module, generated files, other platforms
 	@scripts/check
