@@ -79,6 +79,9 @@ func TestFloodingAgentDelaysNoOther(t *testing.T) {
 }
 
 func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: puts load on a real RabbitMQ")
+	}
 	r := newRig(t)
 	b := rabbittest.Start(t, rabbitauth.Handler(bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), nil))
 	r.addr = strings.TrimPrefix(b.AgentURL, "amqp://")

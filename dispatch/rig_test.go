@@ -407,9 +407,12 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 }
 
 func (r *rig) getChange(id string) *model.Change {
-	found, _ := state.Get[model.Change](r.db.Local(), id)
-	c := lookup.WithTasks(r.db.Local(), found)
-	return c
+	view := r.db.Local()
+	found, ok := state.Get[model.Change](view, id)
+	if !ok { // after a restore, until the agent has reported it
+		return nil
+	}
+	return lookup.WithTasks(view, found)
 }
 
 // oneStep returns a result that reports one step only.
