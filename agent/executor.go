@@ -415,8 +415,8 @@ func (ex *execution) dependencyChanged(s step) bool {
 	return slices.ContainsFunc(s.Restart, func(n int) bool { return ex.changed(s.first + n) })
 }
 
-// updateWatch starts or stops watching the resource of a step. The resource of a failed step is watched too: it is not as described,
-// which is drift. Skipped steps change nothing.
+// updateWatch starts or stops watching the resource of a step. After a failed or skipped apply, the resource is watched as before:
+// a description that the machine never got is not drift.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
 	w := a.watches[s.Collection]
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
@@ -428,7 +428,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 			w.idsChanged()
 		}
 		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Collection, s.Resource) })
-	case s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
+	case status == wire.StatusOK && s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
 		want := s.Want
 		if len(s.Watch) > 0 {
 			want = s.Watch

@@ -186,14 +186,14 @@ func (w *watch) check(ctx context.Context, id string) {
 	}
 	d, err := caller{log: w.a.log, c: w.c, limit: checkTimeout}.check(ctx, id, x.Want)
 	next := jitterInterval(w.a.interval)
-	if lasts := w.recordFailure(id, err); err != nil {
+	if wait := w.recordFailure(id, err); err != nil {
 		next = min(jitter(2*checkRetry), w.a.interval)
 		switch {
 		case errors.Is(err, resource.ErrUnavailable):
 			w.scheduleCheck(id, next)
 			return
-		case !lasts:
-			w.scheduleCheck(id, min(failureDelay, next))
+		case wait > 0:
+			w.scheduleCheck(id, min(wait, next))
 			return
 		}
 		d = resource.Diff{}
@@ -230,14 +230,14 @@ func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 	return lasted < d.Settle
 }
 
-// recordFailure records the error of a check, or nil, and logs it once per text. It reports whether the checks have failed for so long
-// that the error is to be reported.
-func (w *watch) recordFailure(id string, err error) (lasts bool) {
+// recordFailure records the error of a check, or nil, and logs it once per text. It returns how much longer the checks must fail
+// before the error is reported.
+func (w *watch) recordFailure(id string, err error) (wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
 		delete(w.failures, id)
-		return false
+		return 0
 	}
 	last, again := w.failures[id]
 	now := failure{text: err.Error(), since: time.Now()}
@@ -248,7 +248,7 @@ func (w *watch) recordFailure(id string, err error) (lasts bool) {
 	if now.text != last.text && !errors.Is(err, resource.ErrUnavailable) {
 		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(), "resource", id, "error", err)
 	}
-	return again && time.Since(now.since) >= failureDelay
+	return failureDelay - time.Since(now.since)
 }
 
 func (w *watch) forget(id string) {

@@ -310,6 +310,37 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 	})
 }
 
+func TestFailingCheckIsReportedOnTimeDespiteEvents(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, s *testAgent) {
+		for range 2 {
+			s.failChecks("it is a directory")
+			advanceTime(failureDelay/2 + time.Second)
+		}
+		if len(s.publisher.alerts()) == 0 {
+			t.Error("the second event delayed the alert")
+		}
+	})
+}
+
+func TestFailedStepIsNotDrift(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, s *testAgent) {
+		s.files.mu.Lock()
+		s.files.hook = func(call, _ string) error { return map[string]error{"apply": errFake}[call] }
+		s.files.mu.Unlock()
+		s.send(s.order(2, watched(apply("files", "/new", "1"))))
+		s.send(s.order(3, watched(apply("files", "/a", "2"))))
+		advanceTime(time.Hour)
+		if a := s.publisher.alerts(); len(a) != 0 {
+			t.Fatalf("the machine has not changed: %+v", a[0].alert)
+		}
+		s.files.set("/a", "3")
+		advanceTime(time.Second)
+		if a := s.publisher.alerts(); len(a) != 1 || string(a[0].alert.Expected) != `{"value":"1"}` {
+			t.Errorf("alerts %+v, want one for the value that was applied", a)
+		}
+	})
+}
+
 func TestFailedCheckIsRetried(t *testing.T) {
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.mu.Lock()
