@@ -59,8 +59,8 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	return out, nil
 }
 
-// addDrift adds the differences of files that a dry run would only repair: their description does not change, but their machines differ.
-// It leaves out what the caller may not read, and machines that do not answer.
+// addDrift adds the differences of files that a dry run would only repair: their description does not change, but their machines have
+// drifted from it or never got it. It leaves out what the caller may not read, and machines that do not answer.
 func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 	reads := 0
 	for _, h := range p.Hosts {
@@ -72,10 +72,13 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 		if on.env = env; !c.mayDiff(r, &on, h.Host) {
 			continue
 		}
+		behind := notApplied(document.Sync(r, on.host, c.sees(r, on)))
 		for i := range h.Changes {
 			for j := range h.Changes[i].Tasks {
 				t := &h.Changes[i].Tasks[j]
-				if t.File == "" || t.Diff != "" || !strings.Contains(t.Drift, plan.ContentDiffers) || reads == maxDryRunReads {
+				file := model.Origin{Application: t.Application, Type: model.TypeFiles, Name: t.File}
+				differs := behind[file.ID()] || strings.Contains(t.Drift, plan.ContentDiffers)
+				if t.File == "" || t.Diff != "" || !differs || reads == maxDryRunReads {
 					continue
 				}
 				reads++
@@ -89,6 +92,17 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 			}
 		}
 	}
+}
+
+// notApplied returns the ids of the resources that are not applied.
+func notApplied(status model.SyncStatus) map[string]bool {
+	ids := map[string]bool{}
+	for _, res := range status.Resources {
+		if res.Sync == model.SyncNotApplied {
+			ids[res.ID] = true
+		}
+	}
+	return ids
 }
 
 // mayDiff sets the host of a scope, and reports whether the caller may read files of its machine.

@@ -135,7 +135,7 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	case err != nil:
 		return "", "not shown: " + err.Error()
 	case diff == "" && had && has:
-		return "", "only masked secrets differ"
+		return "", "its description stays the same, except perhaps for masked secrets"
 	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
 		return "", "the diff is too long"
 	}

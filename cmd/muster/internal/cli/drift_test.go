@@ -116,3 +116,20 @@ func TestDriftIsReadable(t *testing.T) {
 		}
 	}
 }
+
+func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {
+	t.Parallel()
+	sh := newShellWith(t, machineFiles{"/etc/motd": "hello world\n"}).seed()
+	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
+	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\n") + " --application web")
+	sh.ok("setting set greeting world")
+	stop := sh.agent("")
+	sh.ok("host install web1 web --wait")
+	stop()
+	sh.ok("setting set greeting moon --no-handlers")
+	for _, line := range []string{"compliance rebuild --host web1 --dry-run", "host update-file web1 web motd --dry-run"} {
+		if got := sh.ok(line); !strings.Contains(got, "-hello world\n     +hello moon\n") {
+			t.Errorf("muster %s:\n%s", line, got)
+		}
+	}
+}
