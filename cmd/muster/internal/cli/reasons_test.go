@@ -59,6 +59,17 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 	}
 }
 
+func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
+	sh := answering(t, map[string]string{
+		"/hosts/h": `{"name": "h", "environment": "e", "organization": "o", "state": "ERROR", "failedChanges": [7]}`,
+		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
+			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
+	})
+	if _, errs, _ := sh.run("host show h"); !strings.Contains(errs, "no such package\nchange 7: later tasks that were skipped: 9\n") {
+		t.Error(errs)
+	}
+}
+
 func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	const offline = "agent offline since 9:00"
 	ctx, interrupt := context.WithCancel(t.Context())

@@ -78,19 +78,26 @@ func waitingOf(changes []client.Change) string {
 	return ""
 }
 
-// noteFailures prints the first failed tasks of a change, and returns the number of all.
+// noteFailures prints the first failed tasks of a change, and returns the number of all. Tasks that were skipped after a failure do
+// not count.
 func (s *session) noteFailures(ch client.Change) (failed int) {
-	const shown = 5 // one failure makes a host skip thousands of tasks
+	const shown = 5
+	skipped := 0
 	for _, t := range ch.Tasks {
 		if t.Status != model.TaskError {
 			continue
 		}
-		if failed++; failed <= shown {
+		if failed > 0 && t.Error == model.SkippedText {
+			skipped++
+		} else if failed++; failed <= shown {
 			s.note("%s", oneLine(fmt.Sprintf("change %d, task %d, %s: %s", ch.OrderNum, t.OrderNum, t.Description, t.Error)))
 		}
 	}
 	if failed > shown {
 		s.note("change %d: and %d more; muster change show lists all tasks", ch.OrderNum, failed-shown)
+	}
+	if skipped > 0 {
+		s.note("change %d: later tasks that were skipped: %d", ch.OrderNum, skipped)
 	}
 	return failed
 }
