@@ -94,7 +94,7 @@ func runConverge(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	r.log("idle agent")
-	memory, processor, err := small.measureIdle(ctx, pick(r, 30*time.Second, time.Second))
+	memory, processor, err := small.measureIdle(ctx, pick(r, 20*time.Second, time.Second))
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func compareTools(ctx context.Context, r *run, tools []*tool) error {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
 	}
-	for round := range pick(r, 7, 1) {
+	for round := range pick(r, 5, 1) {
 		r.log("round %d", round+1)
 		for _, t := range tools {
 			if round%t.every != 0 {
