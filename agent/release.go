@@ -29,7 +29,7 @@ func (ex *execution) newChange() *ownership.Change {
 	for i := range ex.steps {
 		steps[i] = &ex.steps[i].Step
 	}
-	return ex.a.ledger.Change(ex.a.collections, ex.order.ID, steps)
+	return ex.a.ledger.Change(ex.a.collections, ex.a.store.want, ex.order.ID, steps)
 }
 
 // recordOriginals records the resources that the order is the first to manage. They are on disk before a step begins.
@@ -122,7 +122,7 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 	for i := range steps {
 		list[i] = &steps[i]
 	}
-	change, out, changes := a.ledger.Change(a.collections, "", list), make([]wire.Prediction, len(steps)), map[int]bool{}
+	change, out, changes := a.ledger.Change(a.collections, a.store.want, "", list), make([]wire.Prediction, len(steps)), map[int]bool{}
 	for i, s := range steps {
 		var p resource.Plan
 		c, err := a.collection(s.Collection)

@@ -99,7 +99,7 @@ func (ex *execution) restart(ctx context.Context, call caller, s step, begun *jo
 // act runs an action once. If the agent died during the action, its collection is asked whether it took effect;
 // if that cannot be observed, the step is interrupted.
 func (ex *execution) act(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
-	action := resource.Action{Verb: s.Action, Args: s.Args}
+	action := resource.Action{Verb: s.Action, Args: s.Args, Digest: ex.describedDigest(s)}
 	if begun != nil {
 		done, err := call.done(ctx, s.Resource, action, begun.At)
 		switch {
@@ -130,6 +130,21 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 	}
 	r.Changed = true
 	return nil
+}
+
+// describedDigest returns the SHA-256 of the managed file that a step names, or "".
+func (ex *execution) describedDigest(s step) string {
+	want := ex.a.store.want("files", s.Resource)
+	for _, earlier := range ex.steps[:s.num] { // a standalone run watches nothing
+		if earlier.Resource == s.Resource && earlier.Collection == "files" && earlier.Verb == wire.VerbApply {
+			want = earlier.Want
+		}
+	}
+	var file struct {
+		Digest string `json:"digest"`
+	}
+	_ = json.Unmarshal(want, &file) // there may be no such file
+	return file.Digest
 }
 
 // begin journals that the step is about to run, after the records of what it may change.

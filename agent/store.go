@@ -105,6 +105,12 @@ func (s *store) get(collection, id string) (expectation, bool) {
 	return x, ok
 }
 
+// want returns the described state of a watched resource, or nil.
+func (s *store) want(collection, id string) json.RawMessage {
+	x, _ := s.get(collection, id)
+	return x.Want
+}
+
 // put adds or replaces an expectation. save writes it to the disk.
 func (s *store) put(x expectation) (isNew bool) {
 	s.mu.Lock()

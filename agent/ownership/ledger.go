@@ -149,8 +149,8 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 	}
 	defer os.Remove(f.Name())
 	sum := sha256.New()
-	_, err = io.Copy(io.MultiWriter(f, sum), content)
-	if err = errors.Join(err, f.Close()); err != nil {
+	size, err := io.Copy(io.MultiWriter(sparseWriter{f}, sum), content)
+	if err = errors.Join(err, f.Truncate(size), f.Close()); err != nil {
 		return "", err
 	}
 	digest := hex.EncodeToString(sum.Sum(nil))
@@ -159,6 +159,18 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 		return digest, nil
 	}
 	return digest, os.Rename(f.Name(), l.path(digest))
+}
+
+// sparseWriter leaves holes in place of zeros. Otherwise files that cost their user no space could fill the agent's disk.
+type sparseWriter struct{ file *os.File }
+
+// Write implements io.Writer.
+func (w sparseWriter) Write(p []byte) (int, error) {
+	if bytes.Count(p, []byte{0}) < len(p) {
+		return w.file.Write(p)
+	}
+	_, err := w.file.Seek(int64(len(p)), io.SeekCurrent)
+	return len(p), err
 }
 
 // Copy implements resource.Copies.

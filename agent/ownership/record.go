@@ -23,6 +23,8 @@ type Change struct {
 	collections map[string]resource.Collection
 	order       string
 	steps       []*wire.Step
+	watched     Watched
+	families    map[key]*candidates // by key.family; nil until it is needed
 
 	journaled int          // last step that had begun before the agent was started again, or -1
 	first     map[key]int  // first step of each resource that this order records
@@ -36,10 +38,13 @@ type Change struct {
 	once     map[string]func() (any, error)
 }
 
+// Watched returns the described state of a resource that an application declares, or nil.
+type Watched func(collection, id string) json.RawMessage
+
 // Change returns the Change for the steps of an order. The order of a dry run is "".
-func (l *Ledger) Change(collections map[string]resource.Collection, order string, steps []*wire.Step) *Change {
+func (l *Ledger) Change(collections map[string]resource.Collection, watched Watched, order string, steps []*wire.Step) *Change {
 	c := &Change{
-		ledger: l, collections: collections, order: order, steps: steps, first: map[key]int{}, dirs: map[key]bool{},
+		ledger: l, collections: collections, watched: watched, order: order, steps: steps, first: map[key]int{}, dirs: map[key]bool{},
 		releases: map[key]int{}, parents: map[int][]key{}, effects: map[key]resource.Effect{}, inUse: map[key]bool{},
 		unwanted: map[string][]string{}, once: map[string]func() (any, error){},
 	}
@@ -96,6 +101,9 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
 	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || r.Exists && r.Copy == "" {
+		return nil
+	}
+	if c.inherit(ctx, step) {
 		return nil
 	}
 	now, err := c.observe(ctx, r.key, c.steps[step].Want)
@@ -206,6 +214,7 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 	}
 	for k, step := range c.releases {
 		r, known := c.ledger.get(k)
+		c.passStated(ctx, r)
 		switch {
 		case !known || results[step].Status != wire.StatusOK:
 		case k != c.key(step):

@@ -79,6 +79,12 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	if !ok || !known && !s.Purge {
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
+	if heir, want, ok := c.heir(ctx, k); ok {
+		if s.Action == wire.ActionStop {
+			want = nil
+		}
+		return c.handOver(ctx, heir, want)
+	}
 	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
 		History: r.History, Purge: s.Purge, Stop: s.Action == wire.ActionStop, Copies: c.ledger, Change: c,
 	})
@@ -102,6 +108,13 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
 	k := keyOf(collection, id)
 	step, ok := c.releases[k]
+	if !ok {
+		for _, alias := range c.aliases(ctx, k) {
+			if _, released := c.releases[alias]; released {
+				return c.Effect(ctx, collection, alias.ID)
+			}
+		}
+	}
 	if !ok && collection == packages { // it may go with another one
 		c.planUnwanted(ctx, packages)
 	}

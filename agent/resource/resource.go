@@ -75,6 +75,8 @@ type Explainer interface {
 type Action struct {
 	Verb string          `json:"verb"`
 	Args json.RawMessage `json:"args,omitempty"`
+	// Digest is the described SHA-256 of the file whose path is the id, or "".
+	Digest string `json:"-"`
 }
 
 // Actor is a collection with actions.

@@ -16,6 +16,12 @@ type Restorer interface {
 	Restore(ctx context.Context, id string, r Release) (Plan, error)
 }
 
+// Aliaser is a collection in which a resource may have several ids. Paths of one resource have the same last part.
+type Aliaser interface {
+	// Canonical returns the same text for all ids of a resource. It returns id if the machine cannot tell.
+	Canonical(ctx context.Context, id string) string
+}
+
 // Copies stores the original contents of resources.
 type Copies interface {
 	// Keep stores a content and returns its SHA-256.

@@ -56,6 +56,10 @@ type Command struct {
 	OutlivesAgent bool
 	// StartsDaemons lets the processes that still run when the program has ended outlive the agent's unit.
 	StartsDaemons bool
+	// Verify protects root from a program with an absolute path that unprivileged users can change: it runs from a copy, and only if its
+	// SHA-256 is Digest.
+	Verify bool
+	Digest string
 }
 
 // Result is the outcome of a program.
@@ -78,6 +82,16 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	program, err := m.program(c.Argv[0])
 	if err != nil {
 		return Result{}, err
+	}
+	if c.Verify && filepath.IsAbs(c.Argv[0]) && c.As == nil && os.Geteuid() == 0 {
+		private, err := m.copyIfExposed(c.Argv[0], c.Digest)
+		if err != nil {
+			return Result{}, fmt.Errorf("%s was not run: %w", c.Argv[0], err)
+		}
+		if private != nil {
+			defer private.Close()
+			program = private.Name()
+		}
 	}
 	if c.Dir != "" && !m.isDir(c.Dir) {
 		return Result{}, fmt.Errorf("the working directory %s does not exist on this machine: %w", c.Dir, fs.ErrNotExist)

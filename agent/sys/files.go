@@ -2,6 +2,7 @@ package sys
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"os"
 	"path"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -31,6 +31,8 @@ type Info struct {
 type Attr struct {
 	Perm     uint32
 	UID, GID int
+	// Xattrs are set by WriteFile. Nil keeps those of the file that it replaces.
+	Xattrs *Xattrs `json:"-"`
 }
 
 // inParentDir calls do with name's parent directory and the last part of name. do must not follow a link at that last part.
@@ -174,9 +176,8 @@ func digestOf(ctx context.Context, fd int, size, limit int64) (string, error) {
 // is removed.
 func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	return m.inDir(path.Dir(name), func(dir directory) error {
-		w := writer{m: m, dir: dir.fd, base: path.Base(name), name: name}
-		sum := sha256.Sum256([]byte(w.base))
-		w.temp = ".muster-" + hex.EncodeToString(sum[:8])
+		w := writer{m: m, dir: dir.fd, dirOwner: dir.uid, base: path.Base(name), name: name}
+		w.temp = dir.tempName(w.base)
 		if err := w.write(content, a); err != nil {
 			_ = unix.Unlinkat(w.dir, w.temp, 0) // the first error is returned
 			return err
@@ -185,9 +186,21 @@ func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	})
 }
 
+// tempName returns a free name for what will replace base. It is always the same, so that what an interrupted call left is deleted, unless
+// other users could occupy it.
+func (d directory) tempName(base string) string {
+	sum := sha256.Sum256([]byte(base))
+	name := ".muster-" + hex.EncodeToString(sum[:8])
+	if err := unix.Unlinkat(d.fd, name, 0); err != nil && !errors.Is(err, fs.ErrNotExist) || d.mode&unix.S_ISVTX != 0 {
+		return ".muster-" + rand.Text()
+	}
+	return name
+}
+
 type writer struct {
 	m                *Machine
 	dir              int
+	dirOwner         uint32
 	base, temp, name string
 }
 
@@ -204,9 +217,6 @@ func (w writer) step(op Op, do func() error) error {
 func (w writer) write(content []byte, a Attr) error {
 	var f *os.File
 	err := w.step(OpCreate, func() error {
-		if err := unix.Unlinkat(w.dir, w.temp, 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
 		// The content may be secret, so the mode is 0600 until the owner is set.
 		fd, err := unix.Openat(w.dir, w.temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 		if err == nil {
@@ -229,7 +239,18 @@ func (w writer) write(content []byte, a Attr) error {
 			}
 			return unwrapPathError(f.Chown(a.UID, a.GID))
 		}},
-		{OpWrite, func() error { return w.keepAttributes(f) }},
+		{OpWrite, func() error {
+			if a.Xattrs != nil {
+				return a.Xattrs.replace(f)
+			}
+			// With a default ACL, the owner of the directory could read or write a file that is described as somebody else's.
+			if !trusted(w.dirOwner) && a.UID != int(w.dirOwner) {
+				if err := removeACL(f); err != nil {
+					return err
+				}
+			}
+			return w.keepAttributes(f)
+		}},
 		// After chown, which clears setuid and setgid.
 		{OpChmod, func() error { return unix.Fchmod(int(f.Fd()), a.Perm) }},
 		{OpSync, func() error { return unwrapPathError(f.Sync()) }},
@@ -290,25 +311,11 @@ func (w writer) keepAttributes(f *os.File) error {
 	if err := errors.Join(unix.Fstat(fd, &old), unix.Fstat(int(f.Fd()), &st)); err != nil || old.Mode&unix.S_IFMT != unix.S_IFREG || old.Uid != st.Uid {
 		return err
 	}
-	at := "/proc/self/fd/" + strconv.Itoa(fd)
-	buf := make([]byte, 64<<10) // the kernel's limit for names, and for a value
-	n, err := unix.Listxattr(at, buf)
-	if err != nil { // the file system has none
-		return nil
+	x, err := readXattrs(fd)
+	if err != nil {
+		return err
 	}
-	for name := range strings.SplitSeq(string(buf[:n]), "\x00") {
-		if name == "" || strings.HasPrefix(name, "security.") && name != "security.selinux" {
-			continue
-		}
-		n, err := unix.Getxattr(at, name, buf)
-		if err == nil {
-			err = unix.Fsetxattr(int(f.Fd()), name, buf[:n], 0)
-		}
-		if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
-			return fmt.Errorf("keep the attribute %s: %w", name, err)
-		}
-	}
-	return nil
+	return x.ForOtherContent().set(f)
 }
 
 // unwrapPathError removes the file name from an error, since step adds it.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,6 +17,18 @@ func Stat(f *os.File) (Info, error) {
 		return Info{}, &fs.PathError{Op: string(OpStat), Path: f.Name(), Err: err}
 	}
 	return infoOf(&st), nil
+}
+
+// RealPath resolves the links above name, as far as the directories exist and the links are safe.
+func (m *Machine) RealPath(name string) string {
+	parent := path.Dir(name)
+	if parent == name {
+		return name
+	}
+	if m.atDir(parent, func(dir directory) error { parent = dir.name; return nil }) != nil {
+		parent = m.RealPath(parent)
+	}
+	return path.Join(parent, path.Base(name))
 }
 
 // ReadDir returns the names in a directory, unsorted. It does not follow a final link.
@@ -46,9 +59,8 @@ func (m *Machine) Readlink(name string) (target string, i Info, err error) {
 
 // Symlink atomically replaces name by a symbolic link with the owner and group of a.
 func (m *Machine) Symlink(target, name string, a Attr) error {
-	const temp = ".muster-link"
 	return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
-		_ = unix.Unlinkat(dir.fd, temp, 0) // of an interrupted call
+		temp := dir.tempName(base)
 		if err := unix.Symlinkat(target, dir.fd, temp); err != nil {
 			return err
 		}

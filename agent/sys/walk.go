@@ -25,9 +25,10 @@ const maxLinks = 40
 // directory of another user leads only to what that user owns. Such a user could otherwise put a link to /etc, or somebody else's
 // directory, in place of the one that was described.
 type walk struct {
-	m     *Machine
-	dirs  []directory // open ones, from the root to the current one
-	links int
+	m       *Machine
+	dirs    []directory // open ones, from the root to the current one
+	links   int
+	exposed bool // an unprivileged user can replace a part of the path
 }
 
 // directory is an open directory.
@@ -69,6 +70,7 @@ func (w *walk) push(fd int, name string) error {
 		_ = unix.Close(fd)
 		return err
 	}
+	w.exposed = w.exposed || writableByUsers(&st)
 	w.dirs = append(w.dirs, directory{fd: fd, uid: st.Uid, mode: st.Mode, name: name})
 	return nil
 }

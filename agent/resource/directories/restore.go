@@ -17,6 +17,9 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
+// Canonical implements resource.Aliaser.
+func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+
 // Record implements resource.Restorer.
 func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (o resource.Original, err error) {
 	if err := sys.CheckPath(id); err != nil {

@@ -107,6 +107,7 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 	if err != nil {
 		return resource.Output{}, err
 	}
+	cmd.Verify, cmd.Digest = true, a.Digest
 	if args.Timeout > 0 {
 		limit := time.Duration(args.Timeout * float64(time.Second))
 		var cancel context.CancelFunc

@@ -30,6 +30,7 @@ type System interface {
 	WriteFile(name string, content []byte, a sys.Attr) error
 	MkdirAll(name string) error
 	Remove(name string) error
+	RealPath(name string) string
 	Inspect(ctx context.Context, name string, limit int64) (sys.Info, string, error)
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 	OpenContent(name string) (f *os.File, real string, err error)
@@ -282,23 +283,50 @@ func (c *Collection) change(id string, w wanted, d resource.Diff, i sys.Info) er
 		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
 	case link:
 		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
-	case rewrite:
-		a := w.stated.Attr(i.Perm)
-		if !c.sys.Unprivileged() { // keep the owner unless another is stated
-			if a.UID < 0 {
-				a.UID = int(i.UID)
-			}
-			if a.GID < 0 {
-				a.GID = int(i.GID)
-			}
-		}
+	}
+	a := c.inherited(id, w.stated, i)
+	// A user who loses a file may still have it open, or have given it an access control list.
+	if taken := i.UID != 0 && a.UID >= 0 && a.UID != int(i.UID); rewrite || taken && w.content != nil {
 		return c.sys.WriteFile(id, w.content, a)
 	}
+	w.stated.Perm = &a.Perm
 	err := w.stated.Set(c.sys, id, i)
 	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // a new file is safe
-		return c.sys.WriteFile(id, w.content, w.stated.Attr(i.Perm))
+		return c.sys.WriteFile(id, w.content, a)
 	}
 	return err
+}
+
+// inherited returns the stated attributes, and for the others those of the existing file, unless its user would gain something by them.
+func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.Attr {
+	a := stated.Attr(i.Perm)
+	if c.sys.Unprivileged() {
+		return a
+	}
+	if i.UID != 0 && a.UID != int(i.UID) {
+		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
+		if err != nil || dir.Perm&0o002 != 0 || dir.UID != 0 && a.UID == 0 { // the user may have put the file there
+			a = stated.Attr(i.Perm & 0o755)
+			if a.UID < 0 {
+				a.UID = os.Geteuid()
+			}
+			return a
+		}
+	}
+	if a.UID < 0 {
+		a.UID = int(i.UID)
+	}
+	if a.GID < 0 {
+		a.GID = int(i.GID)
+	}
+	switch {
+	case stated.Perm != nil || i.UID == 0:
+	case a.UID == 0:
+		a.Perm &= 0o755
+	case a.UID != int(i.UID) || a.GID != int(i.GID):
+		a.Perm &= 0o777
+	}
+	return a
 }
 
 // Watch uses inotify on the directories of the files.

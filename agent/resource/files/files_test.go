@@ -209,8 +209,13 @@ func TestOwners(t *testing.T) {
 	if d := apply(t, c, "/f", `{"owner":"root","group":"root"}`); d.Observed["owner"] != "1234" || d.Expected["owner"] != "root" {
 		t.Errorf("Diff = %v", d)
 	}
+	if s, _ := os.Stat(dir + "/f"); s.Mode()&fs.ModeSetuid != 0 {
+		t.Error("a user's program became setuid root")
+	}
+	apply(t, c, "/f", `{"mode":"4755"}`)
+	apply(t, c, "/f", `{"owner":"1234"}`)
 	if s, _ := os.Stat(dir + "/f"); s.Mode()&fs.ModeSetuid == 0 {
-		t.Error("a new owner cleared setuid")
+		t.Error("a new owner cleared the setuid that root had set")
 	}
 	u, _ := collection(t, sys.Options{Unprivileged: true})
 	apply(t, u, "/f", `{"content":"x","owner":"1234"}`)

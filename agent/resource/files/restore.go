@@ -25,9 +25,10 @@ const maxCopy = 256 << 20
 // version describes a file or link.
 type version struct {
 	sys.Attr
-	Link     []byte `json:",omitempty"` // target of a link
-	MD5      string `json:",omitempty"`
-	Packaged bool   `json:",omitempty"` // it is an unchanged configuration file of a package
+	Extended sys.Xattrs `json:",omitempty"`
+	Link     []byte     `json:",omitempty"` // target of a link
+	MD5      string     `json:",omitempty"`
+	Packaged bool       `json:",omitempty"` // it is an unchanged configuration file of a package
 }
 
 // inspect describes a file or link. consume gets the content of a file, and must read all of it.
@@ -48,6 +49,9 @@ func (c *Collection) inspect(name string, consume func(io.Reader) error) (versio
 	if i.Size > maxCopy {
 		return v, sys.ErrTooLarge
 	}
+	if v.Extended, err = sys.ReadXattrs(f); err != nil {
+		return v, err
+	}
 	err = consume(io.TeeReader(io.LimitReader(f, maxCopy), sum))
 	v.MD5 = hex.EncodeToString(sum.Sum(nil))
 	return v, err
@@ -57,6 +61,9 @@ func discard(r io.Reader) error {
 	_, err := io.Copy(io.Discard, r)
 	return err
 }
+
+// Canonical implements resource.Aliaser.
+func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It keeps a copy of the content.
 func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
@@ -135,6 +142,9 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 // toOriginal plans to put back what the agent found.
 func (r *restoration) toOriginal() resource.Plan {
 	changes := posix.Changes(r.sys, r.is.Attr, r.was.Attr)
+	if r.lostXattrs() {
+		changes = append(changes, "extended attributes")
+	}
 	switch {
 	case r.was.Link != nil && string(r.was.Link) != string(r.is.Link):
 		changes = []string{"the link to " + string(r.was.Link)}
@@ -146,10 +156,21 @@ func (r *restoration) toOriginal() resource.Plan {
 	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: r.writeOriginal}
 }
 
+// lostXattrs reports whether the file lacks an extended attribute of the original. Values are not compared: an ACL changes with the mode.
+func (r *restoration) lostXattrs() bool {
+	for name := range r.was.Extended {
+		if _, ok := r.is.Extended[name]; !ok {
+			return true
+		}
+	}
+	return false
+}
+
 func (r *restoration) writeOriginal(context.Context) (err error) {
 	var content []byte
 	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may have it open.
-	if i, err := r.sys.Lstat(r.id); err == nil && r.was.MD5 != "" && r.was.MD5 == r.is.MD5 && r.was.UID == posix.AttrOf(r.sys, i).UID {
+	intact := r.was.MD5 != "" && r.was.MD5 == r.is.MD5 && !r.lostXattrs()
+	if i, err := r.sys.Lstat(r.id); err == nil && intact && r.was.UID == posix.AttrOf(r.sys, i).UID {
 		err := posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
 		if !errors.Is(err, sys.ErrUnsafePath) {
 			return err
@@ -160,7 +181,9 @@ func (r *restoration) writeOriginal(context.Context) (err error) {
 			return err
 		}
 	}
-	return r.write(r.was, content)
+	v := r.was
+	v.Xattrs = &v.Extended
+	return r.write(v, content)
 }
 
 func (r *restoration) write(v version, content []byte) error {
@@ -214,7 +237,8 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 			return fs.ErrNotExist
 		}
 		if r.Copy != "" {
-			v.Attr = r.was.Attr
+			v.Attr, v.Extended = r.was.Attr, r.was.Extended.ForOtherContent()
+			v.Xattrs = &v.Extended
 		}
 		return r.write(v, content)
 	}

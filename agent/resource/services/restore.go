@@ -33,6 +33,12 @@ func (c *Collection) unitOf(ctx context.Context, id string) (unit, error) {
 	return u, nil
 }
 
+// Canonical implements resource.Aliaser.
+func (c *Collection) Canonical(ctx context.Context, id string) string {
+	u, _ := c.unitOf(ctx, id) // Record and Restore return the error
+	return cmp.Or(u.id, id)
+}
+
 // Record implements resource.Restorer.
 func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
 	u, err := c.unitOf(ctx, id)

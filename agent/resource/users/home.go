@@ -19,9 +19,22 @@ func (p plan) managesHome() bool {
 	return !p.System
 }
 
+// checkHome refuses a home that a user has redirected, since useradd and usermod follow all links.
+func (c *Collection) checkHome(home string) error {
+	if _, err := c.sys.Lstat(home + "/."); errors.Is(err, sys.ErrUnsafePath) {
+		if i, lstatErr := c.sys.Lstat(home); lstatErr != nil || !i.Type.IsDir() {
+			return err
+		}
+	}
+	return nil
+}
+
 // changeHome runs usermod, which sets another home. The old directory is moved there. If it does not exist, or is not only this
 // account's, a new one is created. A directory that already exists at the new place is used as it is.
 func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
+	if err := c.checkHome(home); err != nil {
+		return err
+	}
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return err

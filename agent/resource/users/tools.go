@@ -1,6 +1,7 @@
 package users
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,6 +15,9 @@ import (
 func (c *Collection) add(ctx context.Context, id string, p plan) error {
 	argv := []string{"useradd"}
 	if p.managesHome() {
+		if err := c.checkHome(cmp.Or(p.Home, "/home/"+id)); err != nil {
+			return err
+		}
 		argv = append(argv, "--create-home")
 	} else {
 		argv = append(argv, "--no-create-home")

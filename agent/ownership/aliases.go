@@ -1,0 +1,131 @@
+package ownership
+
+import (
+	"context"
+	"encoding/json"
+	"path"
+	"slices"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// candidates are recorded ids that may name the same resource.
+type candidates struct {
+	keys      []key
+	canonical map[string][]key // nil until it is needed
+}
+
+// family returns what all aliases of a resource have in common, so that few ids must be resolved.
+func (k key) family() key {
+	if path.IsAbs(k.ID) {
+		return key{k.Collection, path.Base(k.ID)}
+	}
+	return key{Collection: k.Collection}
+}
+
+// indexFamilies groups the resources of the ledger and of the steps.
+func (c *Change) indexFamilies() {
+	all := map[key]bool{}
+	for collection := range c.collections {
+		for _, id := range c.ledger.list(collection) {
+			all[key{collection, id}] = true
+		}
+	}
+	for i := range c.steps {
+		all[c.key(i)] = true
+	}
+	c.families = map[key]*candidates{}
+	for k := range all {
+		f := c.families[k.family()]
+		if f == nil {
+			f = &candidates{}
+			c.families[k.family()] = f
+		}
+		f.keys = append(f.keys, k)
+	}
+}
+
+// aliases returns the other names that the ledger and the steps have for a resource, such as /lib/x for /usr/lib/x, or sshd for ssh.
+func (c *Change) aliases(ctx context.Context, k key) []key {
+	aliaser, ok := c.collections[k.Collection].(resource.Aliaser)
+	if !ok {
+		return nil
+	}
+	if c.families == nil {
+		c.indexFamilies()
+	}
+	f := c.families[k.family()]
+	if f == nil || len(f.keys) == 1 && f.keys[0] == k {
+		return nil
+	}
+	if f.canonical == nil {
+		f.canonical = map[string][]key{}
+		for _, other := range f.keys {
+			name := aliaser.Canonical(ctx, other.ID)
+			f.canonical[name] = append(f.canonical[name], other)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(f.canonical[aliaser.Canonical(ctx, k.ID)]), func(other key) bool { return other == k })
+}
+
+// inherit gives the resource of a step the history that it has under another name, if any: its present state is the agent's work.
+func (c *Change) inherit(ctx context.Context, step int) bool {
+	for _, alias := range c.aliases(ctx, c.key(step)) {
+		r, known := c.ledger.get(alias)
+		if first, isNew := c.first[alias]; known && !r.Undeclared && (!isNew || first < step) {
+			r.key, r.Order, r.Stated = c.key(step), c.order, stated(r.Stated, c.steps[step].Want)
+			c.ledger.put(r)
+			return true
+		}
+	}
+	return false
+}
+
+// heir returns the name under which a released resource is still declared. want is nil if a step of the change applies it.
+func (c *Change) heir(ctx context.Context, k key) (alias key, want json.RawMessage, ok bool) {
+	for _, alias := range c.aliases(ctx, k) {
+		if _, released := c.releases[alias]; released {
+			continue
+		}
+		for i, s := range c.steps {
+			if c.key(i) == alias && c.manages(s) {
+				return alias, nil, true
+			}
+		}
+		for _, id := range []string{alias.ID, alias.ID + ".service"} {
+			if want := c.watched(k.Collection, id); want != nil && keyOf(k.Collection, id) == alias {
+				return alias, want, true
+			}
+		}
+	}
+	return key{}, nil, false
+}
+
+// handOver plans to make a released resource as it is described under another name.
+func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (resource.Plan, error) {
+	p := resource.Plan{Effect: resource.Stays, Detail: "it is also declared as " + heir.ID}
+	if want == nil {
+		return p, nil
+	}
+	collection := c.collections[heir.Collection]
+	d, err := collection.Check(ctx, heir.ID, want)
+	if err != nil || !d.Empty() {
+		p.Do = func(ctx context.Context) error {
+			_, err := collection.Apply(ctx, heir.ID, want)
+			return err
+		}
+	}
+	state, err := collection.Read(ctx, heir.ID)
+	p.Running = state["running"] == true && d.Expected["running"] != false
+	return p, err
+}
+
+// passStated adds the attributes that were stated for a released resource to the records of its other names, which restore them later.
+func (c *Change) passStated(ctx context.Context, released record) {
+	for _, alias := range c.aliases(ctx, released.key) {
+		if r, known := c.ledger.get(alias); known && !r.Undeclared {
+			r.Stated = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Stated, released.Stated))))
+			c.ledger.put(r)
+		}
+	}
+}

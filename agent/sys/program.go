@@ -1,0 +1,63 @@
+package sys
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxProgramCopy is the size in bytes of the largest program that runs from a copy.
+const maxProgramCopy = 256 << 20
+
+// writableByUsers reports whether an unprivileged user may change a file, or replace root's entries of a directory. The group's bits are
+// also the mask of an access control list.
+func writableByUsers(st *unix.Stat_t) bool {
+	sticky := st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Mode&unix.S_ISVTX != 0
+	return !trusted(st.Uid) || st.Mode&0o022 != 0 && !sticky
+}
+
+// copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the program has the
+// SHA-256 digest: a user could exchange the file itself after the check.
+func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
+	w, err := m.newWalk()
+	if err != nil {
+		return nil, err
+	}
+	defer w.close()
+	base, err := w.follow(name, true)
+	if err != nil {
+		return nil, err
+	}
+	var st unix.Stat_t
+	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || !w.exposed && !writableByUsers(&st) {
+		return nil, err
+	}
+	f, _, err := m.OpenContent(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	var mount unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &mount) == nil && mount.Flags&unix.ST_NOEXEC != 0 {
+		return nil, errors.New("its file system is mounted with noexec; give the file another path")
+	}
+	fd, err := unix.MemfdCreate("program", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	private, sum := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)), sha256.New()
+	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
+	if err == nil && hex.EncodeToString(sum.Sum(nil)) != digest {
+		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; apply the file again, or keep it where only root can write", ErrUnsafePath)
+	}
+	if err != nil {
+		private.Close()
+		return nil, err
+	}
+	return private, nil
+}

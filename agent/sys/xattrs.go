@@ -1,0 +1,75 @@
+package sys
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Xattrs are the extended attributes of a file, which include its access control list and capabilities.
+type Xattrs map[string][]byte
+
+const (
+	aclName        = "system.posix_acl_access"
+	capabilityName = "security.capability"
+	maxXattr       = 64 << 10 // the kernel's limit for the list of names, and for a value
+)
+
+// ReadXattrs returns the extended attributes of an open file. Users' own attributes are left out beyond 64 KiB.
+func ReadXattrs(f *os.File) (Xattrs, error) { return readXattrs(int(f.Fd())) }
+
+func readXattrs(fd int) (Xattrs, error) {
+	at := "/proc/self/fd/" + strconv.Itoa(fd)                    // fd may have O_PATH
+	if n, err := unix.Listxattr(at, nil); err != nil || n == 0 { // the file system may have none
+		return nil, nil
+	}
+	x, size, buf := Xattrs{}, 0, make([]byte, maxXattr)
+	n, _ := unix.Listxattr(at, buf) // too many names count as none
+	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
+		if name == "" || strings.HasPrefix(name, "user.") && size > maxXattr ||
+			strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName {
+			continue
+		}
+		if n, err := unix.Getxattr(at, name, buf); err == nil {
+			x[name], size = append([]byte{}, buf[:n]...), size+n
+		} else if !unsupported(err) {
+			return nil, fmt.Errorf("read the attribute %s: %w", name, err)
+		}
+	}
+	return x, nil
+}
+
+func unsupported(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) }
+
+// ForOtherContent returns the attributes without capabilities, which were given to one content.
+func (x Xattrs) ForOtherContent() Xattrs {
+	x = maps.Clone(x)
+	delete(x, capabilityName)
+	return x
+}
+
+func (x Xattrs) set(f *os.File) error {
+	for name, value := range x {
+		if err := unix.Fsetxattr(int(f.Fd()), name, value, 0); err != nil && !unsupported(err) {
+			return fmt.Errorf("keep the attribute %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// replace is like set, but also removes the access control list that a new file inherits from its directory.
+func (x Xattrs) replace(f *os.File) error {
+	return errors.Join(removeACL(f), x.set(f))
+}
+
+func removeACL(f *os.File) error {
+	if err := unix.Fremovexattr(int(f.Fd()), aclName); err != nil && !unsupported(err) {
+		return fmt.Errorf("remove the inherited access control list: %w", err)
+	}
+	return nil
+}
