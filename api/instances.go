@@ -216,6 +216,9 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 	if c.srv.cfg.EnrolToken == nil {
 		return nil, notImplemented(c.route)
 	}
+	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
+		return nil, err
+	}
 	id, text, err := c.srv.cfg.EnrolToken(tx, at.org.ID, at.env.ID, 1, tx.Now().Add(separateLife))
 	if err != nil {
 		return nil, err
@@ -229,6 +232,9 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 
 // showMachineToken returns the enrolment token of a host's machine, for people who create the machine by hand.
 func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
+	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
+		return nil, err
+	}
 	t, i, err := orchestrate.MachineTokenOf(tx, at.org.ID, at.host.ID)
 	if err != nil {
 		return nil, err

@@ -24,6 +24,7 @@ type fakeAgents struct {
 	tag   func(offset int64) string
 	err   error
 	asked int
+	why   string // detail of each prediction
 	while func() // called during each request
 }
 
@@ -58,7 +59,7 @@ func (f *fakeAgents) Preview(_ context.Context, _ string, tasks []model.Task) ([
 	f.asked++
 	out := make([]api.Prediction, len(tasks))
 	for i := range out {
-		out[i].Effect = "removed"
+		out[i].Effect, out[i].Detail = "removed", f.why
 	}
 	return out, f.err
 }
@@ -226,6 +227,11 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},
 		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},
 	})
+	s.do("POST", web1+"/settings/", `{"key": "pw", "value": "s3cret", `+secretText+`}`)
+	for why, want := range map[string]string{"it has s3cret": "it has ********", strings.Repeat("x", 3<<20): "the answer of the agent is too long"} {
+		agents.why = why
+		s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, want}})
+	}
 	s.do("POST", "/organizations/", `{"name": "elsewhere"}`)
 	s.user("outsider", "admin", "elsewhere")
 	asked := agents.asked

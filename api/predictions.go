@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -16,6 +18,7 @@ import (
 const (
 	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
 	previewsAtOnce = 16
+	maxPredictions = 2 << 20 // bytes of the texts of one agent, which arrive compressed
 )
 
 // Prediction says what a task would do to a machine, with the fields of model.PlanTask.
@@ -89,17 +92,18 @@ func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks
 	if len(all) != len(tasks) {
 		return errors.New("the answer of the agent does not fit the question")
 	}
-	var failed []*model.PlanTask
 	var texts []string
-	for i, p := range all {
-		if shown[i].Effect, shown[i].Detail = p.Effect, p.Detail; p.Error != "" {
-			failed, texts = append(failed, shown[i]), append(texts, p.Error)
-		}
+	size := 0
+	for _, p := range all {
+		size += len(p.Effect) + len(p.Detail) + len(p.Error)
+		texts = append(texts, agents.Truncate(p.Detail, plan.MaxMasked), agents.Truncate(p.Error, plan.MaxMasked))
 	}
-	if len(texts) > 0 {
-		for i, text := range plan.MaskTexts(r, hostID, texts...) {
-			failed[i].Error = text
-		}
+	if size > maxPredictions {
+		return errors.New("the answer of the agent is too long")
+	}
+	texts = plan.MaskTexts(r, hostID, texts...)
+	for i, t := range shown {
+		t.Effect, t.Detail, t.Error = model.PlainText(all[i].Effect), texts[2*i], cmp.Or(texts[2*i+1], t.Error)
 	}
 	return nil
 }

@@ -235,12 +235,17 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"GET", at + "/settings/seed/explain", "", 200, 200},
 		{"POST", web1 + "/_preview", `{"template": "${dbpass} ${linked} ${seed}", "application": "db"}`, 200, 200},
 		{"GET", web1 + "/changes/0", "", 200, 200},
+		{"PUT", web1 + "/instance/_separate", "", 403, 200},
+		{"PUT", web1 + "/instance/_reenrol", "", 403, 200},
 	} {
 		for who, want := range map[string]int{"hana": c.hana, "emil": c.hana, "uwe": c.uwe} {
 			if a := s.act(who, c.method, c.path, c.body); a.status != want || who != "uwe" && strings.Contains(a.body, "s3cret") {
 				t.Errorf("%s: %s %s: %d %s, want %d", who, c.method, c.path, a.status, a.body, want)
 			}
 		}
+	}
+	if a := s.act("hana", "POST", web1+"/instance/token", ""); a.status != 403 {
+		t.Errorf("the token of a machine that is to enrol again: %d %s", a.status, a.body)
 	}
 	if a := s.act("hana", "GET", at+"/files/own", ""); a.body != "password=0wn\n" {
 		t.Errorf("a file with a secret of the host: %d %s", a.status, a.body)
