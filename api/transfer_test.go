@@ -164,7 +164,7 @@ func inFile() map[string]string {
 		"organization": "", "environment": "", "host": "", "application": "", "context": "", "setting": "", "platform": "", "distribution": "",
 		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
-		"instance": machine, "compliance": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "machinework": machine,
+		"instance": machine, "compliance": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine,
 		"applied": work, "notapplied": work,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "eventmark": work, "filelink": work,

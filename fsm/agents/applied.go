@@ -23,7 +23,7 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
 	}
 	a := *old
-	a.Catalogs, a.Dismissed = slices.Clone(a.Catalogs), slices.Clone(a.Dismissed)
+	a.Catalogs = slices.Clone(a.Catalogs)
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}
@@ -34,6 +34,9 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 func DeleteApplied(tx *state.Tx, hostID string) {
 	state.Delete[model.AppliedRow](tx, hostID)
 	state.Delete[model.NotAppliedRow](tx, hostID)
+	for _, key := range state.Keys[model.UnlistedDrift](tx, model.UnlistedDriftOf(hostID)) {
+		state.Delete[model.UnlistedDrift](tx, key)
+	}
 }
 
 // recordApplied records what a change that has ended did to the machine. A change that succeeds brings the machine to the description,
@@ -53,6 +56,9 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 				return err
 			}
 		}
+		if err := endRepairedDrift(tx, a, c); err != nil {
+			return err
+		}
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
 		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != ""
 		return compareIfIdle(tx, a)
@@ -65,12 +71,9 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 	for i := range tasks {
 		t := &tasks[i]
 		resources, succeeded = resources || t.Monitor != nil, succeeded && t.Status == model.TaskOK
-		if len(a.Dismissed) > 0 && t.Monitor != nil && t.Status == model.TaskOK {
-			a.Dismissed = without(a.Dismissed, resourceID(t.Collection, t.Resource))
-		}
 	}
 	if resources && succeeded {
-		a.Catalogs = append(without(a.Catalogs, catalog), catalog)
+		a.Catalogs = append(slices.DeleteFunc(a.Catalogs, func(c model.Catalog) bool { return c == catalog }), catalog)
 		return nil
 	}
 	var reached []model.Task
@@ -87,10 +90,6 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 	partial, err := putCatalogs(tx, a.OrgID, reached)
 	a.Catalogs = append(a.Catalogs, partial...)
 	return err
-}
-
-func without[T comparable](list []T, item T) []T {
-	return slices.DeleteFunc(list, func(other T) bool { return other == item })
 }
 
 // CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change ends. Call it after
@@ -142,32 +141,5 @@ func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
 		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
 		return err
-	})
-}
-
-// maxDismissed is how many resources are remembered whose compliance errors were deleted.
-const maxDismissed = 1000
-
-// dismiss deletes compliance errors of a host. That does not repair the machine, so the host is not in sync until the resources are
-// applied, or reported again.
-func dismiss(tx *state.Tx, hostID string, errs ...*model.ComplianceRow) error {
-	for _, c := range errs {
-		state.Delete[model.ComplianceRow](tx, c.Key())
-	}
-	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
-		for _, c := range errs {
-			if c.Resource != "" && len(a.Dismissed) < maxDismissed {
-				a.Dismissed = append(a.Dismissed, c.Resource)
-			}
-		}
-		return nil
-	})
-}
-
-// endDismissal records that the agent has reported a resource again.
-func endDismissal(tx *state.Tx, hostID, resource string) error {
-	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
-		a.Dismissed = without(a.Dismissed, resource)
-		return nil
 	})
 }

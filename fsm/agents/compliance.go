@@ -75,8 +75,10 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 			return nil
 		}
 		row.Since = old.Since
-	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); full || err != nil {
+	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); err != nil {
 		return err
+	} else if full {
+		return setUnlisted(tx, hostID, row.Resource, true)
 	}
 	if old == nil || old.Sync != row.Sync {
 		if err := notify.Drift(tx, o.Origin, row); err != nil {
@@ -111,7 +113,7 @@ func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 	size := len(row.Expected) + len(row.Observed)
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
-		if c.Key() != row.Key() {
+		if c.Name != row.Name || c.Key() != row.Key() {
 			size += len(c.Expected) + len(c.Observed)
 		}
 	}
@@ -148,7 +150,7 @@ func object(raw json.RawMessage) json.RawMessage {
 func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.ComplianceRow) {
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
 		switch {
-		case c.Key() == row.Key():
+		case c.Name == row.Name && c.Key() == row.Key():
 			last = c
 		case c.Resource != "" && c.Resource == row.Resource:
 			last = c
@@ -259,7 +261,7 @@ func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name strin
 	if err != nil {
 		return err
 	}
-	return dismiss(tx, hostID, c)
+	return Dismiss(tx, c)
 }
 
 // DeleteComplianceErrors deletes all compliance errors of a host. Error: NotFound.
@@ -267,5 +269,5 @@ func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
-	return dismiss(tx, hostID, state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID))...)
+	return Dismiss(tx, state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID))...)
 }

@@ -44,13 +44,23 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	return out
 }
 
-// maskOutcome masks the host's secrets in the texts of a result.
-func maskOutcome(r *state.Tx, hostID string, out *StepOutcome) {
-	if out.Error == "" && out.Output == "" {
-		return
+// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have texts.
+func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome {
+	var at []int
+	var texts []string
+	for i, out := range outs {
+		if out.Error != "" || out.Output != "" {
+			at, texts = append(at, i), append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
+		}
 	}
-	masked := plan.MaskTexts(r.Untracked(), hostID, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
-	out.Error, out.Output = masked[0], masked[1]
+	if len(at) == 0 {
+		return outs
+	}
+	outs, texts = slices.Clone(outs), plan.MaskTexts(r.Untracked(), hostID, texts...)
+	for n, i := range at {
+		outs[i].Error, outs[i].Output = texts[2*n], texts[2*n+1]
+	}
+	return outs
 }
 
 // maskCheckError masks the host's secrets in an observed state that says why a resource cannot be checked.

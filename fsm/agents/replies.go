@@ -34,16 +34,19 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 		return finishOrder(tx, o, true)
 	}
 	news := false
-	for _, out := range outs {
+	var unwatched []*model.Task
+	for _, out := range maskOutcomes(tx, c.HostID, outs) {
 		if out.Step < 0 || out.Step >= len(c.Tasks) {
 			continue
 		}
-		maskOutcome(tx, c.HostID, &out)
 		if t := &c.Tasks[out.Step]; recordTask(c, t, out) {
 			news = true
-			deleteUnwatched(tx, c.HostID, t)
+			if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
+				unwatched = append(unwatched, t)
+			}
 		}
 	}
+	deleteUnwatched(tx, c.HostID, unwatched)
 	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
 	if news {
 		if err := PutChange(tx, c); err != nil {
@@ -93,7 +96,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	case t.Error != "":
 	case out.Interrupted:
 		t.Error = model.InterruptedText
-	case out.Skipped && c.Cancelled && !slices.ContainsFunc(c.Tasks[:t.OrderNum], failedItself):
+	case out.Skipped && c.Cancelled && !endsInFailure(c.Tasks[:t.OrderNum]):
 		t.Error = CancelledPrefix + "it had not started"
 	case out.Skipped:
 		t.Error = model.SkippedText
@@ -106,21 +109,27 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 // CancelledPrefix begins the error of a task whose change was cancelled.
 const CancelledPrefix = "cancelled: "
 
-// failedItself reports whether a task failed, and was not only skipped.
-func failedItself(t model.Task) bool {
-	return t.Status == model.TaskError && t.Error != model.SkippedText && !strings.HasPrefix(t.Error, CancelledPrefix)
+// endsInFailure reports whether the last of the tasks failed or was skipped, and not because of a cancellation.
+func endsInFailure(tasks []model.Task) bool {
+	last := len(tasks) - 1
+	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CancelledPrefix)
 }
 
-// deleteUnwatched deletes the compliance error of a resource that the agent no longer watches, since no report would end it.
-func deleteUnwatched(tx *state.Tx, hostID string, t *model.Task) {
-	if t.Status != model.TaskOK || t.Monitor == nil || *t.Monitor {
+// deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would end them. It lists
+// the errors: a read for each of thousands of resources would not fit into the commit.
+func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
+	if len(tasks) == 0 {
 		return
 	}
-	h, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok {
-		return
+	ids, origins := map[string]bool{}, map[model.Origin]bool{}
+	for _, t := range tasks {
+		ids[resourceID(t.Collection, t.Resource)], origins[t.Origin] = true, true
 	}
-	state.Delete[model.ComplianceRow](tx, complianceRow(tx, h, t.Origin).Key())
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+		if ids[c.Resource] || c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}] {
+			state.Delete[model.ComplianceRow](tx, c.Key())
+		}
+	}
 }
 
 func finishOrder(tx *state.Tx, o *model.Order, final bool) error {
@@ -184,11 +193,11 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return nil
 	}
 	mark := o.mark(agentID)
-	deleteOldMarks(tx, mark, 2*limits.Errors)
+	deleteOldMarks(tx, mark, limits.Errors) // one commit has to delete them with the errors, when the agent is revoked
 	if err := state.Put(tx, mark); err != nil {
 		return err
 	}
-	if err := endDismissal(tx, a.HostID, mark.Resource); err != nil {
+	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
 		return err
 	}
 	if o.Compliant {

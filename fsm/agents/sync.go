@@ -225,8 +225,7 @@ func changeIDs() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{1,64}
 
 // applySteps records the reported results of an order's steps, and stores change and order if anything is new.
 func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news bool) (bool, error) {
-	for _, out := range h.Steps {
-		maskOutcome(tx, c.HostID, &out)
+	for _, out := range maskOutcomes(tx, c.HostID, h.Steps) {
 		if out.Step < len(c.Tasks) && recordTask(c, &c.Tasks[out.Step], out) {
 			news = true
 		}

@@ -11,7 +11,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-const dismissedText = "compliance errors were deleted, but their resources were not repaired"
+const unlistedText = "compliance errors were deleted or too many to list, and their resources were not repaired"
+
+func hasUnlistedDrift(r state.Reader, hostID string) bool {
+	return len(state.Keys[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))) > 0
+}
 
 // driftOf returns what the agent of a host has reported: SyncDrifted, SyncUnchecked or "", and the reasons in words.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
@@ -28,8 +32,8 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	}
 	add(model.SyncDrifted, "has drifted", "have drifted")
 	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
-	if a, ok := state.Get[model.AppliedRow](r, hostID); ok && len(a.Dismissed) > 0 {
-		return cmp.Or(sync, model.SyncDrifted), append(reasons, dismissedText)
+	if hasUnlistedDrift(r, hostID) {
+		return cmp.Or(sync, model.SyncDrifted), append(reasons, unlistedText)
 	}
 	return sync, reasons
 }
@@ -65,8 +69,8 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	if !ok {
 		applied = &model.AppliedRow{OrgID: h.OrgID, HostID: h.ID}
 	}
-	if len(applied.Dismissed) > 0 {
-		out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncDrifted, Message: dismissedText, Command: rebuild})
+	if hasUnlistedDrift(r, h.ID) {
+		out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncDrifted, Message: unlistedText, Command: rebuild})
 	}
 	var behind []model.SyncResource
 	visible := true

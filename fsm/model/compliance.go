@@ -1,6 +1,8 @@
 package model
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"time"
 )
@@ -39,13 +41,15 @@ type ComplianceRow struct {
 // Table names the table of compliance errors.
 func (*ComplianceRow) Table() string { return "compliance" }
 
-// Key is made of the host's id, the application's id or name, the collection word and the resource's name.
+// Key is made of the host's id and a digest of the application's id or name, the collection word and the resource's name. It is short
+// whatever the name is, since one commit has to delete all errors of a host.
 func (c *ComplianceRow) Key() string {
 	app := c.AppID
 	if app == "" {
 		app = "=" + c.Application
 	}
-	return c.HostID + "/" + app + "/" + c.Type + "/" + c.Name
+	sum := sha256.Sum256([]byte(app + "/" + c.Type + "/" + c.Name))
+	return c.HostID + "/" + hex.EncodeToString(sum[:8])
 }
 
 // Ranges returns the errors of the host.

@@ -2,6 +2,7 @@ package model
 
 import (
 	"encoding/json"
+	"strconv"
 	"strings"
 )
 
@@ -44,8 +45,6 @@ type AppliedRow struct {
 	Catalogs []Catalog `json:"catalogs,omitempty"`
 	// Compare says that the catalogs are to be compared with the description once the host has no open change.
 	Compare bool `json:"compare,omitempty"`
-	// Dismissed lists the drifted resources whose compliance errors were deleted, as in AlertMark.
-	Dismissed []string `json:"dismissed,omitempty"`
 	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they change.
 	Secrets string `json:"secrets,omitempty"`
 }
@@ -80,6 +79,29 @@ func (*NotAppliedRow) Ranges() []string { return nil }
 
 // Parent returns the host.
 func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
+
+// UnlistedDrift is a part of the set of a host's drifted resources that have no compliance error: it was deleted, or the host had too many.
+// The set is split, so that an alert rewrites little of it.
+type UnlistedDrift struct {
+	HostID string `json:"hostId"`
+	Part   int    `json:"part"`
+	Hashes []byte `json:"hashes"` // of the resources, all of one length
+}
+
+// Table names the table.
+func (*UnlistedDrift) Table() string { return "unlisted" }
+
+// Key is made of the host's id and the number of the part.
+func (u *UnlistedDrift) Key() string { return u.HostID + "/" + strconv.Itoa(u.Part) }
+
+// Ranges returns the parts of the host.
+func (u *UnlistedDrift) Ranges() []string { return []string{UnlistedDriftOf(u.HostID)} }
+
+// Parent returns the host.
+func (u *UnlistedDrift) Parent() (table, key string) { return "host", u.HostID }
+
+// UnlistedDriftOf returns the range of a host's unlisted drift.
+func UnlistedDriftOf(hostID string) string { return "host/" + hostID }
 
 // EventNote is what an event says about a host that is not in sync, as of the time of the event.
 type EventNote struct {

@@ -287,7 +287,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 		report(`{"present":true}`, `{"present":false}`)
 		w.expect("ERROR DRIFTED; /etc/a: missing")
 		w.do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, w.org, w.h) })
-		w.expect("READY DRIFTED; compliance errors were deleted, but their resources were not repaired")
+		w.expect("READY DRIFTED; compliance errors were deleted or too many to list, and their resources were not repaired")
 		end()
 		w.expect(inSync)
 	}

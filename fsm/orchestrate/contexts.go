@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"encoding/json"
 
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
@@ -137,8 +138,11 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)
 	return withLinkHandlers(tx, owner, nil, func() error {
 		for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-			if c.AppID == ctx.AppID {
-				state.Delete[model.ComplianceRow](tx, c.Key())
+			if c.AppID != ctx.AppID {
+				continue
+			}
+			if err := agents.Dismiss(tx, c); err != nil { // another application may share the resource
+				return err
 			}
 		}
 		deleteRow(tx, ctx)

@@ -56,6 +56,7 @@ func Tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),
 		internal(inClear, state.TableOptions[model.AgentSync]{}),
 		internal(inClear, state.TableOptions[model.AlertMark]{}),
+		internal(inClear, state.TableOptions[model.UnlistedDrift]{}),
 		internal(inClear, state.TableOptions[model.ChangeCounter]{}),
 		internal(inClear, state.TableOptions[model.Order]{}),
 		internal(inClear, state.TableOptions[model.RequestRow]{}),

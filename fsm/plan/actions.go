@@ -65,6 +65,7 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	d := Draft{Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")", Contents: map[int][]byte{}, Retries: old.ID}
 	now := map[int]int{} // new orderNum by old
+	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
 	for i := range old.Tasks {
 		t := old.Tasks[i]
@@ -76,7 +77,7 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		}
 		again := resetTask(t, len(d.Tasks))
 		now[i] = again.OrderNum
-		content, secrets, hasContent := replan(r, h, &again)
+		content, secrets, hasContent := replan(r, h, &again, renderers)
 		d.Secrets = model.AddOwners(d.Secrets, secrets)
 		written := false
 		again.Restart = nil
@@ -118,8 +119,8 @@ func restartOf(t model.Task, num int) model.Task {
 }
 
 // replan updates a task to what its application declares now: the content of a file, and the error if planning failed. A task
-// whose resource is no longer declared stays as it was.
-func replan(r state.Reader, h *model.HostRow, t *model.Task) ([]byte, []model.Owner, bool) {
+// whose resource is no longer declared stays as it was. renderers keeps one for each context, so that its settings are resolved once.
+func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[string]*Renderer) ([]byte, []model.Owner, bool) {
 	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
 		return nil, nil, false
 	}
@@ -134,7 +135,9 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task) ([]byte, []model.Ow
 		return nil, nil, false
 	}
 	p := newPlanner(r, ctx)
+	p.data = renderers[ctx.ID]
 	p.apply(res)
+	renderers[ctx.ID] = p.data
 	if res.Ref().Key != t.Resource {
 		return nil, nil, false
 	}

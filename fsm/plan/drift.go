@@ -119,10 +119,13 @@ func driftValue(v any) string {
 
 // drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported nothing.
 func (o *HostPlan) drift(t *model.Task) string {
-	for _, c := range state.List[model.ComplianceRow](o.Before, model.ComplianceOf(o.Host.ID)) {
-		if c.Type == t.Origin.Type && c.Name == t.Origin.Name && lookup.ApplicationName(o.Before, c.AppID) == t.Origin.Application {
-			return strings.Join(Differences(c), ", ")
-		}
+	app, err := lookup.ByName[model.ApplicationRow](o.Before, o.Host.OrgID, t.Origin.Application)
+	if err != nil {
+		return ""
+	}
+	row := model.ComplianceRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
+	if c, ok := state.Get[model.ComplianceRow](o.Before, row.Key()); ok {
+		return strings.Join(Differences(c), ", ")
 	}
 	return ""
 }

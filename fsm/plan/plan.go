@@ -119,13 +119,33 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	}
 	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	p.removeLeftovers()
+	services := map[string]*model.Service{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if p.setContext(ctx) {
 			p.applyAll()
+			p.restartShared(services)
 		}
 	}
 	p.draft.Description = "Apply the whole expected state"
 	return p.draft
+}
+
+// restartShared repeats the tasks of the services that an earlier application declares too, so that they also restart for the files of
+// this one. first has the services as they were first declared, and gets the new ones.
+func (p *planner) restartShared(first map[string]*model.Service) {
+	for i := range p.app.Document.Services {
+		own := serviceOn(p.ctx, &p.app.Document.Services[i])
+		s, shared := first[own.Name]
+		if !shared {
+			first[own.Name] = own
+		} else if len(p.files) > 0 && mayRun(s) {
+			title, want := s.Apply()
+			t := p.task(s.Ref(), VerbApply, title)
+			t.Restart = slices.Clone(p.files)
+			delete(p.done, doneKey(&t))
+			p.want(t, want)
+		}
+	}
 }
 
 // ContextsByPosition lists the applications of a host in order of installation.
