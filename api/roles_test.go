@@ -118,6 +118,8 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			switch {
 			case m.group == model.GroupNoAccess:
 				want = "hidden"
+			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
+				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
 			}
