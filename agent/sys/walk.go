@@ -168,6 +168,23 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	return string(buf[:n]), true, nil
 }
 
+// CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to a directory, or replace one above it. Of a missing
+// directory it checks the part that exists. Use it before another program follows the path.
+func (m *Machine) CheckProtected(dir string) error {
+	w, err := m.newWalk()
+	if err != nil {
+		return err
+	}
+	defer w.close()
+	if _, err := w.follow(dir, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if w.exposed || w.at().mode&0o022 != 0 {
+		return fmt.Errorf("%w: others than root can write to %s or a directory above it", ErrUnsafePath, w.at().name)
+	}
+	return nil
+}
+
 // atDir calls do with a directory, whose descriptor can only be used to name what is in it.
 func (m *Machine) atDir(name string, do func(dir directory) error) error {
 	w, err := m.newWalk()

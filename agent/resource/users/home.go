@@ -3,6 +3,7 @@ package users
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -19,12 +20,10 @@ func (p plan) managesHome() bool {
 	return !p.System
 }
 
-// checkHome refuses a home that a user has redirected, since useradd and usermod follow all links.
+// checkHome refuses a home that a user could redirect, since useradd and usermod follow all links.
 func (c *Collection) checkHome(home string) error {
-	if _, err := c.sys.Lstat(home + "/."); errors.Is(err, sys.ErrUnsafePath) {
-		if i, lstatErr := c.sys.Lstat(home); lstatErr != nil || !i.Type.IsDir() {
-			return err
-		}
+	if err := c.sys.CheckProtected(path.Dir(home)); err != nil {
+		return fmt.Errorf("the home %s is not created or moved: %w; set createHome to false and declare the directory", home, err)
 	}
 	return nil
 }
@@ -32,16 +31,19 @@ func (c *Collection) checkHome(home string) error {
 // changeHome runs usermod, which sets another home. The old directory is moved there. If it does not exist, or is not only this
 // account's, a new one is created. A directory that already exists at the new place is used as it is.
 func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
-	if err := c.checkHome(home); err != nil {
-		return err
-	}
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
 			return err
 		}
 		return c.tool(ctx, nil, append(usermod, "--", id)...)
 	}
+	if err := c.checkHome(home); err != nil {
+		return err
+	}
 	move, err := c.ownsHome(old, home)
+	if err == nil && move {
+		err = c.checkHome(old.Home)
+	}
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ type System interface {
 	LookupGroup(ctx context.Context, name string) (sys.Group, bool, error)
 	PasswordHash(name string) (string, error)
 	Lstat(name string) (sys.Info, error)
+	CheckProtected(dir string) error
 	MkdirAll(name string) error
 	LockAccounts(ctx context.Context) (func(), error)
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)

@@ -36,6 +36,8 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		app := r.create(`{"name":"home","users":[{"name":"worker","home":"/home/eve/homes/worker"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path")
 		r.sh("test ! -e /etc/worker")
+		app = r.create(`{"name":"race","users":[{"name":"racer","home":"/home/eve/later/racer"}]}`) // the link could come after the check
+		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path", "createHome")
 	})
 }
 
