@@ -31,7 +31,7 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			check := w.unchanged(r.Name)
+			index := w.db.Local().Index()
 			a := w.send(r.Method, path+"?dry_run=true", string(body))
 			statuses[a.Code]++
 			mutants++
@@ -44,7 +44,9 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 			case a.Code == http.StatusBadRequest && len(text) > 4096:
 				t.Errorf("%s %s with %s: an error of %d bytes: %.300s", r.Method, path, m.what, len(text), text)
 			}
-			check()
+			if now := w.db.Local().Index(); now != index+w.auditedReads(a) {
+				t.Errorf("%s with %s moved the state from %d to %d", r.Name, m.what, index, now)
+			}
 		}
 	}
 	t.Logf("%d documents, answers by status: %v", mutants, statuses)

@@ -87,11 +87,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			a := answers[0]
 			tries += len(answers)
 			for _, a := range answers {
-				for _, rec := range recordsOf(t, w.db.Local(), a.Header().Get(spec.HeaderRequestID)) {
-					if readsMachineFile(rec) { // one commit each
-						index++
-					}
-				}
+				index += w.auditedReads(a)
 				if hasSecret := strings.Contains(a.Body.String(), "s3cret"); hasSecret && slices.Contains(mayWork()[m.group], "copy") {
 					shown++
 				} else if hasSecret {
@@ -142,6 +138,19 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 		t.Error("no answer had a secret, so the test checks nothing")
 	}
 	t.Logf("%d requests of %d members, %d answers with a secret that the caller may see", tries, len(members), shown)
+}
+
+// auditedReads returns how many files of machines a request has read. The audit record of each is a commit, also in a dry run.
+func (w *hostileSite) auditedReads(a *httptest.ResponseRecorder) (n uint64) {
+	if a.Code != http.StatusOK {
+		return 0
+	}
+	for _, rec := range recordsOf(w.t, w.db.Local(), a.Header().Get(spec.HeaderRequestID)) {
+		if readsMachineFile(rec) {
+			n++
+		}
+	}
+	return n
 }
 
 // hideSecrets stores a secret in every possible setting, and in rendered files. What contains "0rgonly" is, or depends on, a secret of the
