@@ -21,7 +21,7 @@ import (
 // scripts is the number of scripts that a change writes and runs.
 const scripts = 10
 
-// trials is how often each process is killed.
+// trials is how often each process is killed at least.
 const trials = 20
 
 // killApplication returns an application with scripts that each append a line to a file, and a handler that
@@ -92,7 +92,8 @@ func TestKill(t *testing.T) {
 	interrupted := 0
 	for _, v := range victims {
 		r.killedMidChange = 0
-		for i := range trials {
+		// On a busy machine, many kills come after the end of the change.
+		for i := 0; i < trials || r.killedMidChange < trials/2 && i < 10*trials; i++ {
 			began := time.Now()
 			n := r.runTrial(v.name, i, v.find)
 			t.Logf("%s, trial %d: %.1f s, %d interrupted", v.name, i, time.Since(began).Seconds(), n)
@@ -101,12 +102,12 @@ func TestKill(t *testing.T) {
 				t.Errorf("%s, trial %d: a step was interrupted although the agent lived", v.name, i)
 			}
 		}
-		t.Logf("%s: %d of %d kills happened before the change was done", v.name, r.killedMidChange, trials)
+		t.Logf("%s: %d kills happened before the change was done", v.name, r.killedMidChange)
 		if r.killedMidChange < trials/2 {
 			t.Errorf("%s: too few kills happened during a change for a meaningful test", v.name)
 		}
 	}
-	t.Logf("%d trials, %d steps interrupted, %d lines written", len(victims)*trials, interrupted, r.round*scripts)
+	t.Logf("%d trials, %d steps interrupted, %d lines written", r.round, interrupted, r.round*scripts)
 }
 
 // runTrial changes the setting, kills a process at a random moment and checks the result. It returns the number
