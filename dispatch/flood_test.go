@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
@@ -41,13 +39,9 @@ func (s *diskStore) Update(ctx context.Context, fn func(tx *state.Tx) error) err
 	return s.Store.Update(ctx, fn)
 }
 
-// flood publishes messages of an agent on several connections, as fast as the rate and the broker allow, until the test ends.
-func (a *FakeAgent) flood(topic bus.Topic, perSecond rate.Limit, next func() []byte) (sent *atomic.Int64) {
-	pace := rate.NewLimiter(perSecond, 1)
-	return a.floodAs(bus.AgentUser(a.id), a.key, bus.ExchangeAgents, bus.RoutingKey(a.id, topic), func() []byte {
-		_ = pace.Wait(a.r.ctx) // fails only when the test ends
-		return next()
-	})
+// flood publishes messages of an agent on several connections, as fast as the broker takes them, until the test ends.
+func (a *FakeAgent) flood(topic bus.Topic, next func() []byte) (sent *atomic.Int64) {
+	return a.floodAs(bus.AgentUser(a.id), a.key, bus.ExchangeAgents, bus.RoutingKey(a.id, topic), next)
 }
 
 func (a *FakeAgent) floodAs(user string, key ed25519.PrivateKey, exchange, routingKey string, next func() []byte) (sent *atomic.Int64) {
@@ -79,9 +73,9 @@ func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 // TestFloodingAgentDelaysNoOther uses a broker that slows the agents down, and one that does not, like RabbitMQ.
 func TestFloodingAgentDelaysNoOther(t *testing.T) {
 	ofHub := limits.Default()
-	t.Run("hub", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub), rate.Inf) })
+	t.Run("hub", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
-	t.Run("hub without limits", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub), rate.Inf) })
+	t.Run("hub without limits", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
 }
 
 func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
@@ -95,12 +89,31 @@ func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
 	r.brokers = func() []dispatch.Hub {
 		return []dispatch.Hub{{Name: "broker", Config: bus.Config{URLs: []string{b.URL}}}}
 	}
-	// A flood that is faster than RabbitMQ delivers fills the shared queue, and does delay others: see docs/rabbitmq.md.
-	testFlood(t, r, rate.Limit(4*limits.Default().MessagesPerSecond))
+	checkDivertedAgentIsHeard(r)
+	testFlood(t, r)
+}
+
+// checkDivertedAgentIsHeard lets an agent exceed its limit once. Its later heartbeats must still arrive.
+func checkDivertedAgentIsHeard(r *rig) {
+	r.newTerm()
+	a, started := r.newAgent(), time.Now()
+	a.enrol(r.newToken(1), "loud")
+	session, _ := a.connect()
+	for i := range 3 {
+		for range 20 {
+			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "excess", Started: started})
+		}
+		version := fmt.Sprint(i)
+		r.eventually("version "+version, func() bool {
+			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: version, Started: started})
+			p, _ := state.Get[model.Presence](r.db.Local(), a.id)
+			return p.Version == version
+		})
+	}
 }
 
 // testFlood floods the leader in each way that an agent has, while another agent carries out changes.
-func testFlood(t *testing.T, r *rig, perSecond rate.Limit) {
+func testFlood(t *testing.T, r *rig) {
 	disk := &diskStore{Store: nodeStore{r.db}}
 	r.store, r.heartbeat = disk, 2*time.Second
 	r.newTerm()
@@ -117,18 +130,18 @@ func testFlood(t *testing.T, r *rig, perSecond rate.Limit) {
 	r.eventually("the reply is recorded", func() bool { return r.getChange(change).Done })
 
 	signed := bad.sign(wire.KindResult, reply)
-	replies := bad.flood(bus.TopicReply, perSecond, func() []byte { return signed })
+	replies := bad.flood(bus.TopicReply, func() []byte { return signed })
 	other := r.newAgent() // another one with thousands of alerts
 	other.enrol(r.newToken(1), "other")
 	var sequence atomic.Uint64
-	alerts := other.flood(bus.TopicAlert, perSecond, func() []byte {
+	alerts := other.flood(bus.TopicAlert, func() []byte {
 		n := sequence.Add(1)
 		return other.sign(wire.KindAlert, wire.Alert{Origin: wire.Origin{Application: "web", Type: "files", Name: "conf"}, Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
 	})
 	beat := r.newAgent()
 	beat.enrol(r.newToken(1), "beat")
 	presence := beat.sign(wire.KindPresence, wire.Presence{Agent: beat.id, Version: "1", Started: time.Now()})
-	beats := beat.flood(bus.TopicPresence, perSecond, func() []byte { return presence })
+	beats := beat.flood(bus.TopicPresence, func() []byte { return presence })
 	r.eventually("the floods have begun", func() bool { return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900 })
 
 	session, orders = good.connect()

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -26,6 +27,9 @@ type link struct {
 	name      string
 	session   *bus.Session
 	slowUntil atomic.Int64 // Unix nanoseconds; until then the hub counts as hanging
+
+	diverted   sync.Map       // routing keys that have a queue of their own
+	diversions errgroup.Group // their consumers
 }
 
 // publishTimeout limits one publish with its confirm. After a time-out the hub counts as hanging for as long, and
@@ -116,21 +120,23 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 // consume handles the agents' messages from one hub. Each is acknowledged after its effect is committed. The queues are independent:
 // an agent with many replies must not delay the heartbeats of others. Nothing here waits for one sender.
 func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) error {
+	l.diversions.SetLimit(maxDiverted)
+	defer func() { _ = l.diversions.Wait() }() // they return no errors
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.probe(ctx, l) })
 	for _, q := range []struct {
 		name string
-		take func(ctx context.Context, m bus.Delivery)
+		take func(ctx context.Context, m bus.Delivery) (withinLimit bool)
 	}{
-		{bus.QueueReplies, func(ctx context.Context, m bus.Delivery) {
+		{bus.QueueReplies, func(ctx context.Context, m bus.Delivery) bool {
 			from := d.senderOf(m)
-			d.record(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
+			return d.record(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
 		}},
-		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) { d.takePresence(ctx, log, l, m) }},
-		{bus.QueueEnrolments, func(ctx context.Context, m bus.Delivery) {
+		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) bool { return d.takePresence(ctx, log, l, m) }},
+		{bus.QueueEnrolments, func(ctx context.Context, m bus.Delivery) bool {
 			// Machines with the same token need not wait for each other, but must not take all turns of their organization.
 			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%enrolmentsAtOnce)
-			d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnrol(ctx, l, m.Body) })
+			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnrol(ctx, l, m.Body) })
 		}},
 	} {
 		group.Go(func() error {
@@ -139,7 +145,9 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 				return fmt.Errorf("consume %s: %w", q.name, err)
 			}
 			for m := range deliveries {
-				q.take(ctx, m)
+				if !q.take(ctx, m) {
+					d.divert(ctx, l, m, q.take)
+				}
 			}
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -176,14 +184,16 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 
 // record queues the work on a message and settles the message afterwards. If its sender sends too much, the message is dropped: the
 // sender repeats what has no receipt or answer.
-func (d *Dispatcher) record(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error) {
+func (d *Dispatcher) record(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error) (withinLimit bool) {
 	if d.messages.Take(from.id, 1) > 0 || d.bytes.Take(from.id, len(m.Body)) > 0 {
 		d.dropExcess(ctx, log, m, from)
-		return
+		return false
 	}
 	if !d.work.add(ctx, from, key, len(m.Body), func(done func()) { d.settle(ctx, log, m, work(), done) }) {
 		d.dropExcess(ctx, log, m, from)
+		return false
 	}
+	return true
 }
 
 // dropExcess drops a message of a sender that sends too much. The log and the host's log get one line in a while.
@@ -196,11 +206,11 @@ func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Del
 }
 
 // takePresence handles a heartbeat. Those above the limit are dropped before their signature is checked.
-func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) {
+func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) (withinLimit bool) {
 	from := d.senderOf(m)
 	if d.heartbeats.Take(from.id, 1) > 0 {
 		d.dropExcess(ctx, log, m, from)
-		return
+		return false
 	}
 	settled := func() {}
 	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
@@ -208,6 +218,7 @@ func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link
 	if !later {
 		d.settle(ctx, log, m, err, settled)
 	}
+	return true
 }
 
 // requeueDelay is the pause before a message is requeued, so that it is not redelivered in a tight loop.

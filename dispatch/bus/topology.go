@@ -117,15 +117,19 @@ func validID(s string) bool {
 // the start of each session, since an embedded hub loses them when it restarts.
 func Declare(ctx context.Context, s *Session) error {
 	err := s.call(ctx, func(ch *amqp.Channel) error {
+		shared, args := ExchangeAgents, map[string]amqp.Table{}
+		if s.CanDivert() {
+			shared, args[ExchangeAgents] = exchangeShared, amqp.Table{"alternate-exchange": exchangeShared}
+		}
 		for _, e := range []struct{ name, kind string }{
 			{ExchangeOrders, amqp.ExchangeDirect}, {ExchangeBroadcast, amqp.ExchangeTopic},
-			{ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnrol, amqp.ExchangeDirect},
+			{shared, amqp.ExchangeTopic}, {ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnrol, amqp.ExchangeDirect},
 		} {
-			if err := ch.ExchangeDeclare(e.name, e.kind, true, false, false, false, nil); err != nil {
+			if err := ch.ExchangeDeclare(e.name, e.kind, true, false, false, false, args[e.name]); err != nil {
 				return fmt.Errorf("exchange %s: %w", e.name, err)
 			}
 		}
-		for _, q := range sharedQueues() {
+		for _, q := range sharedQueues(shared) {
 			if err := q.declare(ch); err != nil {
 				return err
 			}
@@ -164,12 +168,12 @@ func bounded(length int, ttl time.Duration) amqp.Table {
 	return amqp.Table{"x-max-length": int64(length), "x-overflow": "drop-head", "x-message-ttl": ttl.Milliseconds()}
 }
 
-func sharedQueues() []queueSpec {
+func sharedQueues(fromAgents string) []queueSpec {
 	return []queueSpec{
-		{name: QueueReplies, exchange: ExchangeAgents,
+		{name: QueueReplies, exchange: fromAgents,
 			args: amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(repliesQueueLength)},
 			keys: []string{RoutingKey("*", TopicReply), RoutingKey("*", TopicAlert), RoutingKey("*", TopicFact)}},
-		{name: QueuePresence, transient: true, exchange: ExchangeAgents,
+		{name: QueuePresence, transient: true, exchange: fromAgents,
 			args: bounded(presenceLength, presenceTTL), keys: []string{RoutingKey("*", TopicPresence)}},
 		{name: QueueEnrolments, exchange: ExchangeEnrol,
 			args: bounded(enrolmentsLength, enrolmentsTTL), keys: []string{KeyEnrol}},
