@@ -69,7 +69,9 @@ func TestPublishedClientFolders(t *testing.T) {
 	sameFolders(t, theirs, filepath.Join(c.home, "again"))
 	// Theirs into the server by ours: as a copy, and over what was changed since.
 	n.do(password, "import", theirs, "-O", "copy")
-	same(theirs, "copy")
+	if out, _, _ := muster(t, n.as(password, "diff", theirs, "-O", "copy")...); strings.Join(strings.Fields(out), " ") != "~ job night enabled: false -> true" {
+		t.Errorf("the copy must differ only by its paused job: %s", out)
+	}
 	c.play(once([][2]string{
 		{`hosts|applications|render-file|copy|Dev|web 1|web|site.conf`, "listen 81 of web 1;\n"},
 		{`environments|settings|update|copy|Dev|port|-j|{"key": "port", "value": "99"}`, " Value: 99\n"},
@@ -90,7 +92,7 @@ func TestPublishedClientFolders(t *testing.T) {
 
 // ownFields returns the fields that differ between servers or over time, or that only Muster has.
 func ownFields() []string {
-	return []string{"uuid", "version", "access", "nextRun", "lastRun", "state"}
+	return []string{"uuid", "version", "access", "nextRun", "lastRun", "state", "sync"}
 }
 
 // sameFolders checks that all files of one folder exist in another with the same content. The other may have more files.
