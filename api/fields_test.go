@@ -24,7 +24,7 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		doc := w.document(r, path)
 		for j, m := range mutated(doc, "") {
-			if (i+j)%4 != 0 || underRace && (i+j)%32 != 0 { // all 19,000 take 10 s
+			if (i+j)%4 != 0 || testing.Short() && (i+j)%32 != 0 { // all 19,000 take 10 s
 				continue
 			}
 			body, err := json.Marshal(m.doc)

@@ -183,7 +183,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range kinds[takes(r)] {
-			if underRace && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
+			if testing.Short() && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
 				continue
 			}
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
@@ -201,7 +201,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 		check()
 	}
 	for kind := range kinds {
-		if sent[kind] == 0 && !underRace {
+		if sent[kind] == 0 && !testing.Short() {
 			t.Errorf("no route takes a %s: then there is something wrong here", kind)
 		}
 	}
@@ -219,7 +219,7 @@ func (w *hostileSite) names(t *testing.T) {
 		check := w.unchanged(r.Name)
 		for j, name := range []string{"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000), strings.Repeat("/", 10_000), strings.Repeat("n", 300), "a\nb", " "} {
 			for k, place := range keys {
-				if (i+j+k)%3 != 0 || underRace && (i+j+k)%9 != 0 { // each route gets a third of the names
+				if (i+j+k)%3 != 0 || testing.Short() && (i+j+k)%9 != 0 { // each route gets a third of the names
 					continue
 				}
 				if _, common := commonNames()[place]; common && place != "flavor" {
@@ -268,7 +268,7 @@ func (w *hostileSite) queries(t *testing.T) {
 		}
 		check := w.unchanged(r.Name)
 		for j, q := range queries {
-			if (underRace || j == 0) && (i+j)%8 != 0 {
+			if (testing.Short() || j == 0) && (i+j)%8 != 0 {
 				continue
 			}
 			tried++
@@ -284,7 +284,7 @@ func (w *hostileSite) queries(t *testing.T) {
 			check()
 		}
 	}
-	if !underRace && tried < 2000 {
+	if !testing.Short() && tried < 2000 {
 		t.Errorf("only %d requests were tried", tried)
 	}
 }
@@ -320,7 +320,7 @@ func (w *hostileSite) texts(t *testing.T) {
 			{"{" + strings.ReplaceAll(naming("N"), `"N"`, "18446744073709551617") + "}", ""},
 			{"{" + strings.ReplaceAll(naming("N"), `"N"`, `{"x": 1}`) + "}", ""},
 		} {
-			if underRace && (i+j)%8 != 0 {
+			if testing.Short() && (i+j)%8 != 0 {
 				continue
 			}
 			a := w.send(r.Method, path, c.body)

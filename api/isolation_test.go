@@ -196,7 +196,7 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 				known++
 				continue
 			}
-			if underRace && (i+j)%8 != 0 { // the run without the race detector tries all
+			if testing.Short() && (i+j)%8 != 0 { // the run without -short tries all
 				tried++
 				continue
 			}

@@ -79,7 +79,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			continue
 		}
 		for j, m := range members {
-			if underRace && (i+j)%8 != 0 {
+			if testing.Short() && (i+j)%8 != 0 {
 				continue
 			}
 			index := w.db.Local().Index()
@@ -134,7 +134,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			}
 		}
 	}
-	if shown == 0 || shownOfOrg < 10 && !underRace || shownOfOrg == 0 {
+	if shown == 0 || shownOfOrg < 10 && !testing.Short() || shownOfOrg == 0 {
 		t.Error("no answer had a secret, so the test checks nothing")
 	}
 	t.Logf("%d requests of %d members, %d answers with a secret that the caller may see", tries, len(members), shown)
