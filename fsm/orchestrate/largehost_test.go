@@ -52,7 +52,7 @@ const unlisted = "READY DRIFTED; compliance errors were deleted or too many to l
 
 func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes seconds")
+		t.Skip("-short: takes seconds")
 	}
 	w := newSynced(t)
 	var files []string
@@ -74,7 +74,7 @@ func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 
 func TestAgentThatFloodsWithDriftCanBeRevoked(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes seconds")
+		t.Skip("-short: takes seconds")
 	}
 	w := newSynced(t)
 	for i := range 2 * alertLimits.Errors {
