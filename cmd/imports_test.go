@@ -87,9 +87,9 @@ func TestImportTable(t *testing.T) {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
 			}
-			may := append(slices.Clone(r.may), "internal/aptsource", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
-			may = append(may, "internal/filetree")                                                                       // imports only the model
-			if strings.HasSuffix(p, "test") {                                                                            // what tests are made with may ask for ports
+			may := append(slices.Clone(r.may), "internal/aptsource", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
+			may = append(may, "internal/filetree")                                                                                          // imports only the model
+			if strings.HasSuffix(p, "test") {                                                                                               // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}
 			for _, d := range deps(t, p) {

@@ -7,9 +7,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 	"time"
-
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Driver makes machines on platforms of one class. Its methods may be called at the same time for different machines, and are
@@ -21,8 +20,9 @@ import (
 type Driver interface {
 	// Describe tells what the driver is. It does not fail and asks nobody.
 	Describe() Description
-	// Create makes the machine of the key, or finds the one that an earlier call made, and answers without waiting until it
-	// runs. A key that was destroyed is refused for good, where the driver can tell: that call is a late one.
+	// Create does the next step towards the machine of the key, which it finds by looking at the platform. It is called
+	// again while it returns Preparing: at once if Step or Progress changed, else after a pause or an event. It returns
+	// within seconds, unless it reports progress. It refuses a key that was destroyed with a final error, where it can tell.
 	Create(ctx context.Context, c Call, s Spec) (Machine, error)
 	// Status tells of the machine as it is now; one that is not there is State Gone, and no error.
 	Status(ctx context.Context, c Call) (Machine, error)
@@ -33,8 +33,11 @@ type Driver interface {
 // Description is what a driver is.
 type Description struct {
 	Name, Text string // for people
-	// EnrolWithin is how long a machine may take, from the request to the enrolment of its agent; 0: as long as it likes.
-	EnrolWithin time.Duration
+	// Connection is the key of the setting that says where the platform is; "" if there is none.
+	Connection string
+	// EnrolWithin is how long a machine may take until its agent enrols; 0: no limit. InstallWithin replaces it, unless it
+	// is 0, for distributions without the setting "image". The setting "provision.timeout" replaces both.
+	EnrolWithin, InstallWithin time.Duration
 	// StopWithin is how long an orderly shutdown may take until it counts as failed; 0: as long as it likes.
 	StopWithin time.Duration
 }
@@ -43,7 +46,7 @@ type Description struct {
 type Call struct {
 	// Key is the instance's id: one machine, for ever. It is the idempotency key of Create.
 	Key string
-	// Handle is what the driver called the machine in its answer to Create; "" before that is known.
+	// Handle is what the driver called the machine in its answer to Check or Create; "" before that is known.
 	Handle string
 	// Epoch and Term are those of the leader that calls: a driver that can tell refuses calls below the highest it has seen.
 	Epoch, Term uint64
@@ -51,17 +54,72 @@ type Call struct {
 	Settings map[string]json.RawMessage
 	// Properties are those of the instance, for machines that the driver did not make.
 	Properties map[string]string
+	// Owner is written on every object that the call creates.
+	Owner Owner
+	// Reach limits where the settings may lead the driver.
+	Reach Reach
+	// OnProgress receives what Report is given; it may be nil.
+	OnProgress func(step Step, text string)
 }
+
+// Report says during a call that a step begins or advances, for the timeline. It is cheap, and renews the call's time limit.
+func (c Call) Report(step Step, text string) {
+	if c.OnProgress != nil {
+		c.OnProgress(step, text)
+	}
+}
+
+// Owner holds the ids of those to whom an object belongs. Before a driver changes a machine, it compares key and
+// Organization, but not Cluster: a backup may be restored into another cluster.
+type Owner struct{ Cluster, Organization string }
+
+// Step names a step of Create in the timeline. A driver may have others.
+type Step string
+
+// The usual steps.
+const (
+	StepImage   Step = "image"
+	StepDisk    Step = "disk"
+	StepSeed    Step = "seed"
+	StepDefine  Step = "define"
+	StepStart   Step = "start"
+	StepInstall Step = "install"
+)
+
+// InstallerReport is what the installer on a machine has reported last; "" before its first report.
+type InstallerReport string
+
+// The reports of an installer.
+const (
+	InstallerStarted InstallerReport = "started"
+	InstallerDone    InstallerReport = "done"
+	InstallerFailed  InstallerReport = "failed"
+)
 
 // Spec is what a machine is to become.
 type Spec struct {
 	Organization, Environment, Host string
+	HostID                          string
 	// Token is the text of the enrolment token of the machine's agent. It is a secret, good once, for this machine alone.
 	Token string
 	// Distribution is the operating system; nil when the host has none.
 	Distribution *Distribution
-	// Render gives a file of the platform or of the distribution, rendered for the host.
-	Render func(of FileOf, name string) ([]byte, error)
+	// Bus holds the addresses of the bus, as machines reach it.
+	Bus []string
+	// Packages and Services are the names that the host's applications list.
+	Packages, Services []string
+	// URLs holds the addresses of the distribution's rendered files, by name, and ReportURL the one to which an installer
+	// reports. They are secrets, and valid until the agent enrols.
+	URLs      map[string]string
+	ReportURL string
+	Installer InstallerReport
+	// Retries counts how often the job was started again after it had failed.
+	Retries int
+	// PlatformFiles holds the names of the platform's files, for Render.
+	PlatformFiles []string
+	// Render renders a file of the platform or of the distribution for the host. vars adds variables that only the driver
+	// knows, such as _mode. For a file that the platform lacks it renders the one of the driver's Defaults.
+	Render func(ctx context.Context, of FileOf, name string, vars map[string]any) ([]byte, error)
 }
 
 // FileOf says whose file is rendered.
@@ -76,7 +134,7 @@ const (
 // Distribution is an operating system as a driver needs it.
 type Distribution struct {
 	Name     string
-	Settings map[string]json.RawMessage // that hold for the host
+	Settings map[string]json.RawMessage // that hold for the host, rendered
 	Files    []string                   // names, for Render
 }
 
@@ -85,12 +143,13 @@ type State string
 
 // The states of a machine.
 const (
-	Starting State = "starting" // it is being made, or boots
-	Running  State = "running"
-	Paused   State = "paused"
-	Stopped  State = "stopped"
-	Failed   State = "failed" // it is there and of no use
-	Gone     State = "gone"   // it is not there
+	Preparing State = "preparing" // Create has more to do
+	Starting  State = "starting"  // it boots
+	Running   State = "running"
+	Paused    State = "paused"
+	Stopped   State = "stopped"
+	Failed    State = "failed" // it is there and of no use
+	Gone      State = "gone"   // it is not there
 )
 
 // Machine is a machine as a driver tells of it.
@@ -98,70 +157,10 @@ type Machine struct {
 	Handle     string // what the driver calls it, at most 4096 bytes; no secret
 	State      State
 	Properties map[string]string // such as ip.eth0; shown to all who see the host
-}
-
-// Action is a power action.
-type Action string
-
-// The power actions.
-const (
-	Start  Action = "start"
-	Pause  Action = "pause"
-	Resume Action = "resume"
-	Stop   Action = "stop" // an orderly shutdown is asked for
-	Off    Action = "off"
-)
-
-// Power is a driver with power over its machines. Power asks for the action and may answer before it is done; Status tells.
-// An action that was done already is no error.
-type Power interface {
-	Power(ctx context.Context, c Call, a Action) error
-}
-
-// Console is where the screen of a machine is reached by VNC.
-type Console struct{ Host, Port string }
-
-// Consoler is a driver whose machines have a console. A machine that has none now answers the zero Console.
-type Consoler interface {
-	Console(ctx context.Context, c Call) (Console, error)
-}
-
-// Attacher is a driver that takes over a machine which exists already, by its properties.
-type Attacher interface {
-	Attach(ctx context.Context, c Call, s Spec) (Machine, error)
-}
-
-// Imager is a driver that makes images of machines. The platform is that of the call's settings.
-type Imager interface {
-	// Images lists the images of the platform.
-	Images(ctx context.Context, c Call) ([]model.Image, error)
-	// ImageParameters are what an image is made with.
-	ImageParameters() []model.Parameter
-	// CreateImage makes an image of the machine. Of the same machine and name there is one: another call finds it.
-	CreateImage(ctx context.Context, c Call, image model.Image) error
-}
-
-// Found is a machine that a platform has and no host stands for.
-type Found struct {
-	Handle, Name string
-	State        State
-	Properties   map[string]string
-}
-
-// Discoverer is a driver that can name all machines of a platform.
-type Discoverer interface {
-	Discover(ctx context.Context, c Call) ([]Found, error)
-}
-
-// Tester is a driver that tries the settings of a platform before it is stored (contract section 2.1, test).
-type Tester interface {
-	Test(ctx context.Context, settings map[string]json.RawMessage) error
-}
-
-// Defaulter is a driver that adds to a new platform what it needs (contract section 2.1, default). What the document has
-// already stays.
-type Defaulter interface {
-	Defaults() (settings []model.Setting, parameters []model.Parameter)
+	Step       Step              // while Preparing: the step that runs or comes next
+	Progress   string            // while Preparing, such as "copying image debian-13: 41 %"
+	// Reason says why the machine is Paused, Stopped or Failed, or what may keep a Running one from booting.
+	Reason string
 }
 
 // finalError is an error that no further attempt mends.
@@ -187,12 +186,21 @@ func IsFinal(err error) bool {
 // Set is the drivers of a server, by the class that platforms name. It is made once and then only read.
 type Set struct {
 	ByClass map[string]Driver
-	// Any answers for every other class; nil: there is no driver for those.
+	// Any answers for every other class, and for platforms without their connection setting; it may be nil.
 	Any Driver
 }
 
+// Prefixes of class names. The oldest documents use the second.
+const (
+	ClassPrefix    = "com.guardis.cortex.server.driver."
+	oldClassPrefix = "com.guardis.cortex.server.services.provisioning."
+)
+
 // For finds the driver of a class.
 func (s Set) For(class string) (Driver, bool) {
+	if name, ok := strings.CutPrefix(class, oldClassPrefix); ok {
+		class = ClassPrefix + name
+	}
 	if d, ok := s.ByClass[class]; ok {
 		return d, true
 	}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
@@ -242,7 +241,7 @@ func (d *Duty) runStep(ctx context.Context, view *state.View, driver drivers.Dri
 	case model.ActionDestroy:
 		return drivers.Machine{}, driver.Destroy(ctx, call)
 	case model.ActionCreate, model.ActionAttach:
-		spec, err := d.spec(view, w)
+		spec, err := DriverQueries{Drivers: d.cfg.Drivers, MachineToken: d.cfg.Token}.spec(view, w)
 		if err != nil {
 			return drivers.Machine{}, err
 		}
@@ -309,41 +308,6 @@ func settings(r state.Reader, o model.Owner) (map[string]json.RawMessage, error)
 		out[e.Key] = e.Value
 	}
 	return out, nil
-}
-
-// spec returns the description of a machine for its driver.
-func (d *Duty) spec(r state.Reader, w *model.MachineWork) (drivers.Spec, error) {
-	i, ok := state.Get[model.InstanceRow](r, w.HostID)
-	if !ok || i.ID != w.InstanceID {
-		return drivers.Spec{}, errors.New("the host no longer has this machine")
-	}
-	doc, err := document.Instance(r, w.OrgID, w.HostID)
-	if err != nil {
-		return drivers.Spec{}, err
-	}
-	token, err := d.cfg.Token(r, i)
-	if err != nil {
-		return drivers.Spec{}, fmt.Errorf("create the machine's token: %w", err)
-	}
-	s := drivers.Spec{
-		Organization: doc.Organization, Environment: doc.Environment, Host: doc.Host, Token: token,
-		Render: func(of drivers.FileOf, name string) ([]byte, error) {
-			if of == drivers.OfDistribution {
-				return plan.RenderForMachine(plan.RenderDistributionFile, r, w.OrgID, w.HostID, name)
-			}
-			return plan.RenderForMachine(plan.RenderPlatformFile, r, w.OrgID, w.HostID, name)
-		},
-	}
-	ctx, dist, err := lookup.DistributionOf(r, w.OrgID, w.HostID)
-	if err != nil {
-		return s, nil //nolint:nilerr // a host may have no distribution
-	}
-	s.Distribution = &drivers.Distribution{Name: dist.Name}
-	for _, f := range *dist.FileList() {
-		s.Distribution.Files = append(s.Distribution.Files, f.Name)
-	}
-	s.Distribution.Settings, err = settings(r, lookup.OwnerOf(ctx))
-	return s, err
 }
 
 // stateOf converts the state of a machine.

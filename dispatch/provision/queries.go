@@ -3,7 +3,6 @@ package provision
 import (
 	"context"
 	"encoding/json"
-	"errors"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -83,7 +82,8 @@ func (d DriverQueries) ImageParameters(class string) []model.Parameter {
 func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Parameter) {
 	driver, _ := d.Drivers.For(class)
 	if def, ok := driver.(drivers.Defaulter); ok {
-		return def.Defaults()
+		all := def.Defaults()
+		return all.Settings, all.Parameters
 	}
 	return nil, nil
 }
@@ -100,12 +100,19 @@ func (d DriverQueries) Test(ctx context.Context, class string, given []model.Set
 	for _, s := range given {
 		all[s.Key] = s.Value
 	}
-	err := t.Test(ctx, all)
-	switch {
-	case err == nil:
-		return nil
-	case drivers.IsFinal(err), errors.Is(err, context.DeadlineExceeded):
-		return model.Errorf(model.Invalid, "the driver rejected the settings: %s", err)
+	if findings := t.Test(ctx, drivers.Call{Settings: all}); len(findings) > 0 {
+		return model.Errorf(model.Invalid, "the driver rejected the settings: %s", findings)
 	}
-	return &model.Error{Code: model.Unavailable, Messages: []string{"the driver could not check the settings: " + err.Error()}}
+	return nil
+}
+
+// CallFor returns the driver of a machine and the call that reaches it. Error: Conflict (it has no driver).
+func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
+	if p, ok := state.Get[model.PlatformRow](r, i.PlatformID); ok {
+		if driver, ok := d.Drivers.For(p.Document.Driver.ClassName); ok {
+			call, err := newCall(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
+			return driver, call, err
+		}
+	}
+	return nil, drivers.Call{}, model.Errorf(model.Conflict, "the machine was not made by a platform that this server has a driver for")
 }

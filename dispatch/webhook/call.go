@@ -16,6 +16,7 @@ import (
 	"github.com/ohler55/ojg/jp"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/egress"
 )
 
 // Limits of a run, whose caller waits for it.
@@ -70,7 +71,7 @@ func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res mode
 
 // retryable reports whether another attempt may succeed.
 func retryable(status int, failed error) bool {
-	var forbidden *ForbiddenError
+	var forbidden *egress.ForbiddenError
 	if failed != nil {
 		return !errors.As(failed, &forbidden)
 	}
@@ -85,8 +86,8 @@ func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec 
 	if err != nil {
 		rec.Error = redact(err)
 		code := model.Unknown
-		var forbidden *ForbiddenError
-		if errors.As(err, &forbidden) || errors.Is(err, errNoAddress) || isDialError(err) {
+		var forbidden *egress.ForbiddenError
+		if errors.As(err, &forbidden) || errors.Is(err, egress.ErrNoAddress) || isDialError(err) {
 			code = model.Conflict
 		}
 		return rec, nil, &model.Error{Code: code, Messages: []string{"no answer from the webhook: " + rec.Error}, Err: redactedError{err}}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/internal/egress"
 )
 
 // Limits of one attempt.
@@ -36,23 +37,18 @@ const (
 // names itself, checks all their addresses and connects only to those. It follows no redirects and uses no
 // proxy. It is safe for concurrent use.
 type Sender struct {
-	client  *http.Client
-	allow   []netip.Prefix
-	resolve func(ctx context.Context, host string) ([]netip.Addr, error)
-	dial    func(ctx context.Context, network, address string) (net.Conn, error)
+	client *http.Client
+	dialer *egress.Dialer
 }
 
 // NewSender returns a sender that may also connect to private addresses in allow.
 func NewSender(allow []netip.Prefix) *Sender {
-	s := &Sender{allow: allow, dial: (&net.Dialer{Timeout: dialTimeout}).DialContext}
-	s.resolve = func(ctx context.Context, host string) ([]netip.Addr, error) {
-		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	}
+	s := &Sender{dialer: egress.New(allow, "webhook-allow")}
 	s.client = &http.Client{
 		Timeout:       sendTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
-			DialContext: s.connect, TLSHandshakeTimeout: dialTimeout, ResponseHeaderTimeout: sendTimeout, MaxResponseHeaderBytes: maxHeader,
+			DialContext: s.dialer.DialContext, TLSHandshakeTimeout: dialTimeout, ResponseHeaderTimeout: sendTimeout, MaxResponseHeaderBytes: maxHeader,
 			MaxIdleConns: 64, MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
 		},
 	}
@@ -61,106 +57,6 @@ func NewSender(allow []netip.Prefix) *Sender {
 
 // Close closes idle connections.
 func (s *Sender) Close() { s.client.CloseIdleConnections() }
-
-var errNoAddress = errors.New("the name has no address")
-
-// ForbiddenError means that an address is not public and not allowed.
-type ForbiddenError struct{ Addr netip.Addr }
-
-// Error implements error.
-func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf("the address %s is not public: the site's configuration must allow it (webhook-allow)", e.Addr)
-}
-
-// connect resolves a name, checks all its addresses, and connects to one of them.
-func (s *Sender) connect(ctx context.Context, network, address string) (net.Conn, error) {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return nil, fmt.Errorf("split the address: %w", err)
-	}
-	addrs, err := s.lookUp(ctx, host)
-	if err != nil {
-		return nil, err
-	}
-	for _, a := range addrs {
-		if !s.allowed(a) {
-			return nil, &ForbiddenError{a}
-		}
-	}
-	err = errNoAddress
-	for _, a := range addrs {
-		var conn net.Conn
-		if conn, err = s.dial(ctx, network, net.JoinHostPort(a.String(), port)); err == nil {
-			return conn, nil
-		}
-	}
-	return nil, err
-}
-
-func (s *Sender) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
-	if a, err := netip.ParseAddr(host); err == nil {
-		return []netip.Addr{a}, nil
-	}
-	addrs, err := s.resolve(ctx, host)
-	if err == nil && len(addrs) == 0 {
-		err = errNoAddress
-	}
-	if err != nil {
-		return nil, fmt.Errorf("look up %s: %w", host, err)
-	}
-	return addrs, nil
-}
-
-// allowed reports whether the sender may connect to an address.
-func (s *Sender) allowed(a netip.Addr) bool {
-	if a.Zone() != "" {
-		return false
-	}
-	a = a.Unmap()
-	for _, p := range s.allow {
-		if p.Contains(a) {
-			return true
-		}
-	}
-	if inner, ok := embeddedIPv4(a); ok {
-		return s.allowed(inner)
-	}
-	return isPublic(a)
-}
-
-// embeddedIPv4 returns the IPv4 address within a NAT64 (RFC 6052) or 6to4 (RFC 3056) address.
-func embeddedIPv4(a netip.Addr) (netip.Addr, bool) {
-	b := a.As16()
-	switch {
-	case !a.Is6():
-	case netip.MustParsePrefix("64:ff9b::/96").Contains(a):
-		return netip.AddrFrom4([4]byte(b[12:16])), true
-	case netip.MustParsePrefix("2002::/16").Contains(a):
-		return netip.AddrFrom4([4]byte(b[2:6])), true
-	}
-	return netip.Addr{}, false
-}
-
-// reserved returns the blocks that are not for public hosts (RFC 6890 and its registry) and that netip does
-// not know.
-func reserved() []string {
-	return []string{
-		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "192.0.2.0/24", "192.88.99.0/24", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24", "240.0.0.0/4",
-		"::/96", "64:ff9b:1::/48", "100::/64", "2001::/23", "2001:db8::/32", "3fff::/20", "5f00::/16", "fec0::/10",
-	}
-}
-
-func isPublic(a netip.Addr) bool {
-	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
-		return false
-	}
-	for _, p := range reserved() {
-		if netip.MustParsePrefix(p).Contains(a) {
-			return false
-		}
-	}
-	return true
-}
 
 // message is the body of a request, as in Standard Webhooks.
 type message struct {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/internal/egress"
 )
 
 const testSecret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
@@ -59,7 +60,7 @@ func TestAddresses(t *testing.T) {
 		"fe80::1": false, "fe80::1%eth0": false, "2606:2800:220:1::1%1": false, "fd00:2::1": false, "fec0::1": false, "224.0.0.1": false, "ff02::1": false,
 		"255.255.255.255": false, "240.0.0.1": false, "198.18.0.1": false, "192.0.2.1": false, "2001:db8::1": false, "192.0.0.170": false,
 	} {
-		if got := s.allowed(netip.MustParseAddr(text)); got != want {
+		if got := s.dialer.Allowed(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s is allowed: %t, want %t", text, got, want)
 		}
 	}
@@ -71,8 +72,8 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	s := NewSender(nil)
 	asked, dialled := 0, ""
 	var answer []netip.Addr
-	s.resolve = func(context.Context, string) ([]netip.Addr, error) { asked++; return answer, nil }
-	s.dial = func(_ context.Context, _, address string) (net.Conn, error) {
+	s.dialer.Resolve = func(context.Context, string) ([]netip.Addr, error) { asked++; return answer, nil }
+	s.dialer.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
 		dialled = address
 		return nil, errors.New("no")
 	}
@@ -90,14 +91,14 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		for _, a := range c.addrs {
 			answer = append(answer, netip.MustParseAddr(a))
 		}
-		_, err := s.connect(t.Context(), "tcp", "hook.example.org:443")
-		var forbidden *ForbiddenError
+		_, err := s.dialer.DialContext(t.Context(), "tcp", "hook.example.org:443")
+		var forbidden *egress.ForbiddenError
 		if err == nil || asked != 1 || dialled != c.dialled || errors.As(err, &forbidden) != c.refused {
 			t.Errorf("%v: resolved %d times, dialled %q, %v", c.addrs, asked, dialled, err)
 		}
 	}
 	for _, host := range []string{"127.0.0.1:80", "[::1]:80", "[::ffff:127.0.0.1]:80", "[fe80::1%25lo]:80"} {
-		if _, err := s.connect(t.Context(), "tcp", host); err == nil || dialled != "" {
+		if _, err := s.dialer.DialContext(t.Context(), "tcp", host); err == nil || dialled != "" {
 			t.Errorf("%s was dialled: %q, %v", host, dialled, err)
 		}
 	}

@@ -48,6 +48,7 @@ type Driver struct {
 // record is what of a machine is on disk.
 type record struct {
 	Key        string            `json:"key"`
+	Owner      drivers.Owner     `json:"owner"`
 	Host       string            `json:"host"`
 	Token      string            `json:"token"` // secret
 	State      drivers.State     `json:"state"`
@@ -194,7 +195,7 @@ func (d *Driver) make(ctx context.Context, c drivers.Call, s drivers.Spec, props
 	if _, err := os.Lstat(d.tombstone(c.Key)); err == nil {
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was destroyed"))
 	}
-	m := &machine{dir: d.dirOf(c.Key), record: record{Key: c.Key, Host: s.Host, Token: s.Token, State: drivers.Running, Properties: facts(c.Key, s.Host, props)}}
+	m := &machine{dir: d.dirOf(c.Key), record: record{Key: c.Key, Owner: c.Owner, Host: s.Host, Token: s.Token, State: drivers.Running, Properties: facts(c.Key, s.Host, props)}}
 	if err := os.MkdirAll(filepath.Join(m.dir, "root"), 0o700); err != nil {
 		return drivers.Machine{}, fmt.Errorf("make the machine's folder: %w", err)
 	}
@@ -283,6 +284,7 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 	}
 	to := map[drivers.Action]drivers.State{
 		drivers.Start: drivers.Running, drivers.Resume: drivers.Running, drivers.Pause: drivers.Paused, drivers.Stop: drivers.Stopped, drivers.Off: drivers.Stopped,
+		drivers.Reboot: drivers.Running,
 	}[a]
 	if to == "" {
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
@@ -290,6 +292,9 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 	m.State = to
 	if err := m.save(); err != nil {
 		return err
+	}
+	if a == drivers.Reboot {
+		d.halt(m)
 	}
 	if to == drivers.Running {
 		d.start(m)
@@ -357,9 +362,20 @@ func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error
 		unlock := d.lock(key)
 		if m := d.machine(key); m != nil {
 			t := m.told()
-			out = append(out, drivers.Found{Handle: t.Handle, Name: m.Host, State: t.State, Properties: t.Properties})
+			out = append(out, drivers.Found{
+				Kind: drivers.KindMachine, ID: key, Name: m.Host, Key: key, Owner: m.Owner, Handle: t.Handle, State: t.State, Properties: t.Properties,
+			})
 		}
 		unlock()
 	}
 	return out, nil
+}
+
+// Delete implements drivers.Deleter.
+func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) error {
+	if m := d.machine(f.Key); m != nil && m.Owner.Organization != c.Owner.Organization {
+		return drivers.Final(errors.New("the machine belongs to another organization"))
+	}
+	c.Key = f.Key
+	return d.Destroy(ctx, c)
 }

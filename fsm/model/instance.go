@@ -1,6 +1,10 @@
 package model
 
-import "time"
+import (
+	"crypto/sha256"
+	"fmt"
+	"time"
+)
 
 // InstanceState is the state of a machine (contract section 3.3).
 type InstanceState string
@@ -59,6 +63,9 @@ type InstanceRow struct {
 	PlatformID   string `json:"platformId,omitempty"`   // the platform that made the machine; "": none
 	Handle       string `json:"handle,omitempty"`       // the driver's id of the machine
 	Error        string `json:"error,omitempty"`        // of the driver
+	Reason       string `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
+	Gone         bool   `json:"gone,omitempty"`         // the machine was deleted on the platform
+	Seeded       bool   `json:"seeded,omitempty"`       // its token may still be on the platform
 }
 
 // Table names the table of instances.
@@ -67,8 +74,28 @@ func (*InstanceRow) Table() string { return "instance" }
 // Key returns the host's id.
 func (i *InstanceRow) Key() string { return i.HostID }
 
-// Ranges returns the instances of the organization.
-func (i *InstanceRow) Ranges() []string { return []string{InstancesOf(i.OrgID)} }
+// Ranges returns the instances of the organization, those with a handle, and those with the same machine id.
+func (i *InstanceRow) Ranges() []string {
+	ranges := []string{InstancesOf(i.OrgID)}
+	if i.Handle != "" {
+		ranges = append(ranges, DrivenInstances)
+	}
+	if id, _ := i.Property(MachineIDProperty); id != "" {
+		ranges = append(ranges, InstancesWithMachineID(i.OrgID, id))
+	}
+	return ranges
+}
+
+// DrivenInstances is the range of the instances that a driver knows.
+const DrivenInstances = "driven"
+
+// MachineIDProperty is the property that identifies a machine's /etc/machine-id.
+const MachineIDProperty = "machineId"
+
+// InstancesWithMachineID returns the range of an organization's instances whose agents report a machine id.
+func InstancesWithMachineID(orgID, id string) string {
+	return fmt.Sprintf("machine/%s/%.16x", orgID, sha256.Sum256([]byte(id)))
+}
 
 // Parent returns the host.
 func (i *InstanceRow) Parent() (table, key string) { return "host", i.HostID }

@@ -17,6 +17,8 @@ const (
 	ActionResume  MachineAction = "resume"
 	ActionStop    MachineAction = "stop" // an orderly shutdown
 	ActionOff     MachineAction = "off"
+	ActionReboot  MachineAction = "reboot"
+	ActionCleanUp MachineAction = "clean_up" // remove token and seed after the enrolment
 	ActionImage   MachineAction = "create_image"
 	ActionAttach  MachineAction = "attach" // connect an existing machine
 )
@@ -26,6 +28,7 @@ type MachineStep string
 
 // The steps. A step is repeated until the driver's result is committed.
 const (
+	StepCheck MachineStep = "check" // get the handle; nothing exists on the platform yet
 	StepCall  MachineStep = "call"  // call the driver
 	StepBoot  MachineStep = "boot"  // wait until the machine is in the expected state
 	StepEnrol MachineStep = "enrol" // wait until the machine's agent enrols
@@ -47,9 +50,17 @@ type MachineWork struct {
 	Actor      string        `json:"actor,omitempty"`
 
 	Attempts int       `json:"attempts,omitempty"` // of the step
-	Next     time.Time `json:"next,omitzero"`      // next attempt or check; zero: now, or for StepEnrol never
+	Next     time.Time `json:"next,omitzero"`      // next attempt after an error
 	Error    string    `json:"error,omitempty"`    // of the last attempt
 	Failed   bool      `json:"failed,omitempty"`   // it is not retried
+	Inputs   string    `json:"inputs,omitempty"`   // digest of the settings and templates with which the last attempt failed
+	Retries  int       `json:"retries,omitempty"`  // how often it was started again after it had failed
+
+	Stage     string    `json:"stage,omitempty"`     // the current step of the timeline
+	Progress  string    `json:"progress,omitempty"`  // its text
+	Since     time.Time `json:"since,omitzero"`      // when the machine was started; the time limit counts from here
+	Installer string    `json:"installer,omitempty"` // the installer's last report: started, done or failed
+	Console   string    `json:"console,omitempty"`   // the end of the console output or the installer's log, once it has failed
 
 	Handle     string     `json:"handle,omitempty"` // the driver's id of a machine to be destroyed
 	Properties []Property `json:"properties,omitempty"`
@@ -108,6 +119,32 @@ type Image struct {
 	Description        string    `json:"description,omitempty"`
 	CreateDistribution LooseBool `json:"createDistribution"`
 	Settings           []Setting `json:"settings"`
+	Size               int64     `json:"size,omitempty"` // bytes; set by the server
+	Overlays           int       `json:"overlays"`       // disks that depend on it; set by the server
+}
+
+// Ownership says to whom an object on a platform belongs.
+type Ownership string
+
+// The kinds of ownership.
+const (
+	OwnedInUse   Ownership = "used"    // by a host, or an image by disks or a distribution
+	OwnedOrphan  Ownership = "orphan"  // made for this organization by this cluster, and no longer used
+	OwnedForeign Ownership = "foreign" // made by another cluster or by a person
+)
+
+// PlatformObject is the document of a machine, disk or image on a platform. Not in the contract.
+type PlatformObject struct {
+	ID        string    `json:"id"`
+	Kind      string    `json:"kind"`
+	Name      string    `json:"name"`
+	Status    Ownership `json:"status"`
+	Host      string    `json:"host,omitempty"` // ENVIRONMENT/HOST
+	Instance  string    `json:"instance,omitempty"`
+	State     string    `json:"state,omitempty"`
+	Size      int64     `json:"size,omitempty"` // bytes
+	Overlays  int       `json:"overlays,omitempty"`
+	Adoptable bool      `json:"adoptable,omitempty"`
 }
 
 // LooseBool is a boolean that the published client sends as a text.

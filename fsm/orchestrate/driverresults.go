@@ -15,8 +15,9 @@ type DriverResult struct {
 	Gone       bool                // the machine does not exist
 	Properties map[string]string   // of the machine
 
-	Error string // "": no error
-	Final bool   // retrying is useless
+	Error   string // "": no error
+	Console string // the end of the console output, with a final error
+	Final   bool   // retrying is useless
 	// RetryAfter is how long to wait before the next attempt or check.
 	RetryAfter time.Duration
 	// EnrolTimeout is how long after the beginning of the work the agent may take to enrol; 0: no limit.

@@ -51,6 +51,7 @@ func Tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
+		internal(sealed, state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }}),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),

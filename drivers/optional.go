@@ -1,0 +1,169 @@
+package drivers
+
+import (
+	"context"
+	"io"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Finding is a problem that a check found. Its texts hold no secret.
+type Finding struct {
+	Setting string // key of the setting to change, or name of the file; "" if there is none
+	Problem string // such as `the pool "fast" does not exist`
+	Remedy  string // such as "create it, or name another"
+	// Temporary marks a problem that may pass by itself, such as a platform that does not answer.
+	Temporary bool
+}
+
+// String returns the finding as one line.
+func (f Finding) String() string {
+	text := f.Problem
+	if f.Setting != "" {
+		text = f.Setting + ": " + text
+	}
+	if f.Remedy != "" {
+		text += ": " + f.Remedy
+	}
+	return text
+}
+
+// Tester is a driver that tries the settings of a platform. The call has no key.
+type Tester interface {
+	Test(ctx context.Context, c Call) []Finding
+}
+
+// Checker is a driver that can tell beforehand whether a machine can be created.
+type Checker interface {
+	// Check creates nothing and returns all problems at once. Without problems it returns the machine's handle, which is
+	// committed before Create is first called. Requests call it too, on any node, with a key that is never used.
+	Check(ctx context.Context, c Call, s Spec) (handle string, findings []Finding)
+}
+
+// Cleaner is a driver that leaves the token on the platform for the machine to read.
+type Cleaner interface {
+	// CleanUp removes token and seed after the agent has enrolled. The machine may be in any state.
+	CleanUp(ctx context.Context, c Call) error
+}
+
+// Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already stays.
+type Defaults struct {
+	Settings   []model.Setting
+	Parameters []model.Parameter
+	Files      map[string][]byte // templates by name
+}
+
+// Defaulter is a driver that has Defaults.
+type Defaulter interface {
+	Defaults() Defaults
+}
+
+// Action is a power action.
+type Action string
+
+// The power actions.
+const (
+	Start  Action = "start"
+	Pause  Action = "pause"
+	Resume Action = "resume"
+	Stop   Action = "stop" // an orderly shutdown
+	Off    Action = "off"
+	Reboot Action = "reboot" // an orderly restart; a repeated call may restart the machine again
+)
+
+// Power is a driver that starts and stops machines. Power may return before the action is done; Status shows the result.
+// An action that was done already is no error.
+type Power interface {
+	Power(ctx context.Context, c Call, a Action) error
+}
+
+// Event says that a machine may have changed. Status shows how.
+type Event struct{ Key string }
+
+// Watcher is a driver that reports changes of machines.
+type Watcher interface {
+	// Place names the hypervisor or region of a handle, without asking it. Machines of one platform and place share a Watch.
+	Place(handle string) string
+	// Watch returns once it is subscribed to the events of all machines at the place of the call's handle. It closes the
+	// channel when ctx ends or the connection is lost. The caller reads until then.
+	Watch(ctx context.Context, c Call) (<-chan Event, error)
+}
+
+// Console is the VNC address of a machine.
+type Console struct{ Host, Port string }
+
+// Consoler is a driver whose machines have a VNC address. It returns the zero Console for a machine that has none now.
+type Consoler interface {
+	Console(ctx context.Context, c Call) (Console, error)
+}
+
+// Outputter is a driver that reads the serial console of machines.
+type Outputter interface {
+	// Output copies the machine's output to w as it appears, until ctx ends, the machine stops or the connection is lost.
+	// A machine may allow only one reader at a time.
+	Output(ctx context.Context, c Call, w io.Writer) error
+}
+
+// Screener is a driver that takes screenshots, as PNG.
+type Screener interface {
+	Screen(ctx context.Context, c Call) ([]byte, error)
+}
+
+// Dialer is a driver that connects to the VNC server of a machine. The stream lasts until it is closed or ctx ends.
+type Dialer interface {
+	Dial(ctx context.Context, c Call) (io.ReadWriteCloser, error)
+}
+
+// Attacher is a driver that takes over an existing machine, by its properties.
+type Attacher interface {
+	Attach(ctx context.Context, c Call, s Spec) (Machine, error)
+}
+
+// Imager is a driver that makes images of machines.
+type Imager interface {
+	// Images lists the images on the platform, except those of other organizations. The ID of an image is the value for a
+	// distribution's setting "image".
+	Images(ctx context.Context, c Call) ([]model.Image, error)
+	// ImageParameters returns the parameters of CreateImage.
+	ImageParameters() []model.Parameter
+	// CreateImage makes an image of the machine, which Images then lists under that name. A repeated call finds it.
+	CreateImage(ctx context.Context, c Call, image model.Image) error
+}
+
+// Kind is the kind of an object on a platform.
+type Kind string
+
+// The kinds of objects.
+const (
+	KindMachine Kind = "machine"
+	KindDisk    Kind = "disk" // also seeds and other volumes of one machine
+	KindImage   Kind = "image"
+)
+
+// Found is an object on a platform.
+type Found struct {
+	Kind Kind
+	ID   string // unique on the platform and short enough to type: a UUID, the name of a volume
+	Name string
+	// Key and Owner are those of the call that created the object; empty if Muster did not. Images have no key.
+	Key   string
+	Owner Owner
+	// Handle is, for a machine that Muster created, the handle with which calls reach it.
+	Handle     string
+	State      State // of a machine
+	Size       int64 // bytes
+	Overlays   int   // disks that depend on an image
+	Properties map[string]string
+}
+
+// Discoverer is a driver that lists the objects of all owners on a platform, or at the place of the call's handle if it has one.
+type Discoverer interface {
+	Discover(ctx context.Context, c Call) ([]Found, error)
+}
+
+// Deleter is a driver that deletes objects which Discover returned.
+type Deleter interface {
+	// Delete refuses with a final error what does not belong to the call's organization, and an image in use. An object
+	// that does not exist is no error.
+	Delete(ctx context.Context, c Call, f Found) error
+}

@@ -1,0 +1,42 @@
+package drivers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/muster-hq/muster/internal/egress"
+)
+
+// Reach is what the site's operator lets an organization's platforms use. Tenants write the settings, so a driver opens
+// every connection with DialContext, and calls CheckLocal before it uses a socket, file, key or program of the node.
+// The zero Reach allows public addresses only.
+type Reach struct {
+	// Local allows the node's own hypervisor and files. That equals root on the node, so it allows every address too.
+	Local bool
+	// Networks are the private networks that are allowed.
+	Networks []netip.Prefix
+}
+
+// CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt socket".
+func (r Reach) CheckLocal(what string) error {
+	if r.Local {
+		return nil
+	}
+	return Final(fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server --platform-allow local", what))
+}
+
+// DialContext connects to a TCP address. It returns a final error if the address is not allowed.
+func (r Reach) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if r.Local {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	conn, err := egress.New(r.Networks, "platform-allow").DialContext(ctx, network, address)
+	var forbidden *egress.ForbiddenError
+	if errors.As(err, &forbidden) {
+		return nil, Final(err)
+	}
+	return conn, err
+}

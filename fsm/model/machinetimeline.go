@@ -1,0 +1,65 @@
+package model
+
+import "time"
+
+// StepResult is how a step of the work on a machine ended.
+type StepResult string
+
+// The results of a step.
+const (
+	StepRunning   StepResult = "running"
+	StepDone      StepResult = "done"
+	StepFailed    StepResult = "failed"
+	StepCancelled StepResult = "cancelled"
+	StepNote      StepResult = "note" // an event without duration
+	StepWarning   StepResult = "warning"
+)
+
+// MachineEntry is a step or an event in the timeline of a host's machines. Not in the contract.
+type MachineEntry struct {
+	Number   int        `json:"number"` // counts the entries of the host
+	Instance string     `json:"instance"`
+	Step     string     `json:"step"`
+	Start    time.Time  `json:"start"`
+	Millis   int64      `json:"durationMs"` // 0 while it runs
+	Attempt  int        `json:"attempt"`
+	Result   StepResult `json:"result"`
+	Text     string     `json:"text,omitempty"`
+	Actor    string     `json:"actor,omitempty"`
+}
+
+// MachineTimeline is the row with the latest entries of a host's machines. It outlives the host.
+type MachineTimeline struct {
+	HostID  string         `json:"hostId"`
+	OrgID   string         `json:"orgId"`
+	EnvID   string         `json:"envId"`
+	Host    string         `json:"host"` // its name
+	Entries []MachineEntry `json:"entries"`
+	Ended   time.Time      `json:"ended,omitzero"` // since when the host has no machine
+}
+
+// Table names the table of timelines.
+func (*MachineTimeline) Table() string { return "machinetimeline" }
+
+// Key returns the host's id.
+func (t *MachineTimeline) Key() string { return t.HostID }
+
+// Ranges returns the timelines of the organization and, without a machine, the ended ones.
+func (t *MachineTimeline) Ranges() []string {
+	if t.Ended.IsZero() {
+		return []string{MachineTimelinesOf(t.OrgID)}
+	}
+	return []string{MachineTimelinesOf(t.OrgID), EndedTimelines, EndedTimelinesOf(t.EnvID, t.Host)}
+}
+
+// Parent returns the organization.
+func (t *MachineTimeline) Parent() (table, key string) { return "organization", t.OrgID }
+
+// EndedTimelines is the range of the timelines of hosts without a machine.
+const EndedTimelines = "ended"
+
+// MachineTimelinesOf returns the range of an organization's timelines.
+func MachineTimelinesOf(orgID string) string { return "org/" + orgID }
+
+// EndedTimelinesOf returns the range of the ended timelines of hosts that had a name.
+func EndedTimelinesOf(envID, host string) string { return "name/" + envID + "/" + host }

@@ -1,0 +1,94 @@
+package notify
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a timeline; beyond them its oldest entries are dropped.
+const (
+	maxEntries      = 100
+	maxEntryText    = 4 << 10
+	maxTimelineText = 16 << 10
+)
+
+// MachineNote adds an event to the timeline of a machine. A repeated event only counts as another attempt.
+func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
+	return MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: step, Result: model.StepNote, Text: text})
+}
+
+// MachineEntry records e in the timeline of a host, at e.Start or now. A running step continues the machine's current step
+// of that name, or ends the current one as done. The results done, failed and cancelled end the current step.
+func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
+	t, ok := state.Edit[model.MachineTimeline](tx, hostID)
+	if h, exists := state.Get[model.HostRow](tx, hostID); exists {
+		if !ok {
+			t = &model.MachineTimeline{HostID: hostID, OrgID: h.OrgID}
+		}
+		t.EnvID, t.Host = h.EnvID(), h.Name
+	} else if !ok {
+		return nil
+	}
+	if e.Start.IsZero() {
+		e.Start = tx.Now()
+	}
+	if len(e.Text) > maxEntryText {
+		e.Text = strings.ToValidUTF8(e.Text[:maxEntryText], "") + "…"
+	}
+	if !mergeEntry(t.Entries, e) {
+		e.Number, e.Attempt = 1, max(e.Attempt, 1)
+		if n := len(t.Entries); n > 0 {
+			e.Number = t.Entries[n-1].Number + 1
+		}
+		t.Entries = append(t.Entries, e)
+	}
+	t.Entries = latestEntries(t.Entries)
+	return state.Put(tx, t)
+}
+
+// mergeEntry applies e to the existing entries, and reports whether it needs no entry of its own.
+func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
+	if e.Result == model.StepNote || e.Result == model.StepWarning {
+		if len(entries) == 0 {
+			return false
+		}
+		last := &entries[len(entries)-1]
+		repeated := last.Instance == e.Instance && last.Step == e.Step && last.Result == e.Result && last.Text == e.Text
+		if repeated {
+			last.Attempt++
+		}
+		return repeated
+	}
+	at := slices.IndexFunc(entries, func(o model.MachineEntry) bool { return o.Instance == e.Instance && o.Result == model.StepRunning })
+	if at < 0 {
+		return e.Step == ""
+	}
+	current := &entries[at]
+	elapsed := max(e.Start.Sub(current.Start).Milliseconds(), 0)
+	if e.Result == model.StepRunning && e.Step != current.Step {
+		current.Result, current.Millis = model.StepDone, elapsed
+		return false
+	}
+	current.Result, current.Attempt = e.Result, max(e.Attempt, current.Attempt)
+	if e.Result == model.StepRunning {
+		current.Text = e.Text
+	} else {
+		current.Text, current.Millis = cmp.Or(e.Text, current.Text), elapsed
+	}
+	return true
+}
+
+// latestEntries returns the entries that fit the limits.
+func latestEntries(entries []model.MachineEntry) []model.MachineEntry {
+	size := 0
+	for i, e := range slices.Backward(entries) {
+		if size += len(e.Text); size > maxTimelineText || len(entries)-i > maxEntries {
+			return entries[i+1:]
+		}
+	}
+	return entries
+}

@@ -1,0 +1,134 @@
+// Package egress connects to addresses that tenants provide, and keeps them out of the site's own network.
+package egress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+)
+
+const dialTimeout = 5 * time.Second
+
+// Dialer resolves names itself, checks all their addresses and connects only to those. It is safe for concurrent use.
+type Dialer struct {
+	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
+	Dial    func(ctx context.Context, network, address string) (net.Conn, error)
+
+	allow  []netip.Prefix
+	option string
+}
+
+// New returns a dialer for public addresses and those in allow. Its errors name the server's option that sets allow.
+func New(allow []netip.Prefix, option string) *Dialer {
+	resolve := func(ctx context.Context, host string) ([]netip.Addr, error) {
+		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	}
+	return &Dialer{Resolve: resolve, Dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, allow: allow, option: option}
+}
+
+// ErrNoAddress means that a name resolves to nothing.
+var ErrNoAddress = errors.New("the name has no address")
+
+// ForbiddenError means that an address is not public and not allowed.
+type ForbiddenError struct {
+	Addr   netip.Addr
+	option string
+}
+
+// Error implements error.
+func (e *ForbiddenError) Error() string {
+	return fmt.Sprintf("the address %s is not public: the site's configuration must allow it (%s)", e.Addr, e.option)
+}
+
+// DialContext resolves a name, checks all its addresses, and connects to one of them.
+func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, fmt.Errorf("split the address: %w", err)
+	}
+	addrs, err := d.lookUp(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range addrs {
+		if !d.Allowed(a) {
+			return nil, &ForbiddenError{a, d.option}
+		}
+	}
+	err = ErrNoAddress
+	for _, a := range addrs {
+		var conn net.Conn
+		if conn, err = d.Dial(ctx, network, net.JoinHostPort(a.String(), port)); err == nil {
+			return conn, nil
+		}
+	}
+	return nil, err
+}
+
+func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+	if a, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{a}, nil
+	}
+	addrs, err := d.Resolve(ctx, host)
+	if err == nil && len(addrs) == 0 {
+		err = ErrNoAddress
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up %s: %w", host, err)
+	}
+	return addrs, nil
+}
+
+// Allowed reports whether the dialer may connect to an address.
+func (d *Dialer) Allowed(a netip.Addr) bool {
+	if a.Zone() != "" {
+		return false
+	}
+	a = a.Unmap()
+	for _, p := range d.allow {
+		if p.Contains(a) {
+			return true
+		}
+	}
+	if inner, ok := embeddedIPv4(a); ok {
+		return d.Allowed(inner)
+	}
+	return isPublic(a)
+}
+
+// embeddedIPv4 returns the IPv4 address within a NAT64 (RFC 6052) or 6to4 (RFC 3056) address.
+func embeddedIPv4(a netip.Addr) (netip.Addr, bool) {
+	b := a.As16()
+	switch {
+	case !a.Is6():
+	case netip.MustParsePrefix("64:ff9b::/96").Contains(a):
+		return netip.AddrFrom4([4]byte(b[12:16])), true
+	case netip.MustParsePrefix("2002::/16").Contains(a):
+		return netip.AddrFrom4([4]byte(b[2:6])), true
+	}
+	return netip.Addr{}, false
+}
+
+// reserved returns the blocks that are not for public hosts (RFC 6890 and its registry) and that netip does
+// not know.
+func reserved() []string {
+	return []string{
+		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "192.0.2.0/24", "192.88.99.0/24", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24", "240.0.0.0/4",
+		"::/96", "64:ff9b:1::/48", "100::/64", "2001::/23", "2001:db8::/32", "3fff::/20", "5f00::/16", "fec0::/10",
+	}
+}
+
+func isPublic(a netip.Addr) bool {
+	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
+		return false
+	}
+	for _, p := range reserved() {
+		if netip.MustParsePrefix(p).Contains(a) {
+			return false
+		}
+	}
+	return true
+}
