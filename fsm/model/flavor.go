@@ -2,6 +2,7 @@ package model
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 )
 
@@ -14,7 +15,7 @@ type Flavor struct {
 	Parameters  []Parameter `json:"parameters"`
 }
 
-// The settings that each flavor has, in their order.
+// The settings of flavors, in their order.
 const (
 	FlavorConfig = "kickstartName" // file of the distribution with the answers for the installer
 	FlavorKernel = "vmlinuzPath"   // kernel of the installer, a path on the mirror
@@ -23,20 +24,44 @@ const (
 	FlavorArgs   = "kernelParams"  // command line of the installer's kernel
 )
 
+// FlavorImage is the setting that names a disk image. A distribution that has it needs no installer.
+const FlavorImage = "image"
+
+// Spellings returns all keys that mean the same setting of a distribution as key, the current one first.
+func Spellings(key string) []string {
+	for _, keys := range [][]string{
+		{FlavorKernel, "vmlinuz_path", "kernel"}, {FlavorInitrd, "initrd_path", "initrd"}, {FlavorArgs, "kernel_params", "cmdline"},
+	} {
+		if slices.Contains(keys, key) {
+			return keys
+		}
+	}
+	return []string{key}
+}
+
 // Flavors returns all flavors by name.
 func Flavors() []Flavor {
+	const (
+		answers  = "${_urls[kickstartName]}"
+		console  = " console=tty0 console=ttyS0,115200n8"
+		anaconda = "inst.text inst.repo=${mirror} inst.ks=" + answers + console
+	)
 	return []Flavor{
 		flavor("centos", "CentOS Stream, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://mirror.stream.centos.org/9-stream/BaseOS/x86_64/os", "inst.text"),
+			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://mirror.stream.centos.org/9-stream/BaseOS/x86_64/os", anaconda),
+		flavor("cloud-init", "Any cloud image, set up by cloud-init; needs the setting image", "user-data", "", "", "", ""),
 		flavor("debian", "Debian, installed by its installer with a preseed file", "preseed.cfg",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/linux",
-			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz", "http://deb.debian.org/debian/dists/stable", "auto=true priority=critical"),
+			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz", "http://deb.debian.org/debian/dists/stable",
+			"auto=true priority=critical DEBIAN_FRONTEND=text url="+answers+" ---"+console),
 		flavor("fedora", "Fedora, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", "inst.text"),
+			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", anaconda),
 		flavor("opensuse", "openSUSE, installed by AutoYaST", "autoinst.xml",
-			"/boot/x86_64/loader/linux", "/boot/x86_64/loader/initrd", "http://download.opensuse.org/distribution/leap/15.6/repo/oss", "textmode=1"),
+			"/boot/x86_64/loader/linux", "/boot/x86_64/loader/initrd", "http://download.opensuse.org/distribution/leap/15.6/repo/oss",
+			"textmode=1 netsetup=dhcp install=${mirror} autoyast="+answers+console),
 		flavor("ubuntu", "Ubuntu, installed by its server installer with autoinstall", "user-data",
-			"/casper/vmlinuz", "/casper/initrd", "http://releases.ubuntu.com/24.04", "autoinstall"),
+			"/netboot/amd64/linux", "/netboot/amd64/initrd", "http://releases.ubuntu.com/24.04",
+			"autoinstall ip=dhcp url=${mirror}/ubuntu-24.04.3-live-server-amd64.iso cloud-config-url="+answers+" ---"+console),
 	}
 }
 
@@ -46,6 +71,9 @@ func flavor(name, description, config, kernel, initrd, mirror, args string) Flav
 		{FlavorConfig, "Answer file", config}, {FlavorKernel, "Path of the kernel", kernel}, {FlavorInitrd, "Path of the initial RAM disk", initrd},
 		{FlavorMirror, "Mirror", mirror}, {FlavorArgs, "Kernel parameters", args},
 	} {
+		if p[2] == "" {
+			continue
+		}
 		value, _ := json.Marshal(p[2]) // a text cannot fail
 		f.Parameters = append(f.Parameters, Parameter{
 			UUID: flavorID(name + " " + p[0]), Version: 1, Name: p[1], Key: p[0], Value: value, Schema: json.RawMessage(`{"type":"string"}`),

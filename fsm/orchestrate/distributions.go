@@ -38,7 +38,7 @@ func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) 
 		return nil, model.Errorf(model.Invalid, "there is no flavor %q: choose one of %s", flavor, model.FlavorNames())
 	}
 	for _, p := range f.Parameters {
-		if !slices.ContainsFunc(settings, func(s model.Setting) bool { return s.Key == p.Key }) {
+		if !slices.ContainsFunc(settings, func(s model.Setting) bool { return slices.Contains(model.Spellings(p.Key), s.Key) }) {
 			settings = append(settings, model.Setting{Key: p.Key, Value: p.Value, Schema: p.Schema})
 		}
 	}

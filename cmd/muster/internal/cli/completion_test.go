@@ -49,7 +49,7 @@ func TestLiveCompletion(t *testing.T) {
 		{"change|show|-E|Dev|--host|web2|", []string{}},
 		{"group|show|", []string{"admin", "architects", "auditors", "no access", "readonly", "users"}},
 		{"flavor|show|d", []string{"debian"}},
-		{"distribution|create|--flavor|c", []string{"centos"}},
+		{"distribution|create|--flavor|c", []string{"centos", "cloud-init"}},
 		{"host|list|-o|j", []string{"json", "jsonpath="}},
 		{"user|delete|", []string{"admin"}},
 	} {
