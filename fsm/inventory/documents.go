@@ -1,0 +1,178 @@
+// Package inventory is the configuration database: the versioned documents in which hosts answer inventory commands, and the runs
+// that ask for them. See DESIGN.md.
+package inventory
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Native reports whether agents provide a command without a plugin. Native documents hold no secrets; all others may.
+func Native(command string) bool {
+	return command == model.DocumentFacts || command == model.DocumentPackages || command == model.DocumentCommands
+}
+
+// Get returns a host's document, or false if the command has never returned a value.
+func Get(r state.Reader, hostID, command string) (*model.DocumentRow, bool) {
+	d, ok := state.Get[model.DocumentRow](r, model.DocumentKey(hostID, command))
+	return d, ok && d.Latest.Version > 0
+}
+
+// Has reports whether a host has a document of a command.
+func Has(r state.Reader, hostID, command string) bool {
+	_, ok := Get(r, hostID, command)
+	return ok
+}
+
+// Versions returns the versions of a document that are kept, oldest first.
+func Versions(r state.Reader, hostID, command string) []model.DocumentVersion {
+	d, ok := Get(r, hostID, command)
+	if !ok {
+		return nil
+	}
+	var all []model.DocumentVersion
+	if h, ok := state.Get[model.DocumentHistory](r, d.Key()); ok {
+		all = slices.Clone(h.Versions)
+	}
+	return append(all, d.Latest)
+}
+
+// FindVersion returns the version of a document that when names: a number, a time in RFC 3339 at which it was the latest, or "" for
+// the latest. Errors: Invalid, NotFound.
+func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.DocumentVersion, error) {
+	var none model.DocumentVersion
+	matches := func(model.DocumentVersion) bool { return true }
+	if n, err := strconv.Atoi(when); err == nil {
+		matches = func(v model.DocumentVersion) bool { return v.Version == n }
+	} else if t, err := time.Parse(time.RFC3339, when); err == nil {
+		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
+	} else if when != "" {
+		return none, model.Errorf(model.Invalid, "%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
+	}
+	all := Versions(r, h.ID, command)
+	if len(all) == 0 {
+		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster run", h.Name, command)
+	}
+	for _, v := range slices.Backward(all) {
+		if matches(v) {
+			return v, nil
+		}
+	}
+	return none, model.Errorf(model.NotFound, "document %q of host %q has no version for %q: versions %d to %d are kept, the first of them from %s",
+		command, h.Name, when, all[0].Version, all[len(all)-1].Version, all[0].At.UTC().Format(time.RFC3339))
+}
+
+// Value returns the decoded value of a version. Numbers are json.Number.
+func Value(r state.Reader, orgID string, v model.DocumentVersion) (value any) {
+	content, _ := state.Content(r, orgID, v.Digest)
+	d := json.NewDecoder(bytes.NewReader(content))
+	d.UseNumber()
+	_ = d.Decode(&value) // it was validated before it was stored
+	return value
+}
+
+// decoded returns the latest value of a native document, or nil. The row keeps it, and rows with equal values share it.
+func decoded[T any](r state.Reader, hostID, command string) *T {
+	d, ok := Get(r, hostID, command)
+	if !ok {
+		return nil
+	}
+	if t, ok := d.Decoded.Load().(*T); ok {
+		return t
+	}
+	t, err := state.DecodedContent[T](r, d.OrgID, d.Latest.Digest)
+	if err == nil {
+		d.Decoded.Store(t)
+	}
+	return t
+}
+
+// AtPath returns the parts of a value at a dotted path. Keys may contain dots. In a list, a number selects an element, and any
+// other key is looked up in all elements.
+func AtPath(value any, path string) (found []any) {
+	if path == "" {
+		return []any{value}
+	}
+	switch v := value.(type) {
+	case map[string]any:
+		for end := range len(path) + 1 {
+			if end < len(path) && path[end] != '.' {
+				continue
+			}
+			if child, ok := v[path[:end]]; ok {
+				found = append(found, AtPath(child, path[min(end+1, len(path)):])...)
+			}
+		}
+	case []any:
+		first, rest, _ := strings.Cut(path, ".")
+		if i, err := strconv.Atoi(first); err == nil && i >= 0 && i < len(v) {
+			return AtPath(v[i], rest)
+		}
+		for _, element := range v {
+			found = append(found, AtPath(element, path)...)
+		}
+	}
+	return found
+}
+
+// search is a cached result of Values.
+type search struct {
+	path   string
+	values []string
+}
+
+// Each document caches its last cachedSearches results of up to cachedBytes. Whole documents would take too much memory.
+const (
+	cachedSearches = 4
+	cachedBytes    = 1 << 10
+)
+
+// Values returns the scalars at and below a path of a host's latest document as texts, in no order. Do not change the result.
+func Values(r state.Reader, hostID, command, path string) []string {
+	d, ok := Get(r, hostID, command)
+	if !ok {
+		return nil
+	}
+	cached, _ := d.Searched.Load().([]search)
+	for _, s := range cached {
+		if s.path == path {
+			return s.values
+		}
+	}
+	values := appendScalars(nil, AtPath(Value(r, d.OrgID, d.Latest), path))
+	size := len(path)
+	for _, v := range values {
+		size += len(v) + 16
+	}
+	if size <= cachedBytes {
+		d.Searched.Store(append([]search{{path, values}}, cached[:min(len(cached), cachedSearches-1)]...))
+	}
+	return values
+}
+
+func appendScalars(out []string, value any) []string {
+	switch v := value.(type) {
+	case map[string]any:
+		for _, child := range v {
+			out = appendScalars(out, child)
+		}
+	case []any:
+		for _, child := range v {
+			out = appendScalars(out, child)
+		}
+	case string:
+		out = append(out, v)
+	case json.Number:
+		out = append(out, v.String())
+	case bool:
+		out = append(out, strconv.FormatBool(v))
+	}
+	return out
+}

@@ -1,0 +1,105 @@
+package inventory
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// FactNames returns the names of the facts, without those of network interfaces. docs/inventory.md describes them.
+func FactNames() []string {
+	return []string{
+		"hostname", "os", "osVersion", "osName", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel", "memoryBytes",
+		"swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac",
+	}
+}
+
+// FactName returns the name in the schema for the name or alias of a fact, and whether there is such a fact. The aliases are the
+// names of ComodIT's agent and of Facter.
+func FactName(name string) (canonical string, known bool) {
+	switch name {
+	case "platform", "operatingsystem":
+		return "os", true
+	case "operatingsystemrelease":
+		return "osVersion", true
+	case "osfamily":
+		return "osFamily", true
+	case "kernelrelease":
+		return "kernel", true
+	case "cpu", "processorcount":
+		return "cpus", true
+	case "memtotal":
+		return "memoryBytes", true
+	case "virtual":
+		return "virtualization", true
+	case "manufacturer":
+		return "vendor", true
+	case "productname":
+		return "product", true
+	case "uptime_seconds":
+		return "uptime", true
+	case "ip", "ipaddress":
+		return "address", true
+	case "macaddress", "mac_addresses":
+		return "mac", true
+	}
+	for _, p := range [...]struct{ given, canonical string }{
+		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."}, {"macaddress_", "mac."}, {"macaddress.", "mac."},
+	} {
+		if device, ok := strings.CutPrefix(name, p.given); ok {
+			return p.canonical + device, true
+		}
+	}
+	return name, slices.Contains(FactNames(), name)
+}
+
+// facts is the decoded document of facts.
+type facts map[string]string
+
+// UnmarshalJSON accepts an object of texts and numbers.
+func (f *facts) UnmarshalJSON(data []byte) error {
+	var all map[string]any
+	if err := json.Unmarshal(data, &all); err != nil {
+		return err
+	}
+	*f = make(facts, len(all))
+	for name, value := range all {
+		switch v := value.(type) {
+		case string:
+			(*f)[name] = v
+		case float64:
+			(*f)[name] = strconv.FormatFloat(v, 'f', -1, 64)
+		default:
+			return fmt.Errorf("the fact %.40q is neither a text nor a number", name)
+		}
+		if !isShortText(name) || !isShortText((*f)[name]) {
+			return fmt.Errorf("the fact %.40q is too long or has control characters", name)
+		}
+	}
+	return nil
+}
+
+// Fact returns a fact of a host by its name or alias.
+func Fact(r state.Reader, hostID, name string) (string, bool) {
+	all := decoded[facts](r, hostID, model.DocumentFacts)
+	if all == nil {
+		return "", false
+	}
+	if value, ok := (*all)[name]; ok {
+		return value, true
+	}
+	name, _ = FactName(name)
+	if name == "uptime" { // not stored, or the document would change all the time
+		if boot, err := time.Parse(time.RFC3339, (*all)["bootTime"]); err == nil {
+			return strconv.Itoa(max(0, int(r.Now().Sub(boot).Seconds()))), true
+		}
+	}
+	value, ok := (*all)[name]
+	return value, ok
+}

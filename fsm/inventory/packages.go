@@ -1,0 +1,181 @@
+package inventory
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unique"
+
+	jsonv2 "github.com/go-json-experiment/json"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Packages are the installed packages of a host, sorted by name. Hosts share the entries, so a package takes 8 bytes per host.
+type Packages []unique.Handle[installed]
+
+// installed is a package with its versions, which are separated by spaces: rpm installs several kernels under one name.
+type installed struct{ name, versions string }
+
+// UnmarshalJSON accepts an object of versions by name.
+func (p *Packages) UnmarshalJSON(data []byte) error {
+	var all map[string]string
+	if err := jsonv2.Unmarshal(data, &all); err != nil {
+		return err
+	}
+	*p = make(Packages, 0, len(all))
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if !isShortText(name) || !isShortText(all[name]) {
+			return fmt.Errorf("the package %.40q is too long or has control characters", name)
+		}
+		*p = append(*p, unique.Make(installed{name, all[name]}))
+	}
+	return nil
+}
+
+// PackagesOf returns the packages that a host has last reported.
+func PackagesOf(r state.Reader, hostID string) Packages {
+	if p := decoded[Packages](r, hostID, model.DocumentPackages); p != nil {
+		return *p
+	}
+	return nil
+}
+
+// Versions returns the installed versions of a package, or nil.
+func (p Packages) Versions(name string) []string {
+	i, ok := slices.BinarySearchFunc(p, name, func(h unique.Handle[installed], name string) int { return strings.Compare(h.Value().name, name) })
+	if !ok {
+		return nil
+	}
+	return strings.Fields(p[i].Value().versions)
+}
+
+// All yields the name and version of each package.
+func (p Packages) All() iter.Seq2[string, string] {
+	return func(yield func(name, version string) bool) {
+		for _, h := range p {
+			for version := range strings.FieldsSeq(h.Value().versions) {
+				if !yield(h.Value().name, version) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// PackageDates say since when a host has reported a package, and since when in its current version.
+type PackageDates struct {
+	Installed time.Time `json:"installed"`
+	Changed   time.Time `json:"changed"`
+}
+
+// DatesOfPackages returns the time of a host's first report of packages, and the dates of those that have changed since. The dates
+// outlast the versions of the document.
+func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed map[string]PackageDates) {
+	d, ok := Get(r, hostID, model.DocumentPackages)
+	if !ok {
+		return first, nil
+	}
+	h, ok := state.Get[model.DocumentHistory](r, d.Key())
+	if !ok {
+		return d.Latest.At, nil
+	}
+	if dates, err := state.DecodedContent[map[string]PackageDates](r, d.OrgID, h.Dates); err == nil {
+		changed = *dates
+	}
+	return h.First, changed
+}
+
+// putPackageDates stores the dates for a new list of a host's packages, and returns their digest.
+func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, error) {
+	var after Packages
+	if err := after.UnmarshalJSON(value); err != nil {
+		return "", err
+	}
+	before := PackagesOf(tx, d.HostID)
+	first, known := DatesOfPackages(tx, d.HostID)
+	next := map[string]PackageDates{}
+	for name := range after.All() {
+		dates, dated := known[name]
+		switch old := before.Versions(name); {
+		case old == nil:
+			next[name] = PackageDates{Installed: tx.Now(), Changed: tx.Now()}
+		case !slices.Equal(old, after.Versions(name)):
+			next[name] = PackageDates{Installed: cmp.Or(dates.Installed, first), Changed: tx.Now()}
+		case dated:
+			next[name] = dates
+		}
+	}
+	content, err := json.Marshal(next)
+	if err != nil {
+		return "", err
+	}
+	return state.PutContent(tx, d.OrgID, content)
+}
+
+// CompareVersions returns -1, 0 or 1 if an installed version is older than, equal to or newer than a wanted one, in the order of
+// deb-version(7). Epoch and revision count only if wanted has them: 1:9.2-3 is equal to 9.2.
+func CompareVersions(installed, wanted string) int {
+	have := splitVersion(installed)
+	for i, want := range splitVersion(wanted) {
+		if c := compareVersionPart(have[i], want); c != 0 && want != "" {
+			return c
+		}
+	}
+	return 0
+}
+
+// splitVersion returns epoch, upstream version and revision.
+func splitVersion(v string) (parts [3]string) {
+	if epoch, rest, ok := strings.Cut(v, ":"); ok {
+		parts[0], v = epoch, rest
+	}
+	if i := strings.LastIndexByte(v, '-'); i >= 0 {
+		v, parts[2] = v[:i], v[i+1:]
+	}
+	parts[1] = v
+	return parts
+}
+
+func compareVersionPart(a, b string) int {
+	for a != "" || b != "" {
+		for rank(a) != 0 || rank(b) != 0 {
+			if c := cmp.Compare(rank(a), rank(b)); c != 0 {
+				return c
+			}
+			a, b = a[1:], b[1:]
+		}
+		var x, y string
+		x, a = cutNumber(a)
+		y, b = cutNumber(b)
+		if c := cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(x, y)); c != 0 {
+			return c
+		}
+	}
+	return 0
+}
+
+// rank orders the first character of s: a tilde, then a digit or the end (0), then letters, then all others.
+func rank(s string) int {
+	switch {
+	case s == "" || '0' <= s[0] && s[0] <= '9':
+		return 0
+	case s[0] == '~':
+		return -1
+	case 'a' <= s[0] && s[0] <= 'z' || 'A' <= s[0] && s[0] <= 'Z':
+		return int(s[0])
+	}
+	return int(s[0]) + 256
+}
+
+// cutNumber splits s after its leading digits, which it returns without leading zeros.
+func cutNumber(s string) (number, rest string) {
+	rest = strings.TrimLeft(s, "0123456789")
+	return strings.TrimLeft(s[:len(s)-len(rest)], "0"), rest
+}

@@ -1,0 +1,143 @@
+package inventory
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of documents.
+const (
+	maxDocuments    = 64 // of a host; the native ones always have room
+	maxDepth        = 64
+	maxValue        = 4 << 20
+	maxPackagesSize = 1 << 20
+	maxNativeSize   = 128 << 10 // of facts and commands
+	maxHistorySize  = 16 << 20  // of the earlier versions of one document, before compression
+	maxShortText    = 1 << 10
+)
+
+// Retention says which earlier versions of a document are kept. The latest one is always kept.
+type Retention struct {
+	Versions int           // of one document, including the latest
+	Age      time.Duration // since the version was replaced
+}
+
+// DefaultRetention returns the retention of a server without settings for it.
+func DefaultRetention() Retention { return Retention{Versions: 100, Age: 90 * 24 * time.Hour} }
+
+// kept returns the earlier versions that are kept. The last of them was replaced at the given time.
+func (k Retention) kept(earlier []model.DocumentVersion, replaced, now time.Time) []model.DocumentVersion {
+	size := 0
+	for i := len(earlier) - 1; i >= 0; i-- {
+		size += earlier[i].Size
+		if len(earlier)-i >= k.Versions || size > maxHistorySize || now.Sub(replaced) > k.Age {
+			return earlier[i+1:]
+		}
+		replaced = earlier[i].At
+	}
+	return earlier
+}
+
+// CheckName returns Invalid unless name is valid for a command, a design document or a view, which what says.
+func CheckName(what, name string) error {
+	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+	if name == "" || len(name) > 64 || !strings.Contains(alphanumeric, name[:1]) || strings.Trim(name, alphanumeric+"_-.") != "" {
+		return model.Errorf(model.Invalid, "%.70q is not the name of a %s: use up to 64 letters, digits, dots, dashes and underscores, and begin with a letter or digit", name, what)
+	}
+	return nil
+}
+
+func isShortText(s string) bool {
+	return len(s) <= maxShortText && !strings.ContainsFunc(s, unicode.IsControl)
+}
+
+// validateValue checks that a value is JSON within the limits, and that a native document has its shape.
+func validateValue(command string, value []byte) error {
+	limit := maxValue
+	if command == model.DocumentPackages {
+		limit = maxPackagesSize
+	} else if Native(command) {
+		limit = maxNativeSize
+	}
+	if len(value) > limit {
+		return fmt.Errorf("it has %d bytes, and the limit is %d", len(value), limit)
+	}
+	d := jsontext.NewDecoder(bytes.NewBuffer(value))
+	for more := true; more; more = d.StackDepth() > 0 {
+		if _, err := d.ReadToken(); err != nil {
+			return errors.New("it is not valid JSON")
+		}
+		if d.StackDepth() > maxDepth {
+			return fmt.Errorf("it is nested more than %d levels deep", maxDepth)
+		}
+	}
+	if _, err := d.ReadToken(); !errors.Is(err, io.EOF) {
+		return errors.New("it is more than one JSON value")
+	}
+	switch command {
+	case model.DocumentFacts:
+		return new(facts).UnmarshalJSON(value)
+	case model.DocumentPackages:
+		return new(Packages).UnmarshalJSON(value)
+	}
+	return nil
+}
+
+// Put stores a JSON value as a host's document, as if its agent had sent it. Error: Invalid.
+func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
+	if err := errors.Join(CheckName("command", command), validateValue(command, value)); err != nil {
+		return model.Errorf(model.Invalid, "document %.64q: %v", command, err)
+	}
+	d, _ := editDocument(tx, h.OrgID, h.ID, command)
+	d.Checked, d.Error = model.Execution{At: tx.Now()}, ""
+	if state.Digest(value) != d.Latest.Digest {
+		if err := addVersion(tx, d, "json", value, DefaultRetention()); err != nil {
+			return err
+		}
+	}
+	return state.Put(tx, d)
+}
+
+// editDocument returns a copy of a document's row, or a new row.
+func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.DocumentRow, exists bool) {
+	d = &model.DocumentRow{OrgID: orgID, HostID: hostID, Command: command}
+	old, exists := state.Get[model.DocumentRow](tx, d.Key())
+	if exists {
+		d.Latest, d.Checked, d.Error = old.Latest, old.Checked, old.Error
+	}
+	return d, exists
+}
+
+// addVersion makes a valid value the latest version of d, which the caller then puts.
+func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte, keep Retention) error {
+	digest, err := state.PutContent(tx, d.OrgID, value)
+	if err != nil {
+		return err
+	}
+	previous := d.Latest
+	d.Latest = model.DocumentVersion{Execution: d.Checked, Version: previous.Version + 1, Format: format, Digest: digest, Size: len(value)}
+	if previous.Version == 0 {
+		return nil
+	}
+	h, ok := state.Edit[model.DocumentHistory](tx, d.Key())
+	if !ok {
+		h = &model.DocumentHistory{OrgID: d.OrgID, Document: d.Key(), First: previous.At}
+	}
+	h.Versions = keep.kept(append(h.Versions, previous), tx.Now(), tx.Now())
+	if d.Command == model.DocumentPackages {
+		if h.Dates, err = putPackageDates(tx, d, value); err != nil {
+			return fmt.Errorf("date the packages of host %s: %w", d.HostID, err)
+		}
+	}
+	return state.Put(tx, h)
+}

@@ -1,0 +1,175 @@
+package model
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// The documents that every agent provides without plugins, and keeps current.
+const (
+	DocumentFacts    = "facts"
+	DocumentPackages = "packages"
+	DocumentCommands = "commands"
+)
+
+// Execution describes one execution of an inventory command.
+type Execution struct {
+	At         time.Time `json:"at"` // when it was recorded, by the leader's clock
+	DurationMS int64     `json:"durationMs,omitempty"`
+	ExitStatus int       `json:"exitStatus,omitempty"`
+}
+
+// DocumentVersion is an answer of an inventory command that differs from the answer before it.
+type DocumentVersion struct {
+	Execution
+	Version int    `json:"version"` // from 1
+	Format  string `json:"format"`  // result_format of the plugin
+	Digest  string `json:"digest"`  // of the content, which is JSON
+	Size    int    `json:"size"`
+}
+
+// DocumentRow is the row of the latest answer of a host to an inventory command.
+type DocumentRow struct {
+	OrgID   string          `json:"orgId"`
+	HostID  string          `json:"hostId"`
+	Command string          `json:"command"`
+	Latest  DocumentVersion `json:"latest,omitzero"` // zero if the command has always failed
+	Checked Execution       `json:"checked"`         // the last execution
+	Error   string          `json:"error,omitempty"` // of the last execution
+
+	// Decoded and Searched cache what readers derive from the content.
+	Decoded  atomic.Value `json:"-"`
+	Searched atomic.Value `json:"-"`
+}
+
+// Table names the table of documents.
+func (*DocumentRow) Table() string { return "document" }
+
+// Key is made of the host's id and the command.
+func (d *DocumentRow) Key() string { return DocumentKey(d.HostID, d.Command) }
+
+// Ranges returns the documents of the host.
+func (d *DocumentRow) Ranges() []string { return []string{ObjectsOf(d.HostID)} }
+
+// Parent returns the host.
+func (d *DocumentRow) Parent() (table, key string) { return "host", d.HostID }
+
+// DocumentKey returns the key of a DocumentRow and of its DocumentHistory.
+func DocumentKey(hostID, command string) string { return hostID + "/" + command }
+
+// DocumentHistory is the row of a document's earlier versions. It is apart from DocumentRow so that unchanged answers do not write it.
+type DocumentHistory struct {
+	OrgID    string            `json:"orgId"`
+	Document string            `json:"document"`        // its key
+	First    time.Time         `json:"first"`           // time of version 1, which may be deleted
+	Versions []DocumentVersion `json:"versions"`        // oldest first, without the latest
+	Dates    string            `json:"dates,omitempty"` // of packages: digest of the content that says when each one changed
+}
+
+// Table names the table of document histories.
+func (*DocumentHistory) Table() string { return "documenthistory" }
+
+// Key returns the document's key.
+func (h *DocumentHistory) Key() string { return h.Document }
+
+// Ranges returns all histories.
+func (*DocumentHistory) Ranges() []string { return []string{AllHistories} }
+
+// Parent returns the document.
+func (h *DocumentHistory) Parent() (table, key string) { return "document", h.Document }
+
+// Ranges across organizations.
+const (
+	AllHistories = "all"
+	AllRuns      = "all"
+	OpenRuns     = "open"
+)
+
+// The states of a run.
+const (
+	RunOpen       = "open"
+	RunDone       = "done"
+	RunCancelled  = "cancelled"
+	RunExpired    = "expired"
+	RunSuperseded = "superseded" // a later run asks the same of the hosts that were offline
+)
+
+// RunRow is the row of a run: the request to some hosts to execute an inventory command.
+type RunRow struct {
+	ID       string    `json:"id"`
+	OrgID    string    `json:"orgId"`
+	Command  string    `json:"command"`
+	Selector string    `json:"selector"`
+	By       string    `json:"by"`
+	Created  time.Time `json:"created"`
+	Expires  time.Time `json:"expires"`
+	State    string    `json:"state"`
+	Hosts    string    `json:"hosts"`    // digest of the content with the sorted ids of the hosts
+	Answered []byte    `json:"answered"` // one bit for each of them
+	Failed   []byte    `json:"failed"`   // likewise
+	Batches  int       `json:"batches"`  // number of its RunAnswers rows
+}
+
+// Table names the table of runs.
+func (*RunRow) Table() string { return "run" }
+
+// Key returns the run's id.
+func (r *RunRow) Key() string { return r.ID }
+
+// Ranges returns the runs of the organization, all runs, and the open ones.
+func (r *RunRow) Ranges() []string {
+	if r.State == RunOpen {
+		return []string{ObjectsOf(r.OrgID), AllRuns, OpenRuns}
+	}
+	return []string{ObjectsOf(r.OrgID), AllRuns}
+}
+
+// Parent returns the organization.
+func (r *RunRow) Parent() (table, key string) { return "organization", r.OrgID }
+
+// HostAnswer is the outcome of a run on one host.
+type HostAnswer struct {
+	HostID     string `json:"hostId"`
+	Command    string `json:"command,omitempty"` // name of the document, if the run names an alias
+	Version    int    `json:"version,omitempty"` // of the document; 0: the answer has no value
+	Changed    bool   `json:"changed,omitempty"`
+	DurationMS int64  `json:"durationMs,omitempty"`
+	ExitStatus int    `json:"exitStatus,omitempty"`
+	Error      string `json:"error,omitempty"`
+}
+
+// RunAnswers is the row of the answers to a run that were recorded in one commit.
+type RunAnswers struct {
+	OrgID   string       `json:"orgId"`
+	RunID   string       `json:"runId"`
+	Batch   int          `json:"batch"` // from 0
+	Answers []HostAnswer `json:"answers"`
+}
+
+// Table names the table of answers.
+func (*RunAnswers) Table() string { return "runanswers" }
+
+// Key is made of the run's id and the batch.
+func (a *RunAnswers) Key() string { return fmt.Sprintf("%s/%06d", a.RunID, a.Batch) }
+
+// Ranges returns the answers of the run.
+func (a *RunAnswers) Ranges() []string { return []string{ObjectsOf(a.RunID)} }
+
+// Parent returns the run.
+func (a *RunAnswers) Parent() (table, key string) { return "run", a.RunID }
+
+// View is a CouchDB view: the JavaScript source of its functions.
+type View struct {
+	Map    string `json:"map"`
+	Reduce string `json:"reduce,omitempty"` // a function, or _count, _sum or _stats
+}
+
+// DesignRow is the row of a CouchDB design document.
+type DesignRow struct {
+	Object
+	Views map[string]View `json:"views"`
+}
+
+// Table names the table of design documents.
+func (*DesignRow) Table() string { return "design" }
