@@ -174,6 +174,8 @@ type Presence struct {
 	Age       time.Duration `json:"age,omitempty"`
 	// Problem says why the agent can neither run orders nor report drift, and what to do: one line of at most MaxProblem bytes.
 	Problem string `json:"problem,omitempty"`
+	// Inventory lets the orchestrator request the native documents that it lacks.
+	Inventory NativeDigests `json:"inventory,omitzero"`
 }
 
 // MaxProblem is the maximum length of Presence.Problem in bytes.

@@ -61,6 +61,8 @@ func dependentsByTable() map[string][]dependents {
 	add(false, host, &model.Change{}, &model.FileLinkRow{})
 	add(true, host, &model.ChangeCounter{})
 	add(false, string(model.LevelEnvironment), &model.EnrolToken{})
+	add(false, org, &model.RunRow{}, &model.DesignRow{})
+	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
 	add(false, org, deferred)
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.OrgKey{})

@@ -113,6 +113,10 @@ func deleteInstanceRows(tx *state.Tx, hostID string) {
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
+	for _, k := range state.Keys[model.DocumentRow](tx, model.ObjectsOf(hostID)) {
+		state.Delete[model.DocumentHistory](tx, k)
+		state.Delete[model.DocumentRow](tx, k)
+	}
 	state.Delete[model.InstanceRow](tx, hostID)
 }
 

@@ -38,6 +38,13 @@ func Tables() []state.TableDef {
 		ofOrganization(inClear, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
+		// The inventory produces no events: one run changes the documents of thousands of hosts.
+		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
+		internal(sealed, state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }}),
+		internal(sealed, state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }}),
+		define(sealed, state.TableOptions[model.RunRow]{Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID }}),
+		define(inClear, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
+
 		// Logins produce no events.
 		define(inClear, state.TableOptions[model.UserRow]{Event: userEvent, Audit: state.AuditContent}),
 		define(hashed, state.TableOptions[model.SessionRow]{}),
