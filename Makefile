@@ -75,5 +75,9 @@ demo: build ## the main job on this machine, without root: three nodes, two agen
 	@mkdir -p .cache && go build -o .cache/demo ./internal/lab/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
 
+.PHONY: ui-vendor
+ui-vendor: ## rebuild the libraries of the web interface with npm, after changing api/ui/tools/package.json
+	cd api/ui/tools && npm install --ignore-scripts --no-audit --no-fund && node vendor.mjs
+
 clean: ## remove what the other targets made
 	rm -rf bin dist bench .cache

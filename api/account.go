@@ -45,6 +45,10 @@ func accountEndpoints() map[string]endpoint {
 			return nil, account.EndTOTP(tx, user.ID)
 		})},
 
+		"account.signin_code": {secrets: holdsSecrets, write: withCaller(createSignInCode)},
+		"login.show":          {public: true, secrets: noSecrets, run: showLoginMethods},
+		"login.code":          {public: true, body: smallBody, secrets: holdsSecrets, audit: auditsItself, run: withBody(redeemSignInCode)},
+
 		"account.register": {public: true, body: smallBody, secrets: noSecrets, audit: auditsItself, run: register},
 		"account.confirm":  {public: true, body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
 

@@ -23,6 +23,8 @@ type Login struct {
 	TLS bool
 	// OIDC is the OpenID provider; nil for none. It needs PublicURL.
 	OIDC Provider
+	// OIDCName names the provider on the sign-in page.
+	OIDCName string
 	// OIDCRegister creates accounts for people who log in at the provider and have none.
 	OIDCRegister bool
 }

@@ -141,11 +141,13 @@ func problem(err error, requestID string) spec.Problem {
 }
 
 // writeError sends an error. All errors are answered here.
-func writeError(w http.ResponseWriter, err error, requestID string) {
+func writeError(w http.ResponseWriter, r *http.Request, err error, requestID string) {
 	p := problem(err, requestID)
 	switch p.Code {
 	case model.Unauthenticated:
-		w.Header().Set("WWW-Authenticate", `Basic realm="muster", charset="UTF-8"`)
+		if !fromScript(r) { // else the browser opens its password dialog over the page
+			w.Header().Set("WWW-Authenticate", `Basic realm="muster", charset="UTF-8"`)
+		}
 	case model.Unavailable:
 		after := time.Second
 		if e := new(model.Error); errors.As(err, &e) && e.RetryAfter > 0 {
@@ -155,6 +157,15 @@ func writeError(w http.ResponseWriter, err error, requestID string) {
 	}
 	b, _ := json.Marshal(p)                                                                   // cannot fail: it has only texts and numbers
 	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w) // the client may have disconnected
+}
+
+// fromScript reports whether a page's script sent a request. Browsers send Sec-Fetch-Mode only over TLS and to localhost; elsewhere the
+// Referer shows it.
+func fromScript(r *http.Request) bool {
+	if mode := r.Header.Get("Sec-Fetch-Mode"); mode != "" {
+		return mode != "navigate"
+	}
+	return r.Referer() != "" && !strings.HasPrefix(r.Header.Get("Accept"), "text/html")
 }
 
 // maxError is the largest error text in bytes. Errors quote the request, which may be a megabyte.

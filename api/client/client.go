@@ -99,6 +99,9 @@ type answer struct {
 	header http.Header
 }
 
+// URL returns the root of the API.
+func (c *Client) URL() string { return strings.TrimRight(c.cfg.URL, "/") }
+
 // Call calls an operation and decodes its answer into out, unless out is nil. The error is a *model.Error of the server, or an
 // *UnreachableError.
 func (c *Client) Call(ctx context.Context, op Op, out any) error {

@@ -18,6 +18,9 @@ func account() []Section {
 			{GET, "/account/identities/", "account.identities.list", 200, "", "", "list of Identity"},
 			{POST, "/account/identities/", "account.identities.link", 200, "", "IdentityLink", "IdentityLink with the provider's address, and a cookie"},
 			{DELETE, "/account/identities/{id}", "account.identities.delete", 204, "", "", "ignored"},
+			{POST, "/account/_signin_code", "account.signin_code", 200, "", "empty", "SignInCode, this once"},
+			{GET, "/login", "login.show", 200, "", "", "LoginMethods; needs no credentials"},
+			{POST, "/login/code", "login.code", 200, "", "SignInCode", "non-empty JSON, and the cookie of a session; needs no credentials"},
 			{GET, "/login/oidc", "login.oidc.begin", 302, "return", "", "302 to the OpenID provider, and a cookie; needs no credentials"},
 			{GET, "/login/oidc/callback", "login.oidc.callback", 302, "code, state, error", "", "302 to what return named, with the cookie of a session; needs no credentials"},
 			{GET, "/users/{name}/identities/", "users.identities.list", 200, "", "", "list of Identity"},
@@ -48,6 +51,17 @@ type SessionRequest struct {
 	Description string `json:"description"` // name of the client; default its User-Agent
 	Expires     string `json:"expires"`     // from now: "12h" (the default), up to 720h
 	Cookie      bool   `json:"cookie"`      // for a browser: send the token as a cookie only
+}
+
+// LoginMethods says what a server offers besides passwords.
+type LoginMethods struct {
+	Registration bool   `json:"registration"`   // anybody may ask for an account
+	OIDC         string `json:"oidc,omitempty"` // name of the OpenID provider
+}
+
+// SignInCode signs a browser in, once and within 60 seconds.
+type SignInCode struct {
+	Code string `json:"code"`
 }
 
 // TOTPSecret is the secret for one-time codes, to type (Base32) or to scan.

@@ -21,7 +21,7 @@ func wireTypes() map[string]reflect.Type {
 		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},
 		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.Plan{}, model.PlanProgress{}, model.Quota{}, model.QuotaUse{},
 		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
-		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, TOTPSecret{}, TOTPCode{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
+		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
 	} {
 		t := reflect.TypeOf(v)
 		all[t.Name()] = t

@@ -47,14 +47,14 @@ func CreateSession(tx *state.Tx, userID, kind, description, address string, life
 func tidySessions(tx *state.Tx, userID string) {
 	var live []*model.SessionRow
 	for _, s := range state.List[model.SessionRow](tx, model.SessionsOf(userID)) {
-		if tx.Now().Before(s.Expires) {
+		if tx.Now().Before(validUntil(s)) {
 			live = append(live, s)
 			continue
 		}
 		dropSession(tx, s.ID)
 	}
 	slices.SortFunc(live, func(a, b *model.SessionRow) int {
-		return cmp.Or(a.Expires.Compare(b.Expires), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(validUntil(a).Compare(validUntil(b)), cmp.Compare(a.ID, b.ID))
 	})
 	for len(live) >= sessionsPerUser {
 		dropSession(tx, live[0].ID)
@@ -122,7 +122,7 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 // began with. Error: Unauthenticated.
 func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, error) {
 	s, ok := state.Get[model.SessionRow](r, id)
-	if !ok || !r.Now().Before(s.Expires) {
+	if !ok || !r.Now().Before(validUntil(s)) {
 		return nil, nil, model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 	}
 	u, ok := state.Get[model.UserRow](r, s.UserID)
@@ -140,7 +140,7 @@ func Sessions(r state.Reader, userID string) []model.Session {
 		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(a.ID, b.ID))
 	})
 	for _, s := range rows {
-		if _, _, err := OpenSession(r, s.ID); err == nil {
+		if _, _, err := OpenSession(r, s.ID); err == nil && s.Kind != codeSession {
 			out = append(out, SessionDoc(r, s))
 		}
 	}

@@ -110,7 +110,7 @@ func addGroups(root *cobra.Command) {
 		title string
 		names []string
 	}{
-		{"Begin:", []string{"dev", "server", "login", "logout", "context", "account"}},
+		{"Begin:", []string{"dev", "server", "login", "logout", "web", "context", "account"}},
 		{describe, nil},
 		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "machine", "compliance", "hostgroup", "orchestration", "job", "enrol-token"}},
 		{"Folders and files:", []string{"export", "import", "diff", "apply", "edit"}},

@@ -33,6 +33,7 @@ import (
 // devInfo is what `muster dev` prints, and writes to DIR/dev.json.
 type devInfo struct {
 	API          string    `json:"api"`
+	Web          string    `json:"web"` // opens the web interface signed in, once
 	Nodes        []devNode `json:"nodes"`
 	Bus          string    `json:"bus"`
 	Organization string    `json:"organization"`
@@ -54,7 +55,7 @@ type devAdmin struct {
 // DevCommand returns `muster dev`.
 func DevCommand(version string) *cobra.Command {
 	var nodes int
-	var data, httpAddr, level, packages string
+	var data, httpAddr, level, packages, uiDir string
 	var simulate bool
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -81,12 +82,13 @@ no-such- fail.`,
 			if err != nil {
 				return err
 			}
-			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate, packages: packages}
+			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate, packages: packages, uiDir: uiDir}
 			return d.run(cmd.Context(), nodes, httpAddr)
 		},
 	}
 	cmd.Flags().BoolVar(&simulate, "simulate", false, "make machines for every class of driver: agents in this process, each on a scratch folder below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
+	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
 	cmd.Flags().StringVar(&data, "data", "muster-dev", "folder of its state")
 	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
@@ -104,6 +106,7 @@ type dev struct {
 	members []*server
 
 	packages string // folder of the agent's packages
+	uiDir    string
 	simulate bool
 	machines machineDriver // of simulated machines; nil without --simulate
 }
@@ -241,7 +244,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c := defaultConfig(d.version)
 		c.Name, c.Data, c.Advertise = name, filepath.Join(d.dir, name), host
 		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
-		c.SnapshotEvery, c.Drain, c.AgentPackages = 0, 0, d.packages
+		c.SnapshotEvery, c.Drain, c.AgentPackages, c.UIDir = 0, 0, d.packages, d.uiDir
 		if i == 0 {
 			c.HTTP = httpAddr
 		}
@@ -322,6 +325,14 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		return info, err
 	}
 	info.Admin = devAdmin{Username: adminName, PasswordFile: file}
+	err = n.Update(ctx, func(tx *state.Tx) error {
+		code, err := account.CreateSignInCode(tx, admin, tx.Now().Add(12*time.Hour))
+		info.Web = strings.TrimSuffix(info.API, "api") + "#code=" + code
+		return err
+	})
+	if err != nil {
+		return info, fmt.Errorf("create a sign-in code: %w", err)
+	}
 	if _, err := os.Stat(info.EnrolToken); err == nil {
 		return info, nil
 	}
@@ -393,6 +404,7 @@ func (d *dev) printInstructions(i devInfo) {
 		fmt.Fprintf(d.out, "  also on %s: %s\n", n.Name, n.API)
 	}
 	fmt.Fprintf(d.out, "Log in as %s; the password is in %s\n", i.Admin.Username, i.Admin.PasswordFile)
+	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n", i.Web)
 	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
 		i.API, i.Admin.Username, quoted(i.Admin.PasswordFile), i.Organization, i.Environment)
 	fmt.Fprintf(d.out, "\nStart an agent (without root on a scratch folder; leave --root out to manage this machine):\n"+

@@ -30,6 +30,9 @@ func (c config) login() (api.Login, error) {
 			login.OIDC, err = c.OIDC.provider(secret)
 		}
 		login.OIDCRegister = c.OIDC.Register
+		if issuer, err := url.Parse(c.OIDC.Issuer); err == nil {
+			login.OIDCName = issuer.Hostname()
+		}
 	}
 	if err != nil || c.SMTP == "" {
 		return login, err

@@ -292,7 +292,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
-	h := withBusAuth(installs.handler(rest.Handler()), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
+	h := withBusAuth(installs.handler(withWeb(rest.Handler(), m.cfg.UIDir)), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
 	m.handler.Store(&h)
 	kept := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
 	m.backups.Store(kept)

@@ -1,0 +1,77 @@
+package api
+
+import (
+	"time"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/account"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
+	return spec.LoginMethods{Registration: c.srv.cfg.Login.Register, OIDC: c.srv.cfg.Login.OIDCName}, nil
+}
+
+// createSignInCode returns a code for a browser. The session that it opens does not outlast the caller's, so a stolen token cannot renew
+// itself. Browsers get no code, since a script could carry it away, unlike the cookie.
+func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+	ends := tx.Now().Add(sessionLife)
+	if own := c.caller.session; own != nil {
+		if own.Kind == model.SessionBrowser {
+			return nil, model.Errorf(model.Forbidden, "a browser cannot sign another one in: use muster web")
+		}
+		if own.Expires.Before(ends) {
+			ends = own.Expires
+		}
+	}
+	code, err := account.CreateSignInCode(tx, user.ID, ends)
+	return spec.SignInCode{Code: code}, err
+}
+
+// redeemSignInCode exchanges a code for the cookie of a new session.
+func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignInCode) (any, error) {
+	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
+	if err != nil {
+		return nil, rateLimitError(err)
+	}
+	var session *model.SessionRow
+	var key model.LoginKey
+	var life time.Duration
+	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) (err error) {
+		var user *model.UserRow
+		if user, life, err = account.RedeemSignInCode(tx, doc.Code); err != nil {
+			return err
+		}
+		if err := c.checkNoOtherUser(tx, user); err != nil {
+			return err
+		}
+		tx.SetActor(user.Username)
+		c.caller = caller{name: user.Username, user: user}
+		if session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), life); err != nil {
+			return err
+		}
+		return c.audit(tx, scope{}, reply{})
+	})
+	reportAttempt(attempt, err)
+	if err != nil {
+		return nil, err
+	}
+	token, err := auth.SessionToken(key, session)
+	if err != nil {
+		return nil, err
+	}
+	c.setCookie(sessionCookie, token, life)
+	return done{true}, nil
+}
+
+// checkNoOtherUser keeps a link from moving a signed-in browser to the account of the link's author.
+func (c *call) checkNoOtherUser(r state.Reader, user *model.UserRow) error {
+	if cookie, err := c.req.Cookie(c.srv.cookieName(sessionCookie)); err == nil {
+		if current, err := c.srv.identify(c, r, auth.Credentials{JWT: cookie.Value}); err == nil && current.user.ID != user.ID {
+			return model.Errorf(model.Conflict, "this browser is signed in as %s: sign out first", current.name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,106 @@
+package ui
+
+import (
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"sync"
+	"text/template"
+)
+
+// bundle is one version of the web interface.
+type bundle struct {
+	base          string // "/ui/DIGEST/"
+	files         map[string]*file
+	page, gallery *file
+}
+
+type file struct {
+	kind    string
+	content []byte
+	gzipped func() []byte // compresses once, on first use
+}
+
+func readBundle(static fs.FS) (*bundle, error) {
+	b := &bundle{files: map[string]*file{}}
+	digest := sha256.New()
+	err := fs.WalkDir(static, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		content, err := fs.ReadFile(static, name)
+		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(content))
+		b.files[name] = newFile(name, content)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	b.base = fmt.Sprintf("/ui/%x/", digest.Sum(nil)[:8])
+	if b.page, err = b.renderPage("app.js"); err != nil {
+		return nil, err
+	}
+	b.gallery, err = b.renderPage("gallery.js")
+	return b, err
+}
+
+// renderPage returns the page that runs a module.
+func (b *bundle) renderPage(main string) (*file, error) {
+	page, err := template.ParseFS(embedded, "index.html")
+	if err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	err = page.Execute(&out, map[string]any{"Base": b.base, "Modules": b.imports(main)})
+	return newFile("index.html", out.Bytes()), err
+}
+
+// imports returns a module and all that it imports statically. The page preloads them, so that they load in parallel.
+func (b *bundle) imports(main string) []string {
+	statement := regexp.MustCompile(`(?m)^(?:import|(?:import|export|\})[^"\n]* from) "(\.[^"]+)"`)
+	modules := []string{main}
+	for i := 0; i < len(modules); i++ {
+		module, ok := b.files[modules[i]]
+		if !ok {
+			continue
+		}
+		for _, match := range statement.FindAllSubmatch(module.content, -1) {
+			if name := path.Join(path.Dir(modules[i]), string(match[1])); !slices.Contains(modules, name) {
+				modules = append(modules, name)
+			}
+		}
+	}
+	return modules
+}
+
+func newFile(name string, content []byte) *file {
+	return &file{kind: contentType(name), content: content, gzipped: sync.OnceValue(func() []byte {
+		var out bytes.Buffer
+		w, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // the level is valid, and a buffer never fails
+		_, _ = w.Write(content)
+		_ = w.Close()
+		return out.Bytes()
+	})}
+}
+
+// contentType does not use package mime, whose answers depend on the operating system.
+func contentType(name string) string {
+	switch path.Ext(name) {
+	case ".html":
+		return "text/html; charset=utf-8"
+	case ".js":
+		return "text/javascript; charset=utf-8"
+	case ".css":
+		return "text/css; charset=utf-8"
+	case ".svg":
+		return "image/svg+xml"
+	case ".woff2":
+		return "font/woff2"
+	}
+	return "text/plain; charset=utf-8"
+}

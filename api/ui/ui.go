@@ -1,0 +1,112 @@
+// Package ui serves the web interface: static modules that are a client of the REST API.
+package ui
+
+import (
+	"bytes"
+	"embed"
+	"io/fs"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+//go:embed static index.html
+var embedded embed.FS
+
+// policy lets a page load and contact nothing but its own origin, and turn no text into code.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types muster"
+
+// Handler serves the files below /ui/, and the page at all other paths.
+//
+// If dir is not empty, it replaces the embedded files and is read again for each page. Then /ui/parts.html shows the components.
+func Handler(dir string) http.Handler {
+	if dir != "" {
+		return &handler{development: true, load: func() (*bundle, error) { return readBundle(os.DirFS(dir)) }}
+	}
+	return &handler{load: sync.OnceValues(func() (*bundle, error) {
+		static, err := fs.Sub(embedded, "static")
+		if err != nil {
+			return nil, err
+		}
+		return readBundle(static)
+	})}
+}
+
+type handler struct {
+	development bool
+	load        func() (*bundle, error)
+	current     atomic.Pointer[bundle]
+}
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	header := w.Header()
+	header.Set("Content-Security-Policy", policy)
+	header.Set("Referrer-Policy", "same-origin")
+	header.Set("Cross-Origin-Opener-Policy", "same-origin")
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Cache-Control", "no-store")
+
+	isGallery := h.development && r.URL.Path == "/ui/parts.html"
+	isPage := isGallery || !strings.HasPrefix(r.URL.Path, "/ui/")
+	b, err := h.bundle(isPage)
+	if err != nil {
+		http.Error(w, "the web interface cannot be read: "+err.Error(), http.StatusInternalServerError)
+		return
+	}
+	var found *file
+	switch {
+	case isGallery:
+		found = b.gallery
+	case isPage:
+		found = b.page
+	case r.URL.Path == "/ui/boot.js":
+		found = b.files["boot.js"]
+	default:
+		if found = b.files[strings.TrimPrefix(r.URL.Path, b.base)]; found != nil {
+			header.Set("Cache-Control", "public, max-age=31536000, immutable")
+		}
+	}
+	if found == nil {
+		w.WriteHeader(http.StatusNotFound) // a node of another version may have it, so this is not cached
+		return
+	}
+	found.send(w, r)
+}
+
+// bundle returns the files, after loading them if reload is set or there are none yet.
+func (h *handler) bundle(reload bool) (*bundle, error) {
+	current := h.current.Load()
+	if current != nil && !reload {
+		return current, nil
+	}
+	loaded, err := h.load()
+	if err != nil || current != nil && current.base == loaded.base {
+		return current, err
+	}
+	h.current.Store(loaded)
+	return loaded, nil
+}
+
+func (f *file) send(w http.ResponseWriter, r *http.Request) {
+	content := f.content
+	w.Header().Set("Content-Type", f.kind)
+	w.Header().Set("Vary", "Accept-Encoding")
+	if acceptsGzip(r) && len(f.gzipped()) < len(content) {
+		content = f.gzipped()
+		w.Header().Set("Content-Encoding", "gzip")
+	}
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+}
+
+func acceptsGzip(r *http.Request) bool {
+	for coding := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {
+		if name, weight, _ := strings.Cut(coding, ";"); strings.TrimSpace(name) == "gzip" {
+			return strings.Trim(weight, " 0.") != "q="
+		}
+	}
+	return false
+}

@@ -1,0 +1,33 @@
+package serve
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/ui"
+)
+
+const uiDirHelp = "serve the web interface from this `folder`, like api/ui/static, to work on it without building"
+
+// withWeb serves the web interface at all paths that rest does not use. Programs that forgot /api still get the API's error.
+func withWeb(rest http.Handler, dir string) http.Handler {
+	web := ui.Handler(dir)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
+		isClient := !strings.Contains(r.Header.Get("Accept"), "text/html") && first != "ui" && hasCredentials(r)
+		if !reads || isClient || slices.Contains([]string{"api", "debug", "livez", "readyz", "leaderz"}, first) {
+			rest.ServeHTTP(w, r)
+			return
+		}
+		web.ServeHTTP(w, r)
+	})
+}
+
+// hasCredentials reports whether a request has credentials other than a cookie.
+func hasCredentials(r *http.Request) bool {
+	_, err := auth.FromRequest(r.Header, "")
+	return err == nil
+}

@@ -1,0 +1,55 @@
+package account
+
+import (
+	"crypto/rand"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// SignInCodeLife is how long a sign-in code can be redeemed.
+const SignInCodeLife = time.Minute
+
+// codeSession is the kind of a session that has not begun. Its id is the hash of its sign-in code. So whatever ends the sessions of a
+// user also ends the codes.
+const codeSession = "code"
+
+// CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. Error: NotFound.
+func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (string, error) {
+	user, err := UserByID(tx, userID)
+	if err != nil {
+		return "", err
+	}
+	tidySessions(tx, userID)
+	key, err := SigningLoginKey(tx)
+	if err != nil {
+		return "", err
+	}
+	code := rand.Text()
+	return code, state.Put(tx, &model.SessionRow{
+		ID: codeID(key, code), UserID: userID, Kind: codeSession, Created: tx.Now(), Expires: sessionEnds, Password: passwordMark(user),
+	})
+}
+
+// codeID depends on the login key, so that rotating the keys ends all codes.
+func codeID(key model.LoginKey, code string) string { return model.HashSecret(key.ID + code) }
+
+// RedeemSignInCode deletes a code, and returns its user and the life of the session that it opens. Error: Unauthenticated.
+func RedeemSignInCode(tx *state.Tx, code string) (*model.UserRow, time.Duration, error) {
+	key, _ := YoungLoginKey(tx)
+	row, user, err := OpenSession(tx, codeID(key, code))
+	if err != nil || row.Expires.Sub(tx.Now()) < time.Minute {
+		return nil, 0, model.Errorf(model.Unauthenticated, "this sign-in address was used or has expired: run muster web for a new one")
+	}
+	dropSession(tx, row.ID)
+	return user, row.Expires.Sub(tx.Now()), nil
+}
+
+// validUntil returns when a session or a sign-in code ends.
+func validUntil(s *model.SessionRow) time.Time {
+	if s.Kind == codeSession {
+		return s.Created.Add(SignInCodeLife)
+	}
+	return s.Expires
+}
