@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Driver makes machines on platforms of one class. Its methods may be called at the same time for different machines, and are
-// never called at the same time for the same one by one leader. Each may be called again after any outcome, also when the
+// Driver makes machines on platforms of one class. Its methods are called concurrently, but one leader makes only one call
+// at a time that changes the same machine. Each may be called again after any outcome, also when the
 // first call took effect and its answer was lost: the key of the call says that it is the same machine.
 //
 // An error is temporary, and the call is made again later, unless Final made it. Error texts are shown to people: they name

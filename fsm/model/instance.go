@@ -44,6 +44,7 @@ type Instance struct {
 	Properties   []Property    `json:"properties"`
 	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
 	Waiting      string        `json:"waiting,omitempty"`      // why the agent gets no orders, or what provisioning waits for
+	Reason       string        `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
 	Error        string        `json:"error,omitempty"`        // last error of the machine, if any
 }
 
@@ -74,9 +75,9 @@ func (*InstanceRow) Table() string { return "instance" }
 // Key returns the host's id.
 func (i *InstanceRow) Key() string { return i.HostID }
 
-// Ranges returns the instances of the organization, those with a handle, and those with the same machine id.
+// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same machine id.
 func (i *InstanceRow) Ranges() []string {
-	ranges := []string{InstancesOf(i.OrgID)}
+	ranges := []string{InstancesOf(i.OrgID), InstanceWithID(i.ID)}
 	if i.Handle != "" {
 		ranges = append(ranges, DrivenInstances)
 	}
@@ -85,6 +86,9 @@ func (i *InstanceRow) Ranges() []string {
 	}
 	return ranges
 }
+
+// InstanceWithID returns the range of the one instance with an id.
+func InstanceWithID(id string) string { return "id/" + id }
 
 // DrivenInstances is the range of the instances that a driver knows.
 const DrivenInstances = "driven"

@@ -73,20 +73,29 @@ func (*MachineWork) Table() string { return "machinework" }
 // Key returns the id of the instance.
 func (w *MachineWork) Key() string { return w.InstanceID }
 
-// Ranges returns the work of the organization, of the platform and of the host; unless it failed, also all open work.
+// Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work.
 func (w *MachineWork) Ranges() []string {
 	rs := []string{MachineWorkOf(w.OrgID), MachineWorkOfPlatform(w.PlatformID), MachineWorkOfHost(w.HostID)}
-	if !w.Failed {
-		rs = append(rs, OpenMachineWork)
+	if w.Failed {
+		return append(rs, FailedMachineWork)
 	}
-	return rs
+	return append(rs, OpenMachineWork)
 }
+
+// Provisions reports whether the work ends with the enrolment of an agent.
+func (w *MachineWork) Provisions() bool { return w.Do == ActionCreate || w.Do == ActionAttach }
+
+// Blocks reports whether other work on the machine has to wait. Cleaning up gives way, and is repeated afterwards.
+func (w *MachineWork) Blocks() bool { return !w.Failed && w.Do != ActionCleanUp }
 
 // Parent returns the organization.
 func (w *MachineWork) Parent() (table, key string) { return "organization", w.OrgID }
 
 // OpenMachineWork is the range of all work that did not fail.
 const OpenMachineWork = "open"
+
+// FailedMachineWork is the range of all work that failed.
+const FailedMachineWork = "failed"
 
 // MachineWorkOf returns the range of the work on machines of an organization.
 func MachineWorkOf(orgID string) string { return "org/" + orgID }

@@ -47,9 +47,9 @@ func (t *MachineTimeline) Key() string { return t.HostID }
 // Ranges returns the timelines of the organization and, without a machine, the ended ones.
 func (t *MachineTimeline) Ranges() []string {
 	if t.Ended.IsZero() {
-		return []string{MachineTimelinesOf(t.OrgID)}
+		return []string{ObjectsOf(t.OrgID)}
 	}
-	return []string{MachineTimelinesOf(t.OrgID), EndedTimelines, EndedTimelinesOf(t.EnvID, t.Host)}
+	return []string{ObjectsOf(t.OrgID), EndedTimelines, EndedTimelinesOf(t.EnvID, t.Host)}
 }
 
 // Parent returns the organization.
@@ -57,9 +57,6 @@ func (t *MachineTimeline) Parent() (table, key string) { return "organization", 
 
 // EndedTimelines is the range of the timelines of hosts without a machine.
 const EndedTimelines = "ended"
-
-// MachineTimelinesOf returns the range of an organization's timelines.
-func MachineTimelinesOf(orgID string) string { return "org/" + orgID }
 
 // EndedTimelinesOf returns the range of the ended timelines of hosts that had a name.
 func EndedTimelinesOf(envID, host string) string { return "name/" + envID + "/" + host }

@@ -63,6 +63,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, string(model.LevelEnvironment), &model.EnrolToken{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
+	add(false, org, &model.MachineTimeline{})
 	add(false, org, deferred)
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.OrgKey{})
