@@ -175,7 +175,7 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 		}
 		docs = append(docs, spec.Event{
 			Cursor: here.String(), Time: model.FormatTime(e.Time), Organization: orgName(view, e.Org), Kind: e.Kind, Object: e.Object, Actor: e.Actor,
-			Waiting: waitingOf(view, e), EventNote: model.ParseEventNote(e.Note),
+			Path: lookup.EventPath(view, e), Waiting: waitingOf(view, e), EventNote: model.ParseEventNote(e.Note),
 		})
 	}
 	switch {

@@ -148,6 +148,7 @@ type Event struct {
 	Organization string `json:"organization,omitempty"` // its name, or its id after it was deleted
 	Kind         string `json:"kind"`                   // "host.created", "setting.updated", "change.deleted"
 	Object       string `json:"object"`                 // id of the object
+	Path         string `json:"path"`                   // of the object below the root of the API, at the time of the event
 	Actor        string `json:"actor,omitempty"`        // who wrote it
 	Waiting      string `json:"waiting,omitempty"`      // of an open change, or a host whose agent came or went: why it waits, when this is sent
 	model.EventNote

@@ -70,6 +70,7 @@ type messageData struct {
 	Organization string `json:"organization"`
 	Object       string `json:"object"`
 	Actor        string `json:"actor"`
+	Path         string `json:"path,omitempty"`
 	model.EventNote
 }
 
@@ -77,7 +78,7 @@ type messageData struct {
 func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (*http.Request, error) {
 	d := &m.Deliveries[0]
 	body, err := json.Marshal(message{Type: d.Kind, Timestamp: d.Time.UTC().Format(time.RFC3339Nano),
-		Data: messageData{Cursor: d.Cursor, Organization: m.Organization, Object: d.Object, Actor: d.Actor, EventNote: d.Note}})
+		Data: messageData{Cursor: d.Cursor, Organization: m.Organization, Object: d.Object, Actor: d.Actor, Path: d.Path, EventNote: d.Note}})
 	if err != nil {
 		return nil, fmt.Errorf("encode the message: %w", err)
 	}

@@ -25,6 +25,7 @@ type Host struct {
 	Platform     *string   `json:"platform"`
 	Distribution *string   `json:"distribution"`
 	Labels       Labels    `json:"labels,omitempty"`
+	RuleLabels   Labels    `json:"ruleLabels,omitempty"` // labels that rules add
 	Applications []string  `json:"applications"`
 	Settings     []Setting `json:"settings"`
 	State        HostState `json:"state,omitempty"`

@@ -103,12 +103,16 @@ func (u *UnlistedDrift) Parent() (table, key string) { return "host", u.HostID }
 // UnlistedDriftOf returns the range of a host's unlisted drift.
 func UnlistedDriftOf(hostID string) string { return "host/" + hostID }
 
-// EventNote is what an event says about a host that is not in sync, as of the time of the event.
+// EventNote is what an event says about a host, as of the time of the event.
 type EventNote struct {
 	Environment string `json:"environment,omitempty"`
 	Host        string `json:"host,omitempty"`
 	Sync        Sync   `json:"sync,omitempty"`
 	Message     string `json:"message,omitempty"`
+
+	// Of the event host.state.
+	Summary  *HostSummary `json:"summary,omitempty"`
+	Previous HostStatus   `json:"previous,omitempty"` // absent for a new host
 }
 
 // ParseEventNote returns the note of an event. It is empty if the event has none.

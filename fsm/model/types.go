@@ -44,8 +44,9 @@ type Column struct{ Title, Field string }
 // Flag is a flag that sets one field of a document.
 type Flag struct {
 	Name, Field, Help string
-	List              bool // it may be repeated, and the field is a list of texts
-	Bool              bool // the field is true or false
+	Short             string // one letter, or ""
+	List              bool   // it may be repeated, and the field is a list of texts
+	Bool              bool   // the field is true or false
 }
 
 // TypeNamed returns the type with a name.
@@ -74,7 +75,7 @@ func Types() []Type {
 	return []Type{
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(), gitType(), distributionType(), platformType(),
 		environmentType(), hostType(), contextType(), platformContextType(), distributionContextType(), hostgroupType(), orchestrationType(),
-		orchestrationHandlerType(), jobType(), webhookType(), notificationType(),
+		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), selectorType(),
 	}
 }
 
@@ -209,7 +210,7 @@ func hostType() Type {
 	return Type{
 		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
 		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "instance"},
+		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "ruleLabels", "instance"},
 		Command: Command{
 			Noun: "host", Argument: "HOST", Summary: "Hosts: their applications, machines and changes",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +

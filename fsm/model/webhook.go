@@ -73,6 +73,7 @@ type Delivery struct {
 	Kind     string    `json:"kind"`
 	Object   string    `json:"object"`
 	Actor    string    `json:"actor,omitempty"`
+	Path     string    `json:"path,omitempty"`
 	Note     EventNote `json:"note,omitzero"`
 	Cursor   string    `json:"cursor"` // epoch and index of the event
 	Time     time.Time `json:"time"`   // of the event

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -230,7 +231,7 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 		cursor := fmt.Sprintf("%d-%d", epoch, e.Version.Index)
 		sum := sha256.Sum256([]byte(fmt.Sprintf("%s\x00%s-%d", w.ID, cursor, e.Version.Pos)))
 		d := model.Delivery{ID: "msg_" + hex.EncodeToString(sum[:16]), OrgID: w.OrgID, HookID: w.ID, Kind: e.Kind, Object: e.Object,
-			Actor: e.Actor, Note: model.ParseEventNote(e.Note), Cursor: cursor, Time: e.Time, Next: tx.Now()}
+			Path: lookup.EventPath(tx.Untracked(), e), Actor: e.Actor, Note: model.ParseEventNote(e.Note), Cursor: cursor, Time: e.Time, Next: tx.Now()}
 		if err := state.Put(tx, &d); err != nil {
 			return n, err
 		}

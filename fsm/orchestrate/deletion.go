@@ -67,6 +67,8 @@ func dependentsByTable() map[string][]dependents {
 	add(false, org, deferred)
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.OrgKey{})
+	add(true, host, &model.HostStateRow{})
+	add(false, org, &model.HostCountsRow{})
 	return below
 }
 

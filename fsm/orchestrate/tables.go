@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"github.com/muster-hq/muster/fsm/document"
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -18,6 +19,10 @@ const (
 // Tables returns all tables. Rows of organizations produce events and audit records. Settings and applications are sealed as a
 // whole, since a parameter may become secret later.
 func Tables() []state.TableDef {
+	return state.WithPaths(append(tables(), fleetTables()...), lookup.URLPath)
+}
+
+func tables() []state.TableDef {
 	return []state.TableDef{
 		objects[model.ApplicationKeyRow](inClear), applications(), objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed), objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),

@@ -31,7 +31,7 @@ func (c *Commit) EncodedSize() int {
 		size += 1 + len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 	}
 	for i := range c.Events {
-		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) + 12
+		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) + len(c.Events[i].Kind) + len(c.Events[i].Path) + 16
 	}
 	for i := range c.Appends {
 		size += c.Appends[i].size()
@@ -81,6 +81,8 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = appendText(buf, e.Org)
 		buf = appendText(buf, e.Object)
 		buf = appendText(buf, e.Note)
+		buf = appendText(buf, e.Kind)
+		buf = appendText(buf, e.Path)
 	}
 	buf = binary.AppendUvarint(buf, uint64(len(c.Appends)))
 	for i := range c.Appends {
@@ -126,7 +128,7 @@ func DecodeCommit(data []byte) (*Commit, error) {
 		if write > math.MaxInt32 {
 			d.fail("an event without a write")
 		}
-		return WriteEvent{Write: int(write), Org: d.text(), Object: d.text(), Note: d.text()}
+		return WriteEvent{Write: int(write), Org: d.text(), Object: d.text(), Note: d.text(), Kind: d.text(), Path: d.text()}
 	})
 	c.Appends = decodeList(&d, 2, func() LogAppend { return LogAppend{Log: d.text(), Data: d.data()} })
 	return c, d.end()

@@ -64,6 +64,8 @@ type WriteEvent struct {
 	Org    string // the organization's id, or ""
 	Object string // the changed object; "" means the row's key
 	Note   string // see TableOptions.Note
+	Kind   string // see TableOptions.Kind
+	Path   string // see WithPaths
 }
 
 // Outcome is the result of proposing a commit.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"math"
 	"sort"
 	"strings"
@@ -18,10 +19,11 @@ type Event struct {
 	Object  string    // the row's key, or another name that its table chooses
 	Actor   string    // who made the change; "" for the cluster itself
 	Note    string    // see TableOptions.Note
+	Path    string    // see WithPaths; "" if the commit had no space for it
 }
 
 // DefaultEventBytes is the default of Options.EventBytes.
-const DefaultEventBytes = 4 << 20
+const DefaultEventBytes = 8 << 20
 
 // eventCost is the size of an event in bytes without its strings. It decides which events are deleted, so it must never
 // change.
@@ -37,13 +39,34 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	}
 	p := tx.pending(def.name, key)
 	p.event = nil
+	if def.kind != "" && p.rec == nil {
+		return
+	}
 	if org, object, ok := def.event(tx.Untracked(), row); ok {
 		if object == key {
 			object = ""
 		}
-		p.event = &WriteEvent{Org: org, Object: object}
+		p.event = &WriteEvent{Org: org, Object: object, Kind: def.kind}
+		if def.path != nil {
+			p.event.Path = def.path(row.(Row), tx.Untracked(), tx.base)
+		}
 		if def.note != nil && p.rec != nil {
 			p.event.Note = def.note(tx.Untracked(), row)
+		}
+	}
+}
+
+// fitPaths removes the longest paths until the others fit into a number of bytes, so that paths never make a commit too large.
+// The shortest are those of the objects that own the others.
+func fitPaths(events []WriteEvent, space int) {
+	paths := make([]*string, len(events))
+	for i := range events {
+		paths[i] = &events[i].Path
+	}
+	sort.SliceStable(paths, func(i, j int) bool { return len(*paths[i]) < len(*paths[j]) })
+	for _, path := range paths {
+		if space -= len(*path) + 2; space < 0 {
+			*path = ""
 		}
 	}
 }
@@ -58,7 +81,7 @@ type ring struct {
 }
 
 func (e *Event) cost() int {
-	return eventCost + len(e.Org) + len(e.Kind) + len(e.Object) + len(e.Actor) + len(e.Note)
+	return eventCost + len(e.Org) + len(e.Kind) + len(e.Object) + len(e.Actor) + len(e.Note) + len(e.Path)
 }
 
 // add appends an event and deletes the oldest ones beyond the limit.
@@ -114,7 +137,8 @@ func (b *Batch) addEvents(c *Commit, pos uint32) {
 	for _, n := range c.Events {
 		w := &c.Writes[n.Write]
 		e := Event{Version: Version{Index: b.next.index, Pos: pos + uint32(n.Write)}, Time: time.Unix(0, b.next.time).UTC(),
-			Org: intern(n.Org), Kind: intern(w.Table + w.verb()), Object: strings.Clone(n.Object), Actor: intern(c.Actor), Note: strings.Clone(n.Note)}
+			Org: intern(n.Org), Kind: intern(cmp.Or(n.Kind, w.Table+w.verb())), Object: strings.Clone(n.Object), Actor: intern(c.Actor),
+			Note: strings.Clone(n.Note), Path: strings.Clone(n.Path)}
 		if n.Object == "" {
 			e.Object = strings.Clone(w.Key)
 		}

@@ -201,7 +201,7 @@ func (e *Event) encode(b []byte) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, e.Version.Index), uint64(e.Version.Pos))
 	b = binary.AppendVarint(b, e.Time.UnixNano())
 	b = appendText(appendText(appendText(b, e.Org), e.Kind), e.Object)
-	return appendText(appendText(b, e.Actor), e.Note)
+	return appendText(appendText(appendText(b, e.Actor), e.Note), e.Path)
 }
 
 // Restore replaces the whole state by that of a snapshot and wakes all watchers. If it fails, the state is unchanged.
@@ -412,7 +412,8 @@ func (l *loader) meta(d *decoder) error {
 func (l *loader) events(d *decoder) error {
 	for last := l.ring.floor; d.left() > 0; {
 		e := Event{Version: Version{Index: d.uvarint(), Pos: d.uint32()}, Time: time.Unix(0, d.varint()).UTC(),
-			Org: intern(d.text()), Kind: intern(d.text()), Object: strings.Clone(d.text()), Actor: intern(d.text()), Note: strings.Clone(d.text())}
+			Org: intern(d.text()), Kind: intern(d.text()), Object: strings.Clone(d.text()), Actor: intern(d.text()), Note: strings.Clone(d.text()),
+			Path: strings.Clone(d.text())}
 		if n := len(l.ring.list); n > 0 {
 			last = l.ring.list[n-1].Version
 		}

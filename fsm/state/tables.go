@@ -19,6 +19,8 @@ type TableOptions[T any] struct {
 	Event func(r Reader, row *T) (org, object string, ok bool)
 	// Note returns a short text for the event about a row that is put. It is not encrypted. Reads through r are like those of Event.
 	Note func(r Reader, row *T) string
+	// Kind replaces the kind of the events about rows that are put. Deletions then cause no events.
+	Kind string
 	// Secret hides the table's values, also from tools that inspect a data folder.
 	Secret bool
 	// Unmetered excludes the table's rows from the stored bytes of organizations.
@@ -57,6 +59,8 @@ type TableDef struct {
 	check     func(row any) error
 	event     func(r Reader, row any) (org, object string, ok bool)
 	note      func(r Reader, row any) string
+	kind      string
+	path      func(row Row, readers ...Reader) string
 	domain    func(r Reader, row any) string // nil for rows that are not encrypted
 	read      func(r Reader, rec *record) Row
 	store     func(tx *Tx, row any) (any, error)
@@ -67,7 +71,7 @@ type TableDef struct {
 
 // Define defines the table of T's rows. Its name is that of T's Table method.
 func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
-	d := TableDef{name: P(nil).Table(), row: reflect.TypeFor[*T](), secret: o.Secret, unmetered: o.Unmetered, fields: jsonFields(new(T)), audit: o.Audit, masked: o.Masked}
+	d := TableDef{name: P(nil).Table(), row: reflect.TypeFor[*T](), secret: o.Secret, unmetered: o.Unmetered, fields: jsonFields(new(T)), audit: o.Audit, masked: o.Masked, kind: o.Kind}
 	d.read = func(r Reader, rec *record) Row { return P(shared[T](r, rec)) }
 	if o.Validate != nil {
 		d.check = func(row any) error { return o.Validate(row.(*T)) }
@@ -86,6 +90,14 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 		d.domain = func(r Reader, row any) string { return o.Sealed(r, row.(*T)) }
 	}
 	return d
+}
+
+// WithPaths makes the events of tables carry the path of their row. path gets the states after and before the transaction.
+func WithPaths(defs []TableDef, path func(row Row, readers ...Reader) string) []TableDef {
+	for i := range defs {
+		defs[i].path = path
+	}
+	return defs
 }
 
 // Name returns the table's name.

@@ -190,8 +190,9 @@ func (tx *Tx) assemble() (*Commit, error) {
 			ofContents += n
 		}
 		if p.event != nil {
-			size += len(p.event.Org) + len(p.event.Object) + len(p.event.Note) + 7
-			c.Events = append(c.Events, WriteEvent{Write: len(c.Writes), Org: p.event.Org, Object: p.event.Object, Note: p.event.Note})
+			size += len(p.event.Org) + len(p.event.Object) + len(p.event.Note) + len(p.event.Kind) + 9
+			p.event.Write = len(c.Writes)
+			c.Events = append(c.Events, *p.event)
 		}
 		c.Writes = append(c.Writes, w)
 	}
@@ -221,6 +222,7 @@ func (tx *Tx) assemble() (*Commit, error) {
 	if size-ofContents > MaxCommit {
 		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change", size-ofContents, MaxCommit)
 	}
+	fitPaths(c.Events, MaxCommit-size)
 	if _, err := rand.Read(c.ID[:]); err != nil {
 		return nil, fmt.Errorf("create the ID of a commit: %w", err)
 	}

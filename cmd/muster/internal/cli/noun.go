@@ -104,7 +104,7 @@ func (n noun) flags(f *pflag.FlagSet) {
 		case flag.Bool:
 			f.Bool(flag.Name, false, flag.Help)
 		default:
-			f.String(flag.Name, "", flag.Help)
+			f.StringP(flag.Name, flag.Short, "", flag.Help)
 		}
 		if t := typeWhere(func(t model.Type) bool { return flag.Field == t.Name || flag.Field == t.Path }); t.Name != "" {
 			_ = f.SetAnnotation(flag.Name, namesType, []string{t.Name}) // the flag is there
@@ -163,6 +163,10 @@ func (n noun) document(s *session) (map[string]any, error) {
 	for _, f := range n.Command.Flags {
 		switch {
 		case !s.cmd.Flags().Changed(f.Name):
+		case f.Field == "labels":
+			if doc[f.Field], err = changeLabels(nil, s.list(f.Name)); err != nil {
+				return nil, err
+			}
 		case f.List:
 			doc[f.Field] = s.list(f.Name)
 		case f.Bool:

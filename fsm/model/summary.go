@@ -1,0 +1,117 @@
+package model
+
+import (
+	"fmt"
+	"time"
+)
+
+// HostStatus combines the state of a host, its drift and its agent in one word.
+type HostStatus string
+
+// The statuses of a host.
+const (
+	StatusFailed         HostStatus = "failed"
+	StatusDrifted        HostStatus = "drifted"
+	StatusUpdating       HostStatus = "updating"
+	StatusOffline        HostStatus = "offline"
+	StatusNotApplied     HostStatus = "not-applied"
+	StatusInSync         HostStatus = "in-sync"
+	StatusNotProvisioned HostStatus = "not-provisioned"
+)
+
+// HostStatuses returns all statuses, the most urgent first.
+func HostStatuses() []HostStatus {
+	return []HostStatus{StatusFailed, StatusDrifted, StatusUpdating, StatusOffline, StatusNotApplied, StatusInSync, StatusNotProvisioned}
+}
+
+// StatusCounts are numbers of hosts by status.
+type StatusCounts map[HostStatus]int
+
+// HostSummary is a host in the list of an organization. All who may read the host may see all of it.
+type HostSummary struct {
+	UUID         string        `json:"uuid"`
+	Name         string        `json:"name"`
+	Description  string        `json:"description,omitempty"`
+	Environment  string        `json:"environment"`
+	Path         string        `json:"path"` // below the root of the API
+	Status       HostStatus    `json:"status"`
+	State        HostState     `json:"state"`
+	Sync         Sync          `json:"sync,omitempty"`
+	Reason       string        `json:"reason,omitempty"` // for the status; hosts with the same cause have the same text
+	Since        string        `json:"since,omitempty"`  // when the cause began
+	Agent        string        `json:"agent"`            // online, offline or none
+	AgentVersion string        `json:"agentVersion,omitempty"`
+	Address      string        `json:"address,omitempty"`
+	OS           string        `json:"os,omitempty"` // name and version
+	Platform     string        `json:"platform,omitempty"`
+	Distribution string        `json:"distribution,omitempty"`
+	Power        InstanceState `json:"power,omitempty"`
+	Locked       bool          `json:"locked,omitempty"`
+	Applications []string      `json:"applications"`
+	Labels       Labels        `json:"labels,omitempty"` // its own, and those of rules
+	Drift        int           `json:"drift"`            // number of compliance errors
+	LastChange   *LastChange   `json:"lastChange,omitempty"`
+}
+
+// LastChange describes the newest change of a host.
+type LastChange struct {
+	OrderNum    int    `json:"orderNum"`
+	Description string `json:"description"`
+	Time        string `json:"time"`
+	Actor       string `json:"actor,omitempty"`
+	Result      string `json:"result"` // pending, running, succeeded or failed
+}
+
+// EventHostState is the kind of the event that reports a new summary of a host.
+const EventHostState = "host.state"
+
+// HostStateRow records which summary of a host was last reported as an event. Putting it causes the event.
+type HostStateRow struct {
+	OrgID     string     `json:"orgId"`
+	HostID    string     `json:"hostId"`
+	Status    HostStatus `json:"status"`
+	Digest    string     `json:"digest"` // of the summary
+	Drifted   bool       `json:"drifted,omitempty"`
+	LastDrift time.Time  `json:"lastDrift,omitzero"` // when the host was last known to have drift
+	Note      string     `json:"-"`                  // of the event
+}
+
+// Table names the table.
+func (*HostStateRow) Table() string { return "hoststate" }
+
+// Key returns the host's id.
+func (h *HostStateRow) Key() string { return h.HostID }
+
+// Ranges returns the hosts of the organization that have had drift, if this is one.
+func (h *HostStateRow) Ranges() []string {
+	if h.LastDrift.IsZero() {
+		return nil
+	}
+	return []string{EverDriftedIn(h.OrgID)}
+}
+
+// Parent returns the host.
+func (h *HostStateRow) Parent() (table, key string) { return "host", h.HostID }
+
+// EverDriftedIn returns the range of the hosts of an organization that have had drift.
+func EverDriftedIn(orgID string) string { return "drifted/" + orgID }
+
+// HostCountsRow is a sample of the numbers of an organization's hosts. It holds until the next sample.
+type HostCountsRow struct {
+	OrgID        string                  `json:"orgId"`
+	Time         time.Time               `json:"time"`
+	Total        StatusCounts            `json:"total,omitempty"`
+	Environments map[string]StatusCounts `json:"environments,omitempty"` // by id
+}
+
+// Table names the table.
+func (*HostCountsRow) Table() string { return "hostcounts" }
+
+// Key sorts the samples of an organization by time.
+func (c *HostCountsRow) Key() string { return fmt.Sprintf("%s/%012d", c.OrgID, c.Time.Unix()) }
+
+// Ranges returns the samples of the organization.
+func (c *HostCountsRow) Ranges() []string { return []string{ObjectsOf(c.OrgID)} }
+
+// Parent returns the organization.
+func (c *HostCountsRow) Parent() (table, key string) { return "organization", c.OrgID }

@@ -1,0 +1,297 @@
+// Package selector parses texts that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but not the keys.
+package selector
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+)
+
+// Limits of a selector.
+const (
+	maxLength = 512 << 10 // bytes; the ids of 10,000 hosts fit
+	maxWord   = 1024      // bytes of a key, a value or an expression
+	maxTerms  = 100
+)
+
+const spaces = " \t\r\n"
+
+// Node is a part of a selector: And, Or, Not, Term or Expression.
+type Node interface{ node() }
+
+type (
+	// And matches what all of its nodes match. Without nodes it matches everything.
+	And []Node
+	// Or matches what any of its nodes matches.
+	Or []Node
+	// Not matches what its node does not match.
+	Not struct{ Node Node }
+	// Expression is the text between braces.
+	Expression string
+	// Term compares the values of a key with any of the given ones. A word that stands alone has neither key nor operator.
+	Term struct {
+		Key      string
+		Operator Operator
+		Values   []Value
+	}
+)
+
+func (And) node()        {}
+func (Or) node()         {}
+func (Not) node()        {}
+func (Expression) node() {}
+func (Term) node()       {}
+
+// Operator is Equal, "<", "<=", ">" or ">=".
+type Operator string
+
+// Equal is the operator of key:value.
+const Equal Operator = ":"
+
+// Holds reports whether the operator accepts the result of a comparison: negative, zero or positive.
+func (o Operator) Holds(order int) bool {
+	switch o {
+	case "<":
+		return order < 0
+	case "<=":
+		return order <= 0
+	case ">":
+		return order > 0
+	case ">=":
+		return order >= 0
+	}
+	return order == 0
+}
+
+// Value is a value of a term.
+type Value struct {
+	Text    string
+	Pattern bool // it has * or ? outside of quotes
+}
+
+// Parse returns the tree of a selector. Errors are written for the person who typed it.
+func Parse(text string) (Node, error) {
+	if len(text) > maxLength || !utf8.ValidString(text) {
+		return nil, fmt.Errorf("give UTF-8 text of at most %d KiB", maxLength>>10)
+	}
+	p := &parser{rest: strings.TrimLeft(text, spaces)}
+	if p.rest == "" {
+		return And{}, nil
+	}
+	node, err := p.alternatives()
+	if err == nil && p.rest != "" {
+		return nil, errors.New("a ) has no ( before it")
+	}
+	return node, err
+}
+
+type parser struct {
+	rest  string
+	terms int
+}
+
+// take skips a prefix, and reports whether it was there.
+func (p *parser) take(prefix string) (found bool) {
+	p.rest, found = strings.CutPrefix(p.rest, prefix)
+	return found
+}
+
+// keyword skips spaces and a whole word in any case, and reports whether it was there.
+func (p *parser) keyword(word string) bool {
+	p.rest = strings.TrimLeft(p.rest, spaces)
+	n := len(word)
+	if len(p.rest) < n || !strings.EqualFold(p.rest[:n], word) || len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1]) {
+		return false
+	}
+	p.rest = strings.TrimLeft(p.rest[n:], spaces)
+	return true
+}
+
+// alternatives parses up to the end or a closing parenthesis.
+func (p *parser) alternatives() (Node, error) {
+	var either Or
+	var all And
+	for {
+		node, err := p.operand()
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, node)
+		switch {
+		case p.keyword("or"), p.keyword("||"):
+			either, all = append(either, all), nil
+		case p.keyword("and"), p.keyword("&&"):
+		case p.rest != "" && p.rest[0] != ')':
+		case either == nil:
+			return all, nil
+		default:
+			return append(either, all), nil
+		}
+	}
+}
+
+func (p *parser) operand() (Node, error) {
+	if p.terms++; p.terms > maxTerms {
+		return nil, fmt.Errorf("there are more than %d terms: give several values of one key as key:a,b", maxTerms)
+	}
+	switch {
+	case p.keyword("not"), p.take("-"), !strings.HasPrefix(p.rest, "!=") && p.take("!"):
+		node, err := p.operand()
+		return Not{node}, err
+	case p.take("("):
+		node, err := p.alternatives()
+		if err == nil && !p.take(")") {
+			err = errors.New("a ( is not closed")
+		}
+		return node, err
+	case p.take("{"):
+		return p.expression()
+	case p.rest == "" || p.rest[0] == ')':
+		return nil, errors.New("a term is missing at the end or before a ): give a word or key:value there")
+	}
+	return p.term()
+}
+
+// expression parses up to the closing brace that is outside of quotes.
+func (p *parser) expression() (Node, error) {
+	var quote byte
+	for i := 0; i < min(len(p.rest), maxWord); i++ {
+		switch c := p.rest[i]; {
+		case c == '\\' && quote != '`':
+			i++
+		case quote != 0:
+			if c == quote {
+				quote = 0
+			}
+		case c == '"' || c == '\'' || c == '`':
+			quote = c
+		case c == '}':
+			text := p.rest[:i]
+			p.rest = p.rest[i+1:]
+			return Expression(text), nil
+		}
+	}
+	return nil, fmt.Errorf("a { is not closed within %d bytes", maxWord)
+}
+
+func (p *parser) term() (Node, error) {
+	start := p.rest
+	key, err := p.word(":<>=!")
+	if err != nil {
+		return nil, err
+	}
+	if key.Text == "" {
+		return nil, fmt.Errorf("a key is missing before %.20q: write key:value or key<value without spaces", start)
+	}
+	operator, negated := p.operator()
+	if operator == "" {
+		p.rest = start
+		values, err := p.values(key.Text)
+		return Term{Values: values}, err
+	}
+	if operator == Equal && !negated {
+		// key:name<value is key.name<value, as in package:openssl<3 and label:tier=web.
+		ahead := *p
+		if name, err := ahead.word(",<>=!"); err == nil && name.Text != "" && !strings.Contains(key.Text, ".") {
+			if second, not := ahead.operator(); second != "" {
+				*p, key.Text, operator, negated = ahead, key.Text+"."+name.Text, second, not
+			}
+		}
+	}
+	values, err := p.values(key.Text)
+	if negated {
+		return Not{Term{key.Text, operator, values}}, err
+	}
+	return Term{key.Text, operator, values}, err
+}
+
+// operator parses an operator, which may follow a colon. It returns "" if there is none.
+func (p *parser) operator() (operator Operator, negated bool) {
+	colon := p.take(":")
+	for _, operator := range []Operator{"<=", ">=", "<", ">"} {
+		if p.take(string(operator)) {
+			return operator, false
+		}
+	}
+	if negated = p.take("!="); negated || p.take("==") || p.take("=") || colon {
+		return Equal, negated
+	}
+	return "", false
+}
+
+func (p *parser) values(key string) ([]Value, error) {
+	var values []Value
+	for more := true; more; more = p.take(",") {
+		before := len(p.rest)
+		value, err := p.word(",")
+		if err != nil {
+			return nil, err
+		}
+		if len(p.rest) == before {
+			return nil, fmt.Errorf(`a value is missing after %.60q: give one without a space before it, or * for any`, key)
+		}
+		values = append(values, value)
+	}
+	return values, nil
+}
+
+// word parses up to a space, a closing parenthesis or one of stops. Parts of it may be quoted.
+func (p *parser) word(stops string) (Value, error) {
+	var text []byte
+	var quote byte
+	pattern, ends := false, spaces+")"+stops
+	for ; p.rest != "" && (quote != 0 || strings.IndexByte(ends, p.rest[0]) < 0); p.rest = p.rest[1:] {
+		switch c := p.rest[0]; {
+		case quote == 0 && (c == '"' || c == '\'' && len(text) == 0):
+			quote = c
+		case quote == 0:
+			text, pattern = append(text, c), pattern || c == '*' || c == '?'
+		case c == quote:
+			quote = 0
+		case c == '\\' && len(p.rest) > 1:
+			p.rest = p.rest[1:]
+			text = append(text, p.rest[0])
+		default:
+			text = append(text, c)
+		}
+	}
+	switch {
+	case quote != 0:
+		return Value{}, fmt.Errorf("a quote is not closed: add %c", quote)
+	case len(text) > maxWord:
+		return Value{}, fmt.Errorf("the word that begins with %.20q has more than %d bytes", text, maxWord)
+	}
+	return Value{string(text), pattern}, nil
+}
+
+// Match reports whether a whole text matches a pattern, in which * stands for any characters and ? for one. Unlike in path.Match,
+// slashes and brackets are ordinary characters.
+func Match(pattern, text string) bool {
+	var afterStar, retry string
+	starred := false
+	for text != "" {
+		switch {
+		case pattern == "*":
+			return true
+		case strings.HasPrefix(pattern, "*"):
+			pattern = pattern[1:]
+			afterStar, retry, starred = pattern, text, true
+		case strings.HasPrefix(pattern, "?"):
+			pattern, text = pattern[1:], skipRune(text)
+		case pattern != "" && pattern[0] == text[0]:
+			pattern, text = pattern[1:], text[1:]
+		case starred:
+			retry = skipRune(retry)
+			pattern, text = afterStar, retry
+		default:
+			return false
+		}
+	}
+	return strings.Trim(pattern, "*") == ""
+}
+
+func skipRune(text string) string {
+	_, size := utf8.DecodeRuneInString(text)
+	return text[size:]
+}

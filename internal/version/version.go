@@ -1,0 +1,128 @@
+// Package version orders the versions of packages as their package managers do. Its functions return a negative number if the first
+// version is older, zero if both are equal, and a positive number otherwise. They accept any text.
+package version
+
+import (
+	"cmp"
+	"strings"
+)
+
+// Split returns the parts of [EPOCH:]UPSTREAM[-RELEASE].
+func Split(version string) (epoch, upstream, release string) {
+	if digits, rest := span(version, isDigit); digits != "" && strings.HasPrefix(rest, ":") {
+		epoch, version = digits, rest[1:]
+	}
+	if i := strings.LastIndexByte(version, '-'); i >= 0 {
+		return epoch, version[:i], version[i+1:]
+	}
+	return epoch, version, ""
+}
+
+// Debian compares two versions as deb-version(7) describes.
+func Debian(a, b string) int { return compare(a, b, debianPart) }
+
+// RPM compares two versions as rpm-version(7) describes.
+func RPM(a, b string) int { return compare(a, b, rpmPart) }
+
+func compare(a, b string, part func(a, b string) int) int {
+	epochA, upstreamA, releaseA := Split(a)
+	epochB, upstreamB, releaseB := Split(b)
+	return cmp.Or(compareDigits(epochA, epochB), part(upstreamA, upstreamB), part(releaseA, releaseB))
+}
+
+func debianPart(a, b string) int {
+	for a != "" || b != "" {
+		if order := cmp.Compare(debianRank(a), debianRank(b)); order != 0 {
+			return order
+		}
+		if debianRank(a) != 0 {
+			a, b = a[1:], b[1:]
+			continue
+		}
+		digitsA, restA := span(a, isDigit)
+		digitsB, restB := span(b, isDigit)
+		if order := compareDigits(digitsA, digitsB); order != 0 {
+			return order
+		}
+		a, b = restA, restB
+	}
+	return 0
+}
+
+// debianRank orders texts by their first character: a tilde, then a digit or the end, then letters, then all others.
+func debianRank(text string) int {
+	switch {
+	case text == "" || isDigit(text[0]):
+		return 0
+	case text[0] == '~':
+		return -1
+	case isLetter(text[0]):
+		return int(text[0])
+	}
+	return int(text[0]) + 256
+}
+
+// The kinds of segments in an RPM version, the oldest first.
+const (
+	tilde = iota
+	end
+	caret
+	letters
+	digits
+)
+
+func rpmPart(a, b string) int {
+	for {
+		kindA, textA, restA := rpmSegment(a)
+		kindB, textB, restB := rpmSegment(b)
+		if kindA != kindB || kindA == end {
+			return cmp.Compare(kindA, kindB)
+		}
+		order := strings.Compare(textA, textB)
+		if kindA == digits {
+			order = compareDigits(textA, textB)
+		}
+		if order != 0 {
+			return order
+		}
+		a, b = restA, restB
+	}
+}
+
+// rpmSegment returns the first segment of a version. It skips separators.
+func rpmSegment(version string) (kind int, text, rest string) {
+	for ; version != ""; version = version[1:] {
+		switch c := version[0]; {
+		case c == '~':
+			return tilde, "", version[1:]
+		case c == '^':
+			return caret, "", version[1:]
+		case isDigit(c):
+			text, rest = span(version, isDigit)
+			return digits, text, rest
+		case isLetter(c):
+			text, rest = span(version, isLetter)
+			return letters, text, rest
+		}
+	}
+	return end, "", ""
+}
+
+// compareDigits compares numbers of any length.
+func compareDigits(a, b string) int {
+	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
+	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
+}
+
+// span splits a text before the first character that is not of a class.
+func span(text string, class func(byte) bool) (head, rest string) {
+	n := 0
+	for n < len(text) && class(text[n]) {
+		n++
+	}
+	return text[:n], text[n:]
+}
+
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
+func isLetter(c byte) bool { return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' }
