@@ -57,3 +57,24 @@ func FuzzAgentConfig(f *testing.F) {
 		}
 	})
 }
+
+func TestCredentialsFillInAndTheBusOutlivesThem(t *testing.T) {
+	dir, config := t.TempDir(), writeConfig(t, "name: web1")
+	for name, text := range map[string]string{"muster.bus": "amqps://a amqps://[::1]\n", "muster.token": "secret"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var fresh runFlags
+	if err := fresh.useCredentials([]string{"/nowhere", dir}, config); err != nil || fresh.tokenFile != filepath.Join(dir, "muster.token") {
+		t.Errorf("%+v, %v", fresh, err)
+	}
+	configured := runFlags{urls: list{"amqps://c"}, tokenFile: config}
+	if err := configured.useCredentials([]string{dir}, config); err != nil || len(configured.urls) != 1 || configured.tokenFile != config {
+		t.Errorf("credentials won over flags: %+v, %v", configured, err)
+	}
+	saved, _ := os.ReadFile(config)
+	if values, err := decodeConfig(saved); err != nil || !slices.Equal(values["bus"], []string{"amqps://a", "amqps://[::1]"}) {
+		t.Errorf("%v in:\n%s", err, saved)
+	}
+}

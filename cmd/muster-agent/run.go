@@ -90,6 +90,9 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return err
 	}
+	if err := f.useCredentials(credentialDirs(), fs.Lookup("config").Value.String()); err != nil {
+		return err
+	}
 	if err := f.check(); err != nil {
 		return err
 	}
