@@ -53,6 +53,12 @@ require (
 require github.com/expr-lang/expr v1.18.1 // indirect
 
 require (
+	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8 // indirect
+	github.com/kdomanski/iso9660 v0.4.0 // indirect
+	libvirt.org/go/libvirtxml v1.10009.0 // indirect
+)
+
+require (
 	github.com/BurntSushi/toml v1.4.1-0.20240526193622-a339e1f7089c // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/benbjohnson/immutable v0.4.0 // indirect

@@ -94,9 +94,9 @@ func release() map[string]string {
 // basePackages are installed in addition to the essential ones.
 const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates"
 
-// baseRoot returns the root directory that guests are overlays of. One process builds it at most once a day,
+// BaseRoot returns the root directory that guests are overlays of. One process builds it at most once a day,
 // while others wait.
-func baseRoot() (string, error) {
+func BaseRoot() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()

@@ -55,7 +55,7 @@ const bootLimit = 60 * time.Second
 func Boot(t testing.TB, o Options) *Guest {
 	t.Helper()
 	Require(t)
-	base, err := baseRoot()
+	base, err := BaseRoot()
 	if err != nil {
 		t.Fatalf("make the guests' root: %v", err)
 	}

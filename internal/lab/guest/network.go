@@ -143,24 +143,24 @@ func (n *Network) Command(argv ...string) *exec.Cmd {
 
 // Listen opens a TCP listener of this process in the network's namespace; port 0 selects a free one.
 func (n *Network) Listen(port int) (net.Listener, error) {
-	return inNamespace("/run/netns/"+n.Name, func() (net.Listener, error) {
+	return InNamespace("/run/netns/"+n.Name, func() (net.Listener, error) {
 		return net.Listen("tcp4", fmt.Sprintf("%s:%d", n.Address, port))
 	})
 }
 
 // Dial connects from the network's namespace.
 func (n *Network) Dial(address string) (net.Conn, error) {
-	return inNamespace("/run/netns/"+n.Name, func() (net.Conn, error) { return net.Dial("tcp4", address) })
+	return InNamespace("/run/netns/"+n.Name, func() (net.Conn, error) { return net.Dial("tcp4", address) })
 }
 
 // Dial connects from inside the guest, for example to its own 127.0.0.1:80.
 func (g *Guest) Dial(address string) (net.Conn, error) {
-	return inNamespace(fmt.Sprintf("/proc/%d/ns/net", g.pid), func() (net.Conn, error) { return net.Dial("tcp4", address) })
+	return InNamespace(fmt.Sprintf("/proc/%d/ns/net", g.pid), func() (net.Conn, error) { return net.Dial("tcp4", address) })
 }
 
-// inNamespace calls do on a thread that is in another network namespace meanwhile. A socket stays in the
+// InNamespace calls do on a thread that is in another network namespace meanwhile. A socket stays in the
 // namespace where it was created.
-func inNamespace[T any](path string, do func() (T, error)) (value T, err error) {
+func InNamespace[T any](path string, do func() (T, error)) (value T, err error) {
 	runtime.LockOSThread()
 	original, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {

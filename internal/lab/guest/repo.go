@@ -135,7 +135,7 @@ func (r *Repo) index() error {
 // host's package sources.
 func (r *Repo) Fetch(t testing.TB, names ...string) {
 	t.Helper()
-	lower, err := baseRoot()
+	lower, err := BaseRoot()
 	if err != nil {
 		t.Fatal(err)
 	}

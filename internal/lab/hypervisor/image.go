@@ -1,0 +1,119 @@
+package hypervisor
+
+import (
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/internal/lab/guest"
+)
+
+//go:embed image.sh
+var imageScript string
+
+// Image describes a Debian system with systemd and DHCP, and without package sources, that both LXC and QEMU start.
+type Image struct {
+	// Repository is the root of the source tree. If it is set, the image has bin/muster-agent with the packaged units.
+	Repository string
+	// Files maps absolute paths to the contents of further files.
+	Files map[string]string
+	// Packages are further Debian packages.
+	Packages []string
+}
+
+const customizeScript = `base=$1 image=$2 work=$3 repository=$4
+cp --sparse=always "$base" "$image"
+mkdir -p "$work/root" "$work/files"
+mount -o loop,nobarrier "$image" "$work/root"
+tar -C "$work/files" -c . | tar -C "$work/root" -x --keep-directory-symlink --no-overwrite-dir
+if [ -n "$repository" ]; then
+	cp "$repository/bin/muster-agent" "$work/root/usr/bin"
+	cp "$repository"/deploy/systemd/muster-agent*.service "$work/root/usr/lib/systemd/system"
+	systemctl -q --root="$work/root" enable muster-agent
+fi
+umount "$work/root"`
+
+// Write writes the image to a sparse file in raw format. In the folder Hypervisor.Pool, its name is a value for a
+// distribution's setting "image".
+func (i Image) Write(ctx context.Context, path string) error {
+	base, err := baseImage(ctx, i.Packages)
+	if err != nil {
+		return err
+	}
+	work, err := os.MkdirTemp("", "image")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(work)
+	for name, content := range i.Files {
+		if err := writeFile(filepath.Join(work, "files", name), content); err != nil {
+			return err
+		}
+	}
+	_, err = run(ctx, "unshare", "-m", "sh", "-ec", customizeScript, "sh", base, path, work, i.Repository)
+	return err
+}
+
+// WriteInstaller writes the files "vmlinuz" and "initrd" of a stand-in for an installer into dir. With the kernel
+// parameter installer=URL it gets an address by DHCP, runs the script at URL with busybox and reboots.
+func WriteInstaller(ctx context.Context, dir string) error {
+	base, err := baseImage(ctx, nil)
+	if err != nil {
+		return err
+	}
+	_, err = run(ctx, "sh", "-ec", `mkdir -p "$1"; cp "$0.kernel" "$1/vmlinuz"; cp "$0.initrd" "$1/initrd"`, base, dir)
+	return err
+}
+
+// baseImage returns the cached image with the packages. One process builds it, while others wait.
+func baseImage(ctx context.Context, packages []string) (string, error) {
+	root, err := guest.BaseRoot()
+	if err != nil {
+		return "", err
+	}
+	dir, err := cacheDir()
+	if err != nil {
+		return "", err
+	}
+	path := fmt.Sprintf("%s/image-%.6x", dir, sha256.Sum256(fmt.Append(nil, root, imageScript, packages)))
+	lock, err := os.Create(path + ".lock")
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return "", fmt.Errorf("wait for another build of the image: %w", err)
+	}
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	older, _ := filepath.Glob(dir + "/image-*")
+	for _, file := range older {
+		if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) > 48*time.Hour {
+			_ = os.Remove(file)
+		}
+	}
+	_, err = run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path}, packages...)...)
+	return path, err
+}
+
+func cacheDir() (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		cache = os.TempDir()
+	}
+	dir := filepath.Join(cache, "muster-hypervisor")
+	return dir, os.MkdirAll(dir, 0o755)
+}
+
+func writeFile(path, content string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(content), 0o644)
+}
