@@ -27,7 +27,7 @@ func CreateFileLink(tx *state.Tx, orgID, hostID string, owner model.Owner, file,
 	if _, err := lookup.FindFile(k, file); err != nil {
 		return time.Time{}, err
 	}
-	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll) // an error is reported when the file is read
+	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{}) // an error is reported when the file is read
 	if !see.All(read) {
 		return time.Time{}, model.Errorf(model.Forbidden, "file %q contains settings that you may not see: ask a member of the organization's group users for the address", file)
 	}
@@ -68,7 +68,7 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 
 // UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds. After an error
 // the URL stays valid. It is invalid once the file reads other settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
-func UseFileLink(tx *state.Tx, digest string) ([]byte, error) {
+func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	l, err := GetFileLink(tx, digest)
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func UseFileLink(tx *state.Tx, digest string) ([]byte, error) {
 	if k == nil {
 		return nil, errNoFileLink()
 	}
-	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, plan.SeeAll)
+	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, plan.SeeAll, boot)
 	if slices.ContainsFunc(read, func(s model.Source) bool { return !slices.Contains(l.Sources, s) }) {
 		return nil, errNoFileLink()
 	}

@@ -109,7 +109,7 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 		},
 		"detach": func(tx *state.Tx) error { return orchestrate.DetachPlatform(tx, o, h) },
 		"render": func(tx *state.Tx) error {
-			_, err := plan.RenderPlatformFile(tx, o, h, "plain", plan.SeeAll)
+			_, err := plan.RenderPlatformFile(tx, o, h, "plain", plan.SeeAll, plan.Boot{})
 			return err
 		},
 		"link": func(tx *state.Tx) error {
@@ -165,7 +165,7 @@ func TestFileLinksExpire(t *testing.T) {
 		})
 	}
 	use := func(digest string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error { _, err := orchestrate.UseFileLink(tx, digest); return err }
+		return func(tx *state.Tx) error { _, err := orchestrate.UseFileLink(tx, digest, plan.Boot{}); return err }
 	}
 	link("used")
 	w.do(use("used"))

@@ -164,7 +164,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 	})
 	rendered := func() string {
 		t.Helper()
-		b, err := plan.RenderPlatformFile(w.db.Local(), w.org, h, "boot.ipxe", plan.SeeAll)
+		b, err := plan.RenderPlatformFile(w.db.Local(), w.org, h, "boot.ipxe", plan.SeeAll, plan.Boot{})
 		if err != nil {
 			t.Fatal(err)
 		}

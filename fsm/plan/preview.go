@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -12,7 +13,7 @@ import (
 
 // Preview renders a template for a host, with the settings of an application on it, or of the host itself if app is "". What see hides
 // is masked. It stops when ctx ends. Errors: NotFound; Invalid, the template's error with line and column, without values.
-func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text string, o freemarker.Options, see See) ([]byte, error) {
+func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text string, o freemarker.Options, see See, boot Boot) ([]byte, error) {
 	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -25,7 +26,7 @@ func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text strin
 		}
 		owner = lookup.OwnerOf(row)
 	}
-	out, err := renderPreview(ctx, newRenderer(r, host, owner, see), text, o)
+	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
 	var fault *freemarker.Error
 	if errors.As(err, &fault) {
 		return nil, model.Errorf(model.Invalid, "template: %v", fault)
@@ -33,11 +34,34 @@ func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text strin
 	return []byte(out), err
 }
 
-func renderPreview(ctx context.Context, re *Renderer, text string, o freemarker.Options) (string, error) {
+func renderPreview(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, text string, o freemarker.Options, see See, boot Boot) (string, error) {
 	t, err := freemarker.Parse("template", text, o)
+	if err != nil {
+		return "", err
+	}
+	if owner.Level == model.LevelHost {
+		owner = previewOwner(r, host, t.Uses())
+	}
+	re, err := rendererFor(ctx, r, host, owner, see, boot)
 	if err != nil {
 		return "", err
 	}
 	out, _, err := re.render(ctx, t)
 	return out, err
+}
+
+// previewOwner returns the host's platform context or distribution context for a template that names their variables, and else the host.
+func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) model.Owner {
+	names := func(all ...string) bool {
+		return slices.ContainsFunc(all, func(name string) bool { _, ok := uses.Names[name]; return ok })
+	}
+	owners := machineOwners(r, host)
+	switch {
+	case len(owners) == 0:
+	case names("_mode", "_path", "_libvirt_uuid", "vm_capacity", distributionVariable):
+		return owners[0]
+	case names("_urls", "_agent", "_report_url", "_applications", "_org", "_config", "_setup_url"):
+		return owners[len(owners)-1]
+	}
+	return lookup.OwnerOf(host)
 }

@@ -23,13 +23,21 @@ type Renderer struct {
 	marks   marks
 	data    *freemarker.Value
 	err     error
-	timed   bool                    // a file so far may contain the time of its rendering
-	sources map[string]model.Source // by key, of the settings that renderings have read
+	timed   bool                      // a file so far may contain the time of its rendering
+	sources map[string]model.Source   // by key, of the settings that renderings have read
+	derived map[string][]model.Source // by name, of variables that are computed from others
 }
 
 // newRenderer returns a Renderer that masks what see hides.
 func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See) *Renderer {
-	state.Admit(r, host.OrgID)
+	out, vars := resolveVariables(r, owner, see)
+	out.data, out.err = dataOf(r, host, vars)
+	return out
+}
+
+// resolveVariables returns the settings of an owner, and a Renderer that knows their sources but has no data yet.
+func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, variables) {
+	state.Admit(r, owner.OrgID)
 	out := &Renderer{r: r, chain: listedChain(r, owner), marks: newMarks(r, owner.OrgID), sources: map[string]model.Source{}}
 	vars := map[string]json.RawMessage{}
 	for _, e := range out.chain.resolve(r) {
@@ -40,8 +48,15 @@ func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See
 		}
 		vars[e.Key] = e.Value
 	}
-	out.data, out.err = dataOf(r, host, vars)
-	return out
+	return out, vars
+}
+
+// rendererFor returns the Renderer for any owner on a host. Error: Invalid (a setting of the distribution).
+func rendererFor(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
+		return newMachineRenderer(ctx, r, host, owner, see, boot)
+	}
+	return newRenderer(r, host, owner, see), nil
 }
 
 // source returns where the value of a key stands.
@@ -60,12 +75,14 @@ func (re *Renderer) source(key string) model.Source {
 func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 	keys := slices.Collect(maps.Keys(read.Names))
 	if read.Any {
-		keys = re.chain.keys(re.r)
+		keys = slices.AppendSeq(re.chain.keys(re.r), maps.Keys(re.derived))
 	}
 	var out []model.Source
 	for _, key := range keys {
-		if s := re.source(key); s.Owner.ID != "" && !slices.Contains(out, s) {
-			out = append(out, s)
+		for _, s := range append([]model.Source{re.source(key)}, re.derived[key]...) {
+			if s.Owner.ID != "" && !slices.Contains(out, s) {
+				out = append(out, s)
+			}
 		}
 	}
 	return out
@@ -92,6 +109,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	}
 	about.Set("name", freemarker.Text(host.Name))
 	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
+	about.Set("uuid", freemarker.Text(host.ID))
 	vars[HostVariable] = nil
 	data, size := freemarker.NewObject(), 0
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
@@ -216,33 +234,36 @@ func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See
 	if err != nil {
 		return nil, err
 	}
-	content, _, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, see)
+	content, _, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, see, Boot{})
 	return content, err
 }
 
+// RenderFunc is RenderPlatformFile or RenderDistributionFile.
+type RenderFunc func(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error)
+
 // RenderPlatformFile renders a file of a host's platform as RenderHostFile does.
-func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See) ([]byte, error) {
+func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
 	ctx, p, err := lookup.PlatformOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
-	content, _, err := RenderFor(r, p, lookup.OwnerOf(ctx), hostID, file, see)
+	content, _, err := RenderFor(r, p, lookup.OwnerOf(ctx), hostID, file, see, boot)
 	return content, err
 }
 
 // RenderDistributionFile renders a file of a host's distribution as RenderHostFile does.
-func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See) ([]byte, error) {
+func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
 	ctx, d, err := lookup.DistributionOf(r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
-	content, _, err := RenderFor(r, d, lookup.OwnerOf(ctx), hostID, file, see)
+	content, _, err := RenderFor(r, d, lookup.OwnerOf(ctx), hostID, file, see, boot)
 	return content, err
 }
 
 // RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns the sources of the
 // settings that it read, up to an error.
-func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See) ([]byte, []model.Source, error) {
+func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot) ([]byte, []model.Source, error) {
 	f, err := lookup.FindAnyFile(k, file)
 	if err != nil {
 		return nil, nil, err
@@ -251,23 +272,14 @@ func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, 
 	if err != nil {
 		return nil, nil, err
 	}
-	content, read, err := newRenderer(r, host, owner, see).file(k, f)
+	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
+	if err != nil {
+		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err // it may depend on all these
+	}
+	content, read, err := re.file(k, f)
 	var fault *freemarker.Error
 	if errors.As(err, &fault) {
 		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, fault)
 	}
 	return content, read, err
-}
-
-// RenderForMachine renders a file for a driver. Its errors are shown to all who may read the host, so they give no reason that may depend on
-// secrets.
-func RenderForMachine(of func(r state.Reader, orgID, hostID, file string, see See) ([]byte, error), r state.Reader, orgID, hostID, file string) ([]byte, error) {
-	content, err := of(r, orgID, hostID, file, SeeAll)
-	if err == nil {
-		return content, nil
-	}
-	if h, ok := state.Get[model.HostRow](r, hostID); ok && len(machineSecrets(r, h)) > 0 {
-		return nil, model.Errorf(model.Invalid, "file %q cannot be rendered; the reason is hidden because it may depend on secrets: render it as a member of the group users", file)
-	}
-	return nil, err
 }

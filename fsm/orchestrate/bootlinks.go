@@ -1,0 +1,39 @@
+package orchestrate
+
+import (
+	"crypto/hkdf"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"fmt"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// BootLink returns the secret in the addresses at which the installer of a machine gets its files and reports. It is derived, so every node
+// and every attempt has the same one.
+func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
+	_, seed, err := MachineToken(r, i.OrgID, i.ID)
+	if err != nil {
+		return "", err
+	}
+	secret, err := hkdf.Key(sha256.New, seed, nil, "muster: boot link", 16)
+	if err != nil {
+		return "", fmt.Errorf("derive the addresses of a machine: %w", err)
+	}
+	return i.HostID + "." + hex.EncodeToString(secret), nil
+}
+
+// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrols. Error: NotFound.
+func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
+	hostID, _, _ := strings.Cut(link, ".")
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Provisioning && lookup.OrganizationThere(r, i.OrgID) {
+		if want, err := BootLink(r, i); err == nil && subtle.ConstantTimeCompare([]byte(link), []byte(want)) == 1 {
+			return i, nil
+		}
+	}
+	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrols or its machine is destroyed")
+}
