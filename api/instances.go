@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -27,8 +28,10 @@ type Machines interface {
 	Images(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.Image, error)
 	// ImageParameters returns the parameters for creating an image on platforms of a class.
 	ImageParameters(class string) []model.Parameter
-	// Defaults returns the settings and parameters that the driver of a class adds to a new platform.
-	Defaults(class string) ([]model.Setting, []model.Parameter)
+	// Defaults returns the settings, parameters and files that the driver of a class adds to a new platform.
+	Defaults(class string) ([]model.Setting, []model.Parameter, map[string][]byte)
+	// Boot returns what the templates of a host's platform and distribution get besides the state.
+	Boot(r state.Reader, orgID, hostID string) (plan.Boot, error)
 	// Test checks settings with the driver of a class.
 	Test(ctx context.Context, class string, settings []model.Setting) error
 }
@@ -60,7 +63,12 @@ func (noMachines) Images(context.Context, state.Reader, *model.PlatformRow) ([]m
 func (noMachines) ImageParameters(string) []model.Parameter { return nil }
 
 // Defaults implements Machines.
-func (noMachines) Defaults(string) ([]model.Setting, []model.Parameter) { return nil, nil }
+func (noMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[string][]byte) {
+	return nil, nil, nil
+}
+
+// Boot implements Machines.
+func (noMachines) Boot(state.Reader, string, string) (plan.Boot, error) { return plan.Boot{}, nil }
 
 // Test implements Machines.
 func (noMachines) Test(context.Context, string, []model.Setting) error { return nil }

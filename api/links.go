@@ -87,7 +87,11 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		if err != nil {
 			return err
 		}
-		if content, err = orchestrate.UseFileLink(tx, digest); err != nil {
+		boot, err := c.srv.cfg.Machines.Boot(tx, link.OrgID, link.HostID)
+		if err != nil {
+			return err
+		}
+		if content, err = orchestrate.UseFileLink(tx, digest, boot); err != nil {
 			return err
 		}
 		host, err := lookup.ByID[model.HostRow](tx, link.OrgID, link.HostID)
@@ -104,7 +108,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 // maxLoggedPath is how many bytes of a path are logged, since everybody can send long ones.
 const maxLoggedPath = 1000
 
-// loggedPath returns the beginning of the path of a request, without the token of a one-time link.
+// loggedPath returns the beginning of the path of a request, without the secret of a one-time link or of an address for installers.
 func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
 	rest, ok := strings.CutPrefix(path, root)
@@ -112,8 +116,8 @@ func loggedPath(root, path string) string {
 		return path
 	}
 	word, after, more := strings.Cut(strings.TrimLeft(rest, "/"), "/")
-	if word != "links" || !more || after == "" {
+	if word != "links" && word != "boot" || !more || after == "" {
 		return path
 	}
-	return root + linkPath + "..."
+	return root + "/" + word + "/..."
 }

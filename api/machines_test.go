@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -29,6 +30,15 @@ func (fakeMachines) Driver(class string) (orchestrate.DriverInfo, bool) {
 
 func (fakeMachines) Token(_ state.Reader, i *model.InstanceRow) (string, error) {
 	return "muster-enrol-1.of-" + i.ID, nil
+}
+
+func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, err error) {
+	boot = plan.Boot{Node: "http://node", Bus: []string{"amqps://node:5671"}}
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Provisioning {
+		boot.Token, _ = f.Token(r, i)
+		boot.Link, err = orchestrate.BootLink(r, i)
+	}
+	return boot, err
 }
 
 func (fakeMachines) Console(_ context.Context, _ state.Reader, i *model.InstanceRow) (host, port string, err error) {
@@ -52,8 +62,9 @@ func (fakeMachines) ImageParameters(class string) []model.Parameter {
 	return []model.Parameter{{Name: "Size", Key: "size", Value: json.RawMessage(`"big"`)}}
 }
 
-func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter) {
-	return []model.Setting{{Key: "zone", Value: json.RawMessage(`"a"`)}}, []model.Parameter{{Name: "Size", Key: "size"}}
+func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[string][]byte) {
+	return []model.Setting{{Key: "zone", Value: json.RawMessage(`"a"`)}}, []model.Parameter{{Name: "Size", Key: "size"}},
+		map[string][]byte{"machine.fmt": []byte("${_host.name} in ${zone}")}
 }
 
 func (fakeMachines) Test(_ context.Context, _ string, settings []model.Setting) error {

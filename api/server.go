@@ -89,6 +89,9 @@ type Config struct {
 	// Machines asks the drivers that create machines; nil: provisioning is refused.
 	Machines Machines
 
+	// Consoles reaches the consoles of machines; nil: they have none.
+	Consoles Consoles
+
 	// Hooks runs webhooks for callers; nil: the route answers 503.
 	Hooks Hooks
 

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"maps"
-	"slices"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/document"
@@ -45,12 +44,7 @@ func withTemplated[R state.Reader](f func(c *call, r R, of part) (any, error)) f
 func platformEndpoints() map[string]endpoint {
 	all := objects[model.PlatformRow, model.Platform, *model.PlatformRow]{
 		read: auth.Read, change: auth.Design, secrets: marksSecrets, doc: platformDoc,
-		create: func(c *call, tx *state.Tx, at scope, doc model.Platform) (*model.PlatformRow, error) {
-			if c.flag("default", false) {
-				doc = withDefaults(doc, c.srv.cfg.Machines)
-			}
-			return orchestrate.CreatePlatform(tx, at.org.ID, doc)
-		},
+		create: createPlatform,
 		update: updated(orchestrate.UpdatePlatform), remove: orchestrate.DeletePlatform, copying: auth.ReadSecret, clone: orchestrate.ClonePlatform,
 	}.endpoints()
 	create := all["platforms.create"]
@@ -113,31 +107,13 @@ func testPlatform(c *call) error {
 	return c.srv.cfg.Machines.Test(ctx, doc.Driver.ClassName, doc.Settings)
 }
 
-// withDefaults adds the settings and parameters that the platform's driver needs and that are missing.
-func withDefaults(doc model.Platform, m Machines) model.Platform {
-	settings, parameters := m.Defaults(doc.Driver.ClassName)
-	for _, s := range settings {
-		if !slices.ContainsFunc(doc.Settings, func(o model.Setting) bool { return o.Key == s.Key }) {
-			doc.Settings = append(doc.Settings, s)
-		}
-	}
-	for _, p := range parameters {
-		if !slices.ContainsFunc(doc.Parameters, func(o model.Parameter) bool { return o.Key == p.Key || o.Name == p.Name }) {
-			doc.Parameters = append(doc.Parameters, p)
-		}
-	}
-	return doc
-}
-
 func distributionEndpoints() map[string]endpoint {
 	return objects[model.DistributionRow, model.Distribution, *model.DistributionRow]{
 		read: auth.Read, change: auth.Design, secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.DistributionRow) model.Distribution {
 			return document.Distribution(r, row, c.show(at.role))
 		},
-		create: func(c *call, tx *state.Tx, at scope, doc model.Distribution) (*model.DistributionRow, error) {
-			return orchestrate.CreateDistribution(tx, at.org.ID, doc, c.query.Get("flavor"))
-		},
+		create: createDistribution,
 		update: updated(orchestrate.UpdateDistribution), remove: orchestrate.DeleteDistribution,
 		copying: auth.ReadSecret, clone: orchestrate.CloneDistribution, lock: orchestrate.LockDistribution,
 	}.endpoints()
@@ -176,7 +152,7 @@ type attachment[T, Of, D any] struct {
 	set    func(tx *state.Tx, orgID, hostID string, doc D) (*T, error)
 	detach func(tx *state.Tx, orgID, hostID string) error
 	doc    func(r state.Reader, row *T, show lookup.Show) D
-	render func(r state.Reader, orgID, hostID, file string, see plan.See) ([]byte, error)
+	render plan.RenderFunc
 }
 
 func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
@@ -199,7 +175,7 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 			return nil, a.detach(tx, at.org.ID, at.host.ID)
 		}),
 		route + ".files.show": reading(auth.ReadSecret, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			b, err := a.render(r, at.org.ID, at.host.ID, c.params["file"], c.sees(r, at))
+			b, err := a.render(r, at.org.ID, at.host.ID, c.params["file"], c.sees(r, at), c.previewBoot(r, at))
 			c.showsSecret = true
 			return raw(b), err
 		}),

@@ -13,6 +13,7 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
   --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
+  --no-start          only install and configure: the agent enrols at the next boot. For installers and images
   --uninstall         remove the agent with its configuration, keys and state; applications stay
 
 Exit status: 0 done, 1 failed, 64 wrong usage.
@@ -44,7 +45,7 @@ add_bus() {
 
 parse_options() {
 	unset token # it would stay exported
-	token=${MUSTER_ENROL_TOKEN:-} token_file=${MUSTER_ENROL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall=''
+	token=${MUSTER_ENROL_TOKEN:-} token_file=${MUSTER_ENROL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall='' no_start=''
 	unset MUSTER_ENROL_TOKEN
 	while [ $# -gt 0 ]; do
 		option=${1%%=*} value=${1#*=}
@@ -60,6 +61,7 @@ parse_options() {
 		--bus) add_bus "$value" ;;
 		--name) name=$value ;;
 		--wait) wait=$value ;;
+		--no-start) no_start=yes ;;
 		--uninstall) uninstall=yes ;;
 		-h | --help) usage && exit ;;
 		-*) fail "unknown option $option; see --help" 64 ;;
@@ -240,13 +242,17 @@ main() {
 		remove_agent
 		return
 	fi
-	[ -d /run/systemd/system ] || fail "systemd is not running: download $node/agent/muster-agent-linux-$arch and start it yourself"
+	[ -n "$no_start" ] || [ -d /run/systemd/system ] || fail "systemd is not running: download $node/agent/muster-agent-linux-$arch and start it yourself"
 	read_token
 	work=$(mktemp -d)
 	enrolled=$(cat "$identity" 2>/dev/null) || :
 	find_bus
 	install_package
 	configure
+	if [ -n "$no_start" ]; then
+		systemctl -q --no-reload enable muster-agent
+		return
+	fi
 	start_agent
 	if [ -n "$token" ] && [ -n "$enrolled" ] && [ "$enrolled" = "$(cat "$identity")" ]; then
 		echo "This machine was enrolled already, so the token was not used."

@@ -170,7 +170,7 @@ func corePlatforms() []Row {
 }
 
 func coreDistributions() []Row {
-	return slices.Concat(renamed(typeRows("distribution", "flavor")), []Row{
+	return slices.Concat(renamed(typeRows("distribution", "flavor, default")), []Row{
 		{PUT, "{O}/distributions/{dist}/_clone", "distributions.clone", 200, "name", "empty", "Distribution"},
 		{POST, "{O}/distributions/{dist}/lock", "distributions.lock", 200, "", "empty", "ignored"},
 		{POST, "{O}/distributions/{dist}/unlock", "distributions.unlock", 200, "", "empty", "ignored"},

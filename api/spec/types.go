@@ -108,6 +108,12 @@ type Preview struct {
 	Delimiter   *model.Delimiter `json:"delimiter,omitempty"`   // default ${ and }
 }
 
+// ConsoleOutput is output of a machine's serial console.
+type ConsoleOutput struct {
+	Text   string `json:"text"`   // without escape sequences and known secrets
+	Cursor string `json:"cursor"` // as the parameter after, it selects the output that follows
+}
+
 // EnrolTokenRequest is the body that creates an enrolment token.
 type EnrolTokenRequest struct {
 	Uses         *int              `json:"uses,omitempty"`         // how many agents may enrol with it; default 1; 0 is any number

@@ -32,6 +32,7 @@ type Config struct {
 	Epoch, Term uint64 // of the leader, for the fence
 	Store       Store
 	Drivers     drivers.Set
+	Addresses   func() (node string, bus []string) // as in DriverQueries
 	// Token returns the enrolment token of an instance.
 	Token func(r state.Reader, i *model.InstanceRow) (string, error)
 	Log   *slog.Logger
@@ -241,7 +242,7 @@ func (d *Duty) runStep(ctx context.Context, view *state.View, driver drivers.Dri
 	case model.ActionDestroy:
 		return drivers.Machine{}, driver.Destroy(ctx, call)
 	case model.ActionCreate, model.ActionAttach:
-		spec, err := DriverQueries{Drivers: d.cfg.Drivers, MachineToken: d.cfg.Token}.spec(view, w)
+		spec, err := DriverQueries{Drivers: d.cfg.Drivers, MachineToken: d.cfg.Token, Addresses: d.cfg.Addresses}.spec(view, w)
 		if err != nil {
 			return drivers.Machine{}, err
 		}

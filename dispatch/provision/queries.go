@@ -14,6 +14,8 @@ import (
 // DriverQueries answers API requests that need a driver but change no machine. It works on every node.
 type DriverQueries struct {
 	Drivers drivers.Set
+	// Addresses returns the URLs at which machines reach a node and the bus; it may be nil.
+	Addresses func() (node string, bus []string)
 	// MachineToken returns the enrolment token of an instance.
 	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
 }
@@ -78,14 +80,14 @@ func (d DriverQueries) ImageParameters(class string) []model.Parameter {
 	return nil
 }
 
-// Defaults returns the settings and parameters that the driver of a class adds to a new platform.
-func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Parameter) {
+// Defaults returns the settings, parameters and files that the driver of a class adds to a new platform.
+func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Parameter, map[string][]byte) {
 	driver, _ := d.Drivers.For(class)
 	if def, ok := driver.(drivers.Defaulter); ok {
 		all := def.Defaults()
-		return all.Settings, all.Parameters
+		return all.Settings, all.Parameters, all.Files
 	}
-	return nil, nil
+	return nil, nil, nil
 }
 
 // Test lets the driver of a class check settings. It returns nil if the class has no driver or the driver

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -23,28 +24,62 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	if err != nil {
 		return drivers.Spec{}, err
 	}
-	token, err := d.MachineToken(r, i)
+	host, err := lookup.ByID[model.HostRow](r, w.OrgID, w.HostID)
 	if err != nil {
-		return drivers.Spec{}, fmt.Errorf("create the machine's token: %w", err)
+		return drivers.Spec{}, err
+	}
+	boot, err := d.Boot(r, w.OrgID, w.HostID)
+	if err != nil {
+		return drivers.Spec{}, err
 	}
 	s := drivers.Spec{
-		Organization: doc.Organization, Environment: doc.Environment, Host: doc.Host, HostID: w.HostID, Token: token,
+		Organization: doc.Organization, Environment: doc.Environment, Host: doc.Host, HostID: w.HostID, Token: boot.Token,
+		Bus: boot.Bus, URLs: map[string]string{}, ReportURL: boot.URL("report"),
 		Installer: drivers.InstallerReport(w.Installer), Retries: w.Retries,
-		Render: func(_ context.Context, of drivers.FileOf, name string, _ map[string]any) ([]byte, error) {
+		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
+			render, boot := plan.RenderPlatformFile, boot
 			if of == drivers.OfDistribution {
-				return plan.RenderForMachine(plan.RenderDistributionFile, r, w.OrgID, w.HostID, name)
+				render = plan.RenderDistributionFile
 			}
-			return plan.RenderForMachine(plan.RenderPlatformFile, r, w.OrgID, w.HostID, name)
+			boot.Vars = vars
+			content, err := plan.RenderForMachine(render, r, w.OrgID, w.HostID, name, boot)
+			return content, drivers.Final(err)
 		},
 	}
-	ctx, dist, err := lookup.DistributionOf(r, w.OrgID, w.HostID)
+	s.Packages, s.Services = plan.SoftwareOf(r, host)
+	if _, p, err := lookup.PlatformOf(r, w.OrgID, w.HostID); err == nil {
+		for _, f := range *p.FileList() {
+			s.PlatformFiles = append(s.PlatformFiles, f.Name)
+		}
+	}
+	_, dist, err := lookup.DistributionOf(r, w.OrgID, w.HostID)
 	if err != nil {
 		return s, nil //nolint:nilerr // a host may have no distribution
 	}
 	s.Distribution = &drivers.Distribution{Name: dist.Name}
 	for _, f := range *dist.FileList() {
 		s.Distribution.Files = append(s.Distribution.Files, f.Name)
+		s.URLs[f.Name] = boot.FileURL(f.Name)
 	}
-	s.Distribution.Settings, err = settings(r, lookup.OwnerOf(ctx))
-	return s, err
+	s.Distribution.Settings, err = plan.DistributionSettings(r, host, boot)
+	return s, drivers.Final(err)
+}
+
+// Boot returns what the templates of a host's platform and distribution get besides the state. It has secrets if the host has a machine.
+func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boot, err error) {
+	if d.Addresses != nil {
+		boot.Node, boot.Bus = d.Addresses()
+	}
+	if _, p, err := lookup.PlatformOf(r, orgID, hostID); err == nil {
+		_, _, boot.Files = d.Defaults(p.Document.Driver.ClassName)
+	}
+	i, ok := state.Get[model.InstanceRow](r, hostID)
+	if !ok || i.PlatformID == "" && !i.Provisioning {
+		return boot, nil
+	}
+	if boot.Token, err = d.MachineToken(r, i); err != nil {
+		return boot, fmt.Errorf("create the machine's token: %w", err)
+	}
+	boot.Link, err = orchestrate.BootLink(r, i)
+	return boot, err
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -36,4 +38,24 @@ func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error)
 		}
 	}
 	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrols or its machine is destroyed")
+}
+
+// warnOfOldAgent says in the timeline which lines of a distribution's files install ComodIT's agent.
+func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
+	_, d, err := lookup.DistributionOf(tx, i.OrgID, i.HostID)
+	if err != nil {
+		return nil //nolint:nilerr // a host may have no distribution
+	}
+	for _, f := range *d.FileList() {
+		lines := plan.OldAgentLines(tx.Untracked(), d, i.HostID, f.Name)
+		if len(lines) == 0 {
+			continue
+		}
+		text := fmt.Sprintf("file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
+			"replace it in lines %s as docs/provisioning.md shows under \"Old kickstart files\"", f.Name, d.Name, strings.Join(lines, ", "))
+		if err := notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: "check", Result: model.StepWarning, Text: text}); err != nil {
+			return err
+		}
+	}
+	return nil
 }

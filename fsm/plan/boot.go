@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -18,11 +19,12 @@ import (
 
 // Boot holds what templates of platforms and distributions get besides the state. Secrets that are empty are rendered as masks.
 type Boot struct {
-	Node  string         // URL at which machines reach a node, without /api
-	Bus   []string       // URLs of the bus
-	Link  string         // secret part of the addresses of the machine's job
-	Token string         // enrolment token of the machine
-	Vars  map[string]any // of the driver; they replace other variables, but _distribution is merged
+	Node  string            // URL at which machines reach a node, without /api
+	Bus   []string          // URLs of the bus
+	Link  string            // secret part of the addresses of the machine's job
+	Token string            // enrolment token of the machine
+	Vars  map[string]any    // of the driver; they replace other variables, but _distribution is merged
+	Files map[string][]byte // templates of the driver, for files that the platform lacks
 }
 
 // URL returns an address of the machine's job, such as that of "report".
@@ -305,9 +307,9 @@ func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string,
 }
 
 // DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings. Error: Invalid.
-func DistributionSettings(ctx context.Context, r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
+func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
 	return withPublicError("a setting of the distribution", boot, func(see See, boot Boot) (variables, error) {
-		m, err := newMachineData(ctx, r, host, see, boot)
+		m, err := newMachineData(context.Background(), r, host, see, boot)
 		if err != nil {
 			return nil, err
 		}
@@ -316,10 +318,10 @@ func DistributionSettings(ctx context.Context, r state.Reader, host *model.HostR
 }
 
 // OldAgentLines returns the numbers of the template's lines that name ComodIT's agent, if a file of a host's distribution runs it.
-func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string) (lines []int) {
+func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string) (lines []string) {
 	for i, line := range bytes.Split(storedContent(r, d, file), []byte("\n")) {
 		if bytes.Contains(line, []byte("comodit-agent")) {
-			lines = append(lines, i+1)
+			lines = append(lines, strconv.Itoa(i+1))
 		}
 	}
 	if len(lines) == 0 {

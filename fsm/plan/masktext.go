@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -35,6 +36,27 @@ func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 		out[i] = maskForms(text, forms)
 	}
 	return out
+}
+
+// MaskMachineOutput returns the output of a console or an installer as plain text without known secrets.
+func MaskMachineOutput(r state.Reader, hostID, text string) string {
+	return MaskTexts(r, hostID, MaskJobSecrets(PlainText(text)))[0]
+}
+
+// MaskJobSecrets masks enrolment tokens, and the secret part of the addresses for installers.
+func MaskJobSecrets(text string) string {
+	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enrol-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
+}
+
+// PlainText returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.
+func PlainText(text string) string {
+	text = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\a\x1b\n]*|[ -/]*[0-~])`).ReplaceAllString(strings.ToValidUTF8(text, "?"), "")
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return -1
+		}
+		return r
+	}, text)
 }
 
 // maxFormerSecrets is how many values stay masked for a host after it no longer has them.

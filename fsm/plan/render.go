@@ -150,6 +150,16 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	return []byte(text), read, err
 }
 
+// text is file for a template that is not stored.
+func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, error) {
+	t, err := freemarker.Parse(name, string(template), freemarker.Options{})
+	if err != nil {
+		return nil, nil, err
+	}
+	text, read, err := re.render(context.Background(), t)
+	return []byte(text), read, err
+}
+
 // parsedFile returns the content of a file with its template.
 func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
@@ -265,7 +275,8 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 // settings that it read, up to an error.
 func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot) ([]byte, []model.Source, error) {
 	f, err := lookup.FindAnyFile(k, file)
-	if err != nil {
+	useDefault := owner.Level == model.LevelPlatformContext && boot.Files[file] != nil && k.State().Files[file].Content == ""
+	if err != nil && !useDefault {
 		return nil, nil, err
 	}
 	host, err := lookup.ByID[model.HostRow](r, owner.OrgID, hostID)
@@ -276,7 +287,13 @@ func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, 
 	if err != nil {
 		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err // it may depend on all these
 	}
-	content, read, err := re.file(k, f)
+	var content []byte
+	var read []model.Source
+	if useDefault {
+		content, read, err = re.text(file, boot.Files[file])
+	} else {
+		content, read, err = re.file(k, f)
+	}
 	var fault *freemarker.Error
 	if errors.As(err, &fault) {
 		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, fault)

@@ -47,6 +47,8 @@ func (n noun) extend(c *command) {
 		c.alias = "app"
 	case "platform":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
+			f.String("driver", "", "libvirt, free, or the full name of a driver's class; implies --default")
+			settingFlag(f)
 			f.Bool("default", false, "add the files, parameters and settings that the driver needs")
 			f.Bool("test", false, "check the settings with the driver")
 		})
@@ -56,12 +58,15 @@ func (n noun) extend(c *command) {
 				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value")})
 	case "distribution":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
-			f.String("flavor", "", "add the settings of a flavor: see muster flavor list")
+			f.String("flavor", "", "add the settings and the answer file of a flavor: see muster flavor list")
+			f.Bool("default", true, "with --flavor: add the answer file and its parameters")
+			settingFlag(f)
 			_ = f.SetAnnotation("flavor", namesType, []string{"flavor"}) // the flag is there
 		})
 	case "host":
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = append(c.sub, hostCommands()...)
+		c.sub = append(c.sub, consoleCommands()...)
 		c.sub = append(c.sub, hostLabel())
 	case "file":
 		c.in = []string{"plat", "dist"}

@@ -120,6 +120,11 @@ func (n noun) write(verb string) func(s *session) error {
 		if err != nil {
 			return err
 		}
+		if n.Files && verb == "create" {
+			if err := s.addDriverAndSettings(doc); err != nil {
+				return err
+			}
+		}
 		op := client.Op{Name: n.Route + "." + verb, Body: doc}
 		if slip := spec.MisspelledField(op.Name, doc); slip != "" {
 			return usagef("%s: %s", s.text("file"), slip)

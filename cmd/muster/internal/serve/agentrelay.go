@@ -42,7 +42,7 @@ type agentQuestion struct {
 	Question wire.Question `json:"question"`
 }
 
-// answer implements cluster.Config.Answer. On a new leader it waits for the dispatcher.
+// answer answers an agentQuestion. On a new leader it waits for the dispatcher.
 func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error) {
 	var q agentQuestion
 	if err := json.Unmarshal(question, &q); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/provision"
+	"github.com/muster-hq/muster/dispatch/provision/console"
 	"github.com/muster-hq/muster/dispatch/schedule"
 	"github.com/muster-hq/muster/fsm/account"
 	"github.com/muster-hq/muster/fsm/jobs"
@@ -37,6 +38,9 @@ type duties struct {
 	opened <-chan *cluster.Node // closed once node is set
 	node   atomic.Pointer[cluster.Node]
 	relay  *agentRelay
+
+	installs func(n *cluster.Node) installs
+	consoles atomic.Pointer[console.Recorder] // while this node leads
 }
 
 func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *duties {
@@ -49,6 +53,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "first administrator", Run: d.firstAdministrator},
 		{Name: "dispatch", Run: d.onNode(d.dispatch)},
 		{Name: "provision", Run: d.onNode(d.provision)},
+		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
 		{Name: "jobs", Run: d.onNode(d.runJobs)},
 		{Name: "old requests", Run: d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys")},
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
@@ -218,10 +223,18 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 	return work.Run(ctx)
 }
 
+// queries returns the node's access to drivers.
+func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
+	return provision.DriverQueries{
+		Drivers: d.cfg.machines(), MachineToken: enrolTokens{d.cfg.pin(n)}.MachineToken,
+		Addresses: func() (string, []string) { return d.installs(n).addresses() },
+	}
+}
+
 // provision carries out the work on machines.
 func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return provision.New(provision.Config{
-		Epoch: lead.Epoch, Term: lead.Term, Store: leaderStore{lead, n}, Drivers: d.cfg.machines(),
+		Epoch: lead.Epoch, Term: lead.Term, Store: leaderStore{lead, n}, Drivers: d.cfg.machines(), Addresses: d.queries(n).Addresses,
 		Token: enrolTokens{d.cfg.pin(n)}.MachineToken, Log: d.log.With("part", "provision", "term", lead.Term),
 	}).Run(ctx)
 }

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -32,11 +33,12 @@ type installs struct {
 	cfg     config
 	api     string // address of the listener
 	hub     string // likewise; "" with an external broker
+	https   bool
 	members func() []cluster.Member
 }
 
 func (m *server) installs(n *cluster.Node) installs {
-	in := installs{cfg: m.cfg, api: m.httpLn.Addr().String(), members: n.Members}
+	in := installs{cfg: m.cfg, api: m.httpLn.Addr().String(), https: m.pair != nil, members: n.Members}
 	if m.busLn != nil {
 		in.hub = m.busLn.Addr().String()
 	}
@@ -72,6 +74,16 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 		warnings = append(warnings, "the line works only on the node's own machine: let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
 	}
 	return line, warnings
+}
+
+// addresses returns the URLs of node and bus for machines that drivers create.
+func (in installs) addresses() (node string, bus []string) {
+	direct := &http.Request{}
+	if in.https {
+		direct.TLS = &tls.ConnectionState{}
+	}
+	i := in.installer(direct, net.JoinHostPort(in.ownHost(in.api), portOf(in.api)))
+	return i.Node, i.Bus
 }
 
 // installer returns the installer for machines that reach the REST API at address.

@@ -20,7 +20,6 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/hub"
-	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/orchestrate"
 )
@@ -252,13 +251,14 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	opened := make(chan *cluster.Node, 1)
 	fresh := !m.cfg.isMember()
 	duties := newDuties(m.cfg, m.log, opened)
+	duties.installs = m.installs
 	var hubs atomic.Pointer[hub.Hub]
 	autopilot := m.cfg.Autopilot
 	autopilot.KeepDead = !m.cfg.RemoveDead
 	n, err := cluster.Open(ctx, cluster.Config{
 		Name: m.cfg.Name, DataDir: m.cfg.clusterDir(), ClusterAddr: m.cfg.Cluster, ClusterAdvertise: m.cfg.advertised(m.cfg.Cluster),
 		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
-		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.relay.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
+		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
 		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
 		Warnings: m.pair.warnings,
 	})
@@ -286,8 +286,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		InstallLine: installs.line,
-		Machines:    provision.DriverQueries{Drivers: m.cfg.machines(), MachineToken: enrolTokens{m.cfg.pin(n)}.MachineToken},
-		Ready:       func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
+		Machines:    duties.queries(n), Consoles: consoleAPI{duties.queries(n), n},
+		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets.
+func bootEndpoints() map[string]endpoint {
+	forInstaller := func(secrets secrecy, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
+		return endpoint{public: true, secrets: secrets, audit: auditsItself, run: func(c *call, _ *state.View, _ scope) (any, error) {
+			view, err := c.srv.cfg.Store.View(c.req.Context())
+			if err != nil {
+				return nil, err
+			}
+			i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
+			if err != nil {
+				return nil, err
+			}
+			if err := c.take(c.srv.shares.requests, "installers of "+i.OrgID, "requests of installers"); err != nil {
+				return nil, err
+			}
+			return run(c, view, i)
+		}}
+	}
+	return map[string]endpoint{
+		"boot.files.show": forInstaller(holdsSecrets, showBootFile),
+		"boot.token.show": forInstaller(holdsSecrets, showBootToken),
+		"boot.report":     forInstaller(noSecrets, reportInstallation),
+	}
+}
+
+// previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are masked.
+func (c *call) previewBoot(r state.Reader, at scope) plan.Boot {
+	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
+	boot.Link, boot.Token = "", ""
+	return boot
+}
+
+func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+	boot, err := c.srv.cfg.Machines.Boot(r, i.OrgID, i.HostID)
+	if err != nil {
+		return nil, err
+	}
+	name := c.params["file"]
+	content, failure := plan.RenderForMachine(plan.RenderDistributionFile, r, i.OrgID, i.HostID, name, boot)
+	if err := c.recordDownload(model.CutText(name, maxLoggedName), failure); err != nil {
+		return nil, err
+	}
+	return raw(content), failure
+}
+
+func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+	token, err := c.srv.cfg.Machines.Token(r, i)
+	if err != nil {
+		return nil, err
+	}
+	return raw(token + "\n"), c.recordDownload("the token", nil)
+}
+
+// maxLoggedName is how many bytes of the name of a requested file are recorded.
+const maxLoggedName = 200
+
+// recordDownload adds an installer's request to the timeline.
+func (c *call) recordDownload(what string, failure error) error {
+	e := model.MachineEntry{Step: "install", Result: model.StepNote, Text: addressText(c) + " downloaded " + what}
+	if failure != nil {
+		e.Result, e.Text = model.StepWarning, addressText(c)+" could not download "+what+": "+failure.Error()
+	}
+	e.Text = strings.ReplaceAll(plan.PlainText(e.Text), "\n", " ")
+	return c.asInstaller(e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
+		e.Instance = i.ID
+		return notify.MachineEntry(tx, i.HostID, e)
+	})
+}
+
+// asInstaller commits a write of an installer with its audit record, if its address is still valid.
+func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
+	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
+		tx.SetActor("installer")
+		i, err := orchestrate.InstanceOfBootLink(tx, c.params["link"])
+		if err != nil {
+			return err
+		}
+		host, ok := state.Get[model.HostRow](tx, i.HostID)
+		if !ok {
+			return model.Errorf(model.NotFound, "the host was deleted")
+		}
+		if err := write(tx, i); err != nil {
+			return err
+		}
+		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
+		rec.EnvID, rec.Read, rec.Message = host.EnvID(), c.isRead(), "installer of "+host.Name+": "+message
+		return notify.Audit(tx, i.OrgID, rec)
+	})
+}
+
+// reportInstallation records the progress of an installer. The body is its log, of which the end is kept.
+func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
+	status := c.params["status"]
+	if !slices.Contains([]string{"started", "done", "failed"}, status) {
+		return nil, model.Errorf(model.Invalid, "an installer reports started, done or failed, not %q", status)
+	}
+	paced := &pacedBody{ReadCloser: c.req.Body, rc: http.NewResponseController(c.writer), start: time.Now()}
+	body, err := io.ReadAll(http.MaxBytesReader(c.writer, paced, c.srv.cfg.MaxBody))
+	if err != nil {
+		return nil, paced.timeoutError(bodyError(err, c.srv.cfg.MaxBody))
+	}
+	log := plan.PlainText(string(body))
+	if len(body) >= plan.MaxMasked || len(log) > plan.MaxMasked { // the first line may begin within a secret
+		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
+	}
+	log = plan.MaskMachineOutput(r, i.HostID, log)
+	return text("recorded\n"), c.asInstaller(status, func(tx *state.Tx, i *model.InstanceRow) error {
+		return orchestrate.RecordInstallerReport(tx, i.ID, status, log)
+	})
+}

@@ -1,0 +1,209 @@
+package api
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/document"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Consoles reaches the consoles of machines from any node. Error: Conflict (the machine has none now).
+type Consoles interface {
+	// Output returns the serial output after a cursor, or all that is kept, and the cursor after it. It does not wait.
+	Output(ctx context.Context, hostID, after string) (text, cursor string, err error)
+	// Screen returns a screenshot as PNG.
+	Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error)
+	// Dial connects to the VNC server. The stream lasts until it is closed or ctx ends.
+	Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error)
+}
+
+const (
+	consolePoll = 200 * time.Millisecond // between questions to the leader while a request waits for output
+	maxCursor   = 64
+)
+
+func consoleEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"host.instance.console.show": {need: auth.Operate, secrets: noSecrets, ownWait: true, run: showOutput},
+		"host.instance.screen.show":  {need: auth.Operate, secrets: marksSecrets, run: showScreen},
+		"host.instance.vnc.ws.show":  {need: auth.Operate, secrets: marksSecrets, run: relayVNC},
+	}
+}
+
+// machineWithConsole returns the machine of the host in the path. Errors: NotFound, Conflict.
+func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow, error) {
+	i, ok := state.Get[model.InstanceRow](r, at.host.ID)
+	if !ok {
+		return nil, document.NoInstance(model.NotFound, at.host)
+	}
+	if c.srv.cfg.Consoles == nil {
+		return nil, model.Errorf(model.Conflict, "this server has no drivers, so machines have no console")
+	}
+	return i, nil
+}
+
+// machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the machine's secrets.
+func (c *call) machineWithScreen(r state.Reader, at scope) (*model.InstanceRow, error) {
+	if !at.role.May(auth.ReadSecret) {
+		return nil, model.Errorf(model.Forbidden, "the screen may show secrets, which you may not see: use muster host console, which masks them")
+	}
+	if err := c.checkSeesMachine(r, at); err != nil {
+		return nil, err
+	}
+	return c.machineWithConsole(r, at)
+}
+
+// showOutput returns the output of the serial console, and waits for some if the caller asked for that.
+func showOutput(c *call, view *state.View, at scope) (any, error) {
+	if _, err := c.machineWithConsole(view, at); err != nil {
+		return nil, err
+	}
+	out := spec.ConsoleOutput{Cursor: c.query.Get("after")}
+	if len(out.Cursor) > maxCursor {
+		return nil, model.Errorf(model.Invalid, "after: give the cursor of an earlier answer")
+	}
+	waiting, cancel := c.waitContext(view, c.wait)
+	defer cancel()
+	for {
+		var err error
+		if out.Text, out.Cursor, err = c.srv.cfg.Consoles.Output(c.req.Context(), at.host.ID, out.Cursor); err != nil {
+			return nil, err
+		}
+		if out.Text != "" {
+			return out, c.stillAllowed(at)
+		}
+		select {
+		case <-time.After(consolePoll):
+		case <-waiting.Done():
+			return out, nil
+		}
+	}
+}
+
+func showScreen(c *call, view *state.View, at scope) (any, error) {
+	i, err := c.machineWithScreen(view, at)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
+	defer cancel()
+	picture, err := c.srv.cfg.Consoles.Screen(ctx, view, i)
+	if err != nil {
+		return nil, err
+	}
+	c.at, c.showsSecret = at, true
+	return reply{status: http.StatusOK, kind: "image/png", body: picture}, c.auditSecretRead(strings.Join(c.segs, "/"))
+}
+
+// wantsWebSocket reports whether the client asks to switch to the WebSocket protocol.
+func (r *request) wantsWebSocket() bool {
+	return strings.EqualFold(r.req.Header.Get("Upgrade"), "websocket")
+}
+
+// checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
+func (c *call) checkOrigin() error {
+	origin := c.req.Header.Get("Origin")
+	if origin == "" || slices.Contains(c.srv.origins, origin) || strings.HasPrefix(c.srv.cfg.PublicURL+"/", origin+"/") {
+		return nil
+	}
+	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) {
+		return nil
+	}
+	return model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
+}
+
+// relayVNC copies between a WebSocket and the machine's VNC server, until one of them ends or the caller loses the right.
+func relayVNC(c *call, view *state.View, at scope) (any, error) {
+	if err := c.checkOrigin(); err != nil {
+		return nil, err
+	}
+	i, err := c.machineWithScreen(view, at)
+	if err != nil {
+		return nil, err
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(c.conn)
+	defer cancel()
+	if c.srv.cfg.Stop != nil {
+		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
+	}
+	late := time.AfterFunc(driverTimeout, cancel)
+	machine, err := c.srv.cfg.Consoles.Dial(ctx, view, i)
+	late.Stop()
+	if err != nil {
+		return nil, err
+	}
+	defer machine.Close()
+	if !c.wantsWebSocket() { // last, since browsers do not show a page why a WebSocket was refused
+		c.header.Set("Upgrade", "websocket")
+		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of noVNC")}
+	}
+	c.at, c.showsSecret = at, true
+	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+		return nil, err
+	}
+	// InsecureSkipVerify concerns the origin, which is checked above.
+	socket, err := websocket.Accept(c.writer, c.req, &websocket.AcceptOptions{Subprotocols: []string{"binary"}, InsecureSkipVerify: true})
+	if err != nil {
+		return reply{sent: true}, nil //nolint:nilerr // Accept has answered
+	}
+	viewer := websocket.NetConn(c.conn, socket, websocket.MessageBinary)
+	relay := func(to io.Writer, from io.Reader) {
+		defer cancel()
+		_, _ = io.Copy(to, from) // an error ends the session like a close
+	}
+	wg.Go(func() { relay(machine, viewer) })
+	wg.Go(func() { relay(viewer, machine) })
+	wg.Go(func() { keepOpen(ctx, socket) })
+	code, reason := websocket.StatusNormalClosure, "the console was closed"
+	if c.waitForRevocation(ctx, view, i.ID) {
+		code, reason = websocket.StatusPolicyViolation, "you may no longer use this console"
+	}
+	_ = machine.Close()            // first: nothing may pass while the viewer delays the closing handshake
+	_ = socket.Close(code, reason) // the viewer may be gone
+	return reply{sent: true}, nil
+}
+
+// keepOpen sends pings until ctx ends, since proxies close idle connections.
+func keepOpen(ctx context.Context, socket *websocket.Conn) {
+	for {
+		select {
+		case <-time.After(streamIdle):
+			_ = socket.Ping(ctx) // reading fails, too
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// waitForRevocation returns true once the caller may no longer see the screen of a machine, and false when ctx ends.
+func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanceID string) bool {
+	for began := time.Now(); ctx.Err() == nil; {
+		ws := state.NewWatchSet()
+		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(began))).Watched(ws)
+		at, err := c.scope(view)
+		if err != nil || c.caller.checkStillValid(view) != nil {
+			return true
+		}
+		if i, err := c.machineWithScreen(view, at); err != nil || i.ID != instanceID {
+			return true
+		}
+		idle, cancel := context.WithTimeout(ctx, streamIdle) // credentials expire without a write
+		_ = ws.Wait(idle)
+		cancel()
+	}
+	return false
+}

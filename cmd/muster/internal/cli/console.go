@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// consoleCommands returns the commands that show what a machine prints.
+func consoleCommands() []command {
+	return []command{
+		{use: "console HOST", short: "Print the output of the serial console of a host's machine", route: "host.instance.console.show", send: printConsole,
+			long: "The leader records the console while a machine is created, started or stopped and while you read it, and keeps the\n" +
+				"last 256 KiB. Known secrets are masked. After a failed installation you also get the end of the installer's log.",
+			example: "  muster host provision web1 && muster host console web1 --follow",
+			flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") }},
+		{use: "screen HOST PATH", short: "Write a screenshot of a host's machine to a path, as PNG (- writes standard output)",
+			route: "host.instance.screen.show", extra: 1, send: download, example: "  muster host screen web1 web1.png -O acme -E Dev"},
+	}
+}
+
+// printConsole prints the output so far. With --follow it continues, also when the leader changes.
+func printConsole(s *session, op client.Op) error {
+	op.Query.Set("wait", "1s") // the recording may begin with this request
+	for first := true; ; first = false {
+		var out spec.ConsoleOutput
+		err := s.cl.Call(s.ctx, op, &out)
+		switch {
+		case s.on("follow") && s.ctx.Err() != nil:
+			return nil
+		case !first && (client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable):
+			select {
+			case <-time.After(time.Second):
+			case <-s.ctx.Done():
+			}
+			continue
+		case err != nil:
+			return err
+		case s.whole() && (first || out.Text != ""):
+			err = s.printDocument(json.RawMessage(model.ToJSON(out)))
+		case out.Text == "" && !s.on("follow"):
+			s.note("no output was recorded: --follow waits for some")
+		default:
+			_, err = io.WriteString(s.w, out.Text)
+		}
+		if err != nil {
+			return fmt.Errorf("printing the output: %w", err)
+		}
+		if !s.on("follow") {
+			return nil
+		}
+		op.Query.Set("after", out.Cursor)
+		op.Query.Set("wait", "20s")
+	}
+}

@@ -1,0 +1,63 @@
+package serve
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/dispatch/provision"
+	"github.com/muster-hq/muster/dispatch/provision/console"
+)
+
+// consoleQuestion asks the leader for the output of a machine.
+type consoleQuestion struct {
+	Host  string `json:"consoleOf"` // id of the host
+	After string `json:"after"`
+}
+
+// recordConsoles records the output of machines while this node leads.
+func (d *duties) recordConsoles(ctx context.Context, _ *cluster.Lead, n *cluster.Node) error {
+	recorder := console.New(n.Local, d.queries(n))
+	d.consoles.Store(recorder)
+	defer d.consoles.CompareAndSwap(recorder, nil)
+	recorder.Run(ctx)
+	return nil
+}
+
+// answer implements cluster.Config.HandleQuery.
+func (d *duties) answer(ctx context.Context, question []byte) ([]byte, error) {
+	var q consoleQuestion
+	if json.Unmarshal(question, &q) != nil || q.Host == "" {
+		return d.relay.answer(ctx, question)
+	}
+	out := spec.ConsoleOutput{Cursor: q.After}
+	if recorder := d.consoles.Load(); recorder != nil { // a new leader may have none yet
+		var err error
+		if out.Text, out.Cursor, err = recorder.Read(q.Host, q.After); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(out)
+}
+
+// consoleAPI implements api.Consoles. Output comes from the leader; for screens each node asks the platform itself.
+type consoleAPI struct {
+	provision.DriverQueries
+	n *cluster.Node
+}
+
+// Output implements api.Consoles.
+func (c consoleAPI) Output(ctx context.Context, hostID, after string) (text, cursor string, err error) {
+	question, _ := json.Marshal(consoleQuestion{hostID, after}) // texts cannot fail
+	answer, err := c.n.QueryLeader(ctx, question)
+	if err != nil {
+		return "", "", err
+	}
+	var out spec.ConsoleOutput
+	if err := json.Unmarshal(answer, &out); err != nil {
+		return "", "", fmt.Errorf("read the leader's answer: %w", err)
+	}
+	return out.Text, out.Cursor, nil
+}

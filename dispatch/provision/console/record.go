@@ -1,0 +1,132 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	flushEvery = 100 * time.Millisecond
+	maxPending = 16 << 10 // bytes that are taken from a machine between two flushes
+	maxChunk   = 4 << 10
+
+	// An unfinished line may end within a secret, so it is shown only after a pause. A prompt, which ends with a space, needs a shorter one.
+	promptPause = 500 * time.Millisecond
+	wordPause   = 5 * time.Second
+
+	reopenEvery = 250 * time.Millisecond
+	// After this many attempts in vain, a console that nobody reads is tried less often.
+	eagerAttempts = 12
+	lazyFactor    = 8
+)
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// chunks passes what is written to a channel.
+type chunks chan []byte
+
+// Write implements io.Writer.
+func (c chunks) Write(p []byte) (int, error) {
+	for part := range slices.Chunk(p, maxChunk) {
+		c <- bytes.Clone(part)
+	}
+	return len(p), nil
+}
+
+// record keeps the output of a machine until ctx ends.
+func (r *Recorder) record(ctx context.Context, rec *recording) {
+	output, closed := make(chunks), make(chan struct{})
+	go func() {
+		defer close(closed)
+		r.keepOpen(ctx, rec, output)
+	}()
+	var pending []byte
+	var received time.Time
+	var flush <-chan time.Time
+	for {
+		input := output
+		if len(pending) >= maxPending {
+			input = nil
+		}
+		if flush == nil && len(pending) > 0 {
+			flush = time.After(flushEvery)
+		}
+		select {
+		case <-closed:
+			return
+		case chunk := <-input:
+			pending, received = append(pending, chunk...), time.Now()
+		case <-flush:
+			flush = nil
+			if n := complete(pending, time.Since(received)); n > 0 {
+				text := plan.MaskMachineOutput(r.local(), rec.instance.HostID, string(pending[:n]))
+				pending = pending[n:]
+				r.mu.Lock()
+				rec.add(text)
+				r.mu.Unlock()
+			}
+		}
+	}
+}
+
+// complete returns how many bytes of output can be masked without what follows, when the machine has been silent for a time.
+func complete(pending []byte, silent time.Duration) int {
+	if silent >= wordPause || silent >= promptPause && bytes.HasSuffix(pending, []byte(" ")) {
+		return len(pending)
+	}
+	if n := bytes.LastIndexAny(pending, "\r\n") + 1; n > 0 || len(pending) < maxPending {
+		return n
+	}
+	if n := bytes.LastIndexAny(pending, " \x1b"); n > 0 {
+		return n
+	}
+	return len(pending)
+}
+
+// keepOpen copies the console to output, and opens it again whenever the machine has restarted or the connection was lost.
+func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
+	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenEvery) {
+		view := r.local()
+		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
+		_, working := state.Get[model.MachineWork](view, rec.instance.ID)
+		if !ok || i.ID != rec.instance.ID || i.Handle == "" || i.State == model.InstanceStopped && !working {
+			attempt = 0
+			continue
+		}
+		r.mu.Lock()
+		hasReader := time.Since(rec.read) < wordPause
+		r.mu.Unlock()
+		if attempt++; attempt > eagerAttempts && attempt%lazyFactor != 0 && !hasReader {
+			continue
+		}
+		r.setError(rec, nil)
+		began := time.Now()
+		driver, call, err := r.outputter(view, i)
+		if err == nil {
+			err = driver.Output(ctx, call, output)
+		}
+		if time.Since(began) > wordPause {
+			attempt = 0
+		}
+		if attempt > eagerAttempts && !working { // other errors are normal for a machine that starts
+			r.setError(rec, err)
+		}
+	}
+}
+
+func (r *Recorder) setError(rec *recording, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	rec.err = err
+}
