@@ -1,0 +1,116 @@
+// Package web tests the web interface in Chromium, against the built server.
+//
+// MUSTER_WEB_BIN names a folder with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
+// folder. MUSTER_WEB_SHOTS names a folder for screenshots.
+package web
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/muster-hq/muster/internal/lab/site"
+)
+
+const repository = "../../.."
+
+// Lab has what all tests share: the programs, one browser and one server. Each starts when a test first needs it.
+type Lab struct {
+	bin     func() (string, error)
+	browser func() (context.Context, error)
+	shared  func() (*Server, error)
+
+	stopBrowser, stopServer func()
+}
+
+// NewLab returns a lab, which the caller must close.
+func NewLab() *Lab {
+	l := &Lab{stopBrowser: func() {}, stopServer: func() {}}
+	l.browser = sync.OnceValues(l.startBrowser)
+	l.bin = sync.OnceValues(func() (string, error) {
+		if dir := os.Getenv("MUSTER_WEB_BIN"); dir != "" {
+			return filepath.Abs(dir)
+		}
+		return site.Build(context.Background(), repository)
+	})
+	l.shared = sync.OnceValues(func() (s *Server, err error) {
+		s, l.stopServer, err = l.startDev()
+		return s, err
+	})
+	return l
+}
+
+// Close stops the browser and the shared server.
+func (l *Lab) Close() {
+	l.stopBrowser()
+	l.stopServer()
+}
+
+// Bin returns the folder of muster and muster-agent. It skips the test if it cannot run here.
+func (l *Lab) Bin(t testing.TB) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short: needs a browser")
+	}
+	if _, err := findChromium(); err != nil {
+		t.Skip(err)
+	}
+	bin, err := l.bin()
+	must(t, err)
+	return bin
+}
+
+func findChromium() (string, error) {
+	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+		if path, err := exec.LookPath(name); err == nil {
+			return path, nil
+		}
+	}
+	return "", errors.New("there is no Chromium: apt-get install chromium")
+}
+
+// startBrowser starts Chromium. Names that end in .test are this machine, but unlike localhost no secure context.
+func (l *Lab) startBrowser() (context.Context, error) {
+	path, err := findChromium()
+	if err != nil {
+		return nil, err
+	}
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.DisableGPU,
+		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true), chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
+	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithErrorf(func(string, ...any) {})) // events of newer browsers are no errors
+	l.stopBrowser = func() {
+		cancel()
+		stop()
+	}
+	return ctx, chromedp.Do(ctx, chromedp.Navigate("about:blank"))
+}
+
+// timeout returns how long a test waits for a condition. MUSTER_WEB_TIMEOUT shortens it while you write a test.
+func timeout() time.Duration {
+	if d, err := time.ParseDuration(os.Getenv("MUSTER_WEB_TIMEOUT")); err == nil {
+		return d
+	}
+	return 2 * time.Minute
+}
+
+// Eventually waits until a condition holds.
+func Eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	must(t, site.WaitFor(t.Context(), what, timeout(), func(context.Context) (bool, error) { return holds(), nil }))
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
