@@ -15,7 +15,8 @@ import (
 
 // bundle is one version of the web interface.
 type bundle struct {
-	base          string // "/ui/DIGEST/"
+	base          string   // "/ui/DIGEST/"
+	styles        []string // style.css first, so that the others can override it
 	files         map[string]*file
 	page, gallery *file
 }
@@ -27,7 +28,7 @@ type file struct {
 }
 
 func readBundle(static fs.FS) (*bundle, error) {
-	b := &bundle{files: map[string]*file{}}
+	b := &bundle{files: map[string]*file{}, styles: []string{"style.css"}}
 	digest := sha256.New()
 	err := fs.WalkDir(static, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
@@ -36,6 +37,9 @@ func readBundle(static fs.FS) (*bundle, error) {
 		content, err := fs.ReadFile(static, name)
 		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(content))
 		b.files[name] = newFile(name, content)
+		if path.Ext(name) == ".css" && !slices.Contains(b.styles, name) {
+			b.styles = append(b.styles, name)
+		}
 		return err
 	})
 	if err != nil {
@@ -56,7 +60,7 @@ func (b *bundle) renderPage(main string) (*file, error) {
 		return nil, err
 	}
 	var out bytes.Buffer
-	err = page.Execute(&out, map[string]any{"Base": b.base, "Modules": b.imports(main)})
+	err = page.Execute(&out, map[string]any{"Base": b.base, "Styles": b.styles, "Modules": b.imports(main)})
 	return newFile("index.html", out.Bytes()), err
 }
 

@@ -1,0 +1,115 @@
+package ui
+
+import (
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func get(h http.Handler, target, encoding string) *httptest.ResponseRecorder {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, target, nil)
+	r.Header.Set("Accept-Encoding", encoding)
+	h.ServeHTTP(w, r)
+	return w
+}
+
+func sources(t *testing.T) *bundle {
+	t.Helper()
+	b, err := readBundle(os.DirFS("static"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestOnlyFilesOfThisVersionAreCached(t *testing.T) {
+	h, base := Handler(""), sources(t).base
+	for target, want := range map[string]string{
+		"/":                              "200 no-store",
+		"/o/acme/hosts":                  "200 no-store",
+		"/ui/boot.js":                    "200 no-store",
+		base + "schema.js":               "200 public, max-age=31536000, immutable",
+		"/ui/0000000000000000/schema.js": "404 no-store",
+		base + "../ui.go":                "404 no-store",
+		"/ui/parts.html":                 "404 no-store",
+	} {
+		w := get(h, target, "")
+		if got := fmt.Sprint(w.Code, " ", w.Header().Get("Cache-Control")); got != want || w.Header().Get("Content-Security-Policy") != policy {
+			t.Errorf("%s: %s, want %s and the policy; headers %v", target, got, want, w.Header())
+		}
+	}
+}
+
+func TestFilesAreCompressedOnRequest(t *testing.T) {
+	h := Handler("")
+	unpacked, err := gzip.NewReader(get(h, "/", "br, gzip;q=0.5").Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(unpacked); err != nil || string(got) != get(h, "/", "gzip;q=0").Body.String() {
+		t.Errorf("the compressed page differs from the plain one: %v", err)
+	}
+}
+
+func TestPagePreloadsStaticImports(t *testing.T) {
+	b, err := readBundle(fstest.MapFS{
+		"app.js":     {Data: []byte("import {\n  a,\n} from \"./parts/a.js\";\nimport(\"./lazy.js\");")},
+		"parts/a.js": {Data: []byte("import \"../b.js\";\nimport { c } from \"../app.js\";")},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := b.imports("app.js"); !slices.Equal(got, []string{"app.js", "parts/a.js", "b.js"}) {
+		t.Errorf("imports: %v", got)
+	}
+	if want := `rel="modulepreload" href="` + b.base + `b.js"`; !strings.Contains(string(b.page.content), want) {
+		t.Errorf("%s is not in %s", want, b.page.content)
+	}
+}
+
+func TestVendoredFilesMatchTheirList(t *testing.T) {
+	b := sources(t)
+	var list map[string]struct {
+		SHA256   string
+		Packages []struct{ Name, Version, License string }
+	}
+	if err := json.Unmarshal(b.files["vendor/vendor.json"].content, &list); err != nil {
+		t.Fatal(err)
+	}
+	for name, entry := range list {
+		if content, err := os.ReadFile(name); err != nil || fmt.Sprintf("%x", sha256.Sum256(content)) != entry.SHA256 {
+			t.Errorf("%s was changed (%v): run make ui-vendor", name, err)
+		}
+		for _, p := range entry.Packages {
+			if !strings.Contains(string(b.files["vendor/LICENSES.txt"].content), fmt.Sprintf("%s %s (%s)", p.Name, p.Version, p.License)) {
+				t.Errorf("the licence of %s is missing", p.Name)
+			}
+		}
+	}
+	for name := range b.files {
+		if _, listed := list["static/"+name]; path.Dir(name) == "vendor" && path.Ext(name) == ".js" && !listed {
+			t.Errorf("%s is not in vendor.json", name)
+		}
+	}
+}
+
+func TestSourcesTurnNoTextIntoCode(t *testing.T) {
+	forbidden := regexp.MustCompile(`(?i:innerHTML|outerHTML|insertAdjacentHTML|setHTML|srcdoc|javascript:)|document\.write|DOMParser|` +
+		`createContextualFragment|\beval\b|\bFunction\(|\sstyle="|<script`)
+	for name, f := range sources(t).files {
+		if found := forbidden.Find(f.content); found != nil && path.Dir(name) != "vendor" {
+			t.Errorf("%s contains %s", name, found)
+		}
+	}
+}
