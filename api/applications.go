@@ -65,8 +65,11 @@ func fileEndpoints() map[string]endpoint {
 		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, of part) error {
 			return orchestrate.PutFileContent(tx, of.orgID, of.ofID, c.params["file"], c.body)
 		}),
-		"thumb.show": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
+		"thumb.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
 			b, err := orchestrate.Thumb(r, of.orgID, of.ofID)
+			if model.CodeOf(err) == model.NotFound && c.flag("or_empty", false) { // browsers log each 404 as an error
+				err = nil
+			}
 			return raw(b), err
 		})),
 		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of part) error { return orchestrate.PutThumb(tx, of.orgID, of.ofID, c.body) }),

@@ -30,3 +30,26 @@ func TestExplain(t *testing.T) {
 		t.Errorf("who may: %d %s", a.status, a.body)
 	}
 }
+
+func TestExplanationsListOnlyWhatTheCallerMaySee(t *testing.T) {
+	s := newSite(t).seed()
+	s.user("eve", "readonly", "acme")
+	s.play([]exchange{
+		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
+		{"POST", inAcme + "/settings/", `{"key": "outer", "value": "1"}`, 201, ""},
+		{"POST", inAcme + "/settings/", `{"key": "vault", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
+		{"POST", "/users/", `{"username": "ben", "password": "ben-password"}`, 201, ""},
+		{"PUT", web1 + "/groups/users", `{"users": [{"username": "ben"}]}`, 200, ""},
+		{"GET", web1 + "/explanations/", "", 200, `"key":"outer","value":"1","from":"organizations/acme/settings/outer"`},
+		{"GET", web1 + "/explanations/", "", 200, "s3cret"},
+		{"GET", web1 + "/applications/web/explanations/", "", 200, `"key":"port","value":"80"`},
+	})
+	for user, hidden := range map[string]string{"eve": "vault", "ben": "outer"} {
+		for _, path := range []string{"/explanations/", "/applications/web/explanations/"} {
+			a := s.raw("GET", web1+path, "", "Authorization", basicAuth(user, user+"-password"))
+			if a.status != 200 || strings.Contains(a.body, "s3cret") || strings.Contains(a.body, hidden) {
+				t.Errorf("%s reads %s: %d %s", user, path, a.status, a.body)
+			}
+		}
+	}
+}

@@ -17,6 +17,7 @@ func settingEndpoints() map[string]endpoint {
 		"settings.impact.show":  reading(auth.Read, marksSecrets, settingImpact),
 		"tree.settings.list":    reading(auth.Read, marksSecrets, settingTree),
 		"settings.explain.show": reading(auth.Read, marksSecrets, explainSetting),
+		"settings.explain.list": reading(auth.Read, marksSecrets, explainSettings),
 		"settings.list": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			show := c.show(at.role)
 			show.Key = c.query.Get("key")
@@ -98,4 +99,43 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 	}
 	c.showsSecret = e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)
 	return e, err
+}
+
+// explainSettings explains all keys at an owner. A parameter without any value has no candidates.
+func explainSettings(c *call, r state.Reader, at scope) (any, error) {
+	state.Admit(r, at.owner.OrgID)
+	var all []model.Explanation
+	for _, key := range visibleKeys(r, at) {
+		e, err := plan.Explain(r, at.owner, key, c.sees(r, at))
+		if err != nil && model.CodeOf(err) != model.NotFound {
+			return nil, err
+		}
+		c.showsSecret = c.showsSecret || e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)
+		all = append(all, e)
+	}
+	return list(all), nil
+}
+
+// visibleKeys returns the sorted keys that apply at an owner, as far as the caller may list them. For an owner with parameters these are
+// the parameters and its own settings; for others its own settings and those of the levels above.
+func visibleKeys(r state.Reader, at scope) []string {
+	var keys []string
+	chain := plan.ChainOf(r, at.owner)
+	if chain.Templated != nil {
+		chain.Owners = []model.Owner{at.owner}
+		for _, p := range *chain.Templated.ParameterList() {
+			keys = append(keys, p.Key)
+		}
+	}
+	for _, owner := range chain.Owners {
+		role := at.roleAt(r, owner)
+		if !role.May(auth.Read) {
+			continue
+		}
+		for _, s := range lookup.Settings(r, owner, lookup.Show{Obfuscate: true, NoSecret: !role.May(auth.ReadSecret)}) {
+			keys = append(keys, s.Key)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }

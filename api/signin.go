@@ -11,7 +11,15 @@ import (
 )
 
 func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
-	return spec.LoginMethods{Registration: c.srv.cfg.Login.Register, OIDC: c.srv.cfg.Login.OIDCName}, nil
+	user := c.cookieUser(c.srv.cfg.Store.Local())
+	if _, err := c.req.Cookie(c.srv.cookieName(sessionCookie)); err == nil && user == nil {
+		view, err := c.srv.cfg.Store.View(c.req.Context()) // another node may have created the session just now
+		if err != nil {
+			return nil, err
+		}
+		user = c.cookieUser(view)
+	}
+	return spec.LoginMethods{Registration: c.srv.cfg.Login.Register, OIDC: c.srv.cfg.Login.OIDCName, Session: user != nil}, nil
 }
 
 // createSignInCode returns a code for a browser. The session that it opens does not outlast the caller's, so a stolen token cannot renew
@@ -44,8 +52,9 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignInCode) (any
 		if user, life, err = account.RedeemSignInCode(tx, doc.Code); err != nil {
 			return err
 		}
-		if err := c.checkNoOtherUser(tx, user); err != nil {
-			return err
+		// A link must not move a signed-in browser to the account of the link's author.
+		if current := c.cookieUser(tx); current != nil && current.ID != user.ID {
+			return model.Errorf(model.Conflict, "this browser is signed in as %s: sign out first", current.Username)
 		}
 		tx.SetActor(user.Username)
 		c.caller = caller{name: user.Username, user: user}
@@ -66,12 +75,12 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignInCode) (any
 	return done{true}, nil
 }
 
-// checkNoOtherUser keeps a link from moving a signed-in browser to the account of the link's author.
-func (c *call) checkNoOtherUser(r state.Reader, user *model.UserRow) error {
-	if cookie, err := c.req.Cookie(c.srv.cookieName(sessionCookie)); err == nil {
-		if current, err := c.srv.identify(c, r, auth.Credentials{JWT: cookie.Value}); err == nil && current.user.ID != user.ID {
-			return model.Errorf(model.Conflict, "this browser is signed in as %s: sign out first", current.name)
-		}
+// cookieUser returns the user whose valid session is in the request's cookie, or nil.
+func (c *call) cookieUser(r state.Reader) *model.UserRow {
+	cookie, err := c.req.Cookie(c.srv.cookieName(sessionCookie))
+	if err != nil {
+		return nil
 	}
-	return nil
+	current, _ := c.srv.identify(c, r, auth.Credentials{JWT: cookie.Value}) // there is no user after an error
+	return current.user
 }

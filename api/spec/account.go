@@ -57,6 +57,7 @@ type SessionRequest struct {
 type LoginMethods struct {
 	Registration bool   `json:"registration"`   // anybody may ask for an account
 	OIDC         string `json:"oidc,omitempty"` // name of the OpenID provider
+	Session      bool   `json:"session"`        // the request has the cookie of a valid session
 }
 
 // SignInCode signs a browser in, once and within 60 seconds.

@@ -192,7 +192,7 @@ func coreFiles() []Row {
 		{GET, "{T}/files/{file}/content", "files.content.show", 200, "", "", "raw bytes"},
 		{POST, "{T}/files/{file}/content", "files.content.set", 200, "", "multipart form, field file", "ignored, status never looked at"},
 	}, crud("{T}/parameters/", "parameters", "param", "Parameter"), []Row{
-		{GET, "{P}/thumb", "thumb.show", 200, "", "", "raw bytes"},
+		{GET, "{P}/thumb", "thumb.show", 200, "or_empty=true or false", "", "raw bytes"},
 		{POST, "{P}/thumb", "thumb.set", 200, "", "multipart form, field file", "ignored"},
 	})
 }

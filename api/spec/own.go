@@ -53,6 +53,7 @@ func own() []Section {
 			{POST, "{H}/_preview", "host.preview", 200, "", "Preview", "raw text; secrets masked unless the caller may see them"},
 		}},
 		{Own, "Settings", []Row{
+			{GET, "{S}/explanations/", "settings.explain.list", 200, "obfuscate", "", "list of Explanation: one for each key that applies there"},
 			{GET, "{S}/settings/{key}/explain", "settings.explain.show", 200, "obfuscate, check_use=true or false", "", "Explanation: why the setting has its value there"},
 		}},
 		{Own, "Changes", []Row{

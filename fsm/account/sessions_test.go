@@ -242,3 +242,32 @@ func TestIdentity(t *testing.T) {
 		t.Error("an identity outlives its user")
 	}
 }
+
+func TestSignInCodeEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		after         time.Duration
+		rotate, works bool
+	}{"in time": {after: 59 * time.Second, works: true}, "late": {after: 61 * time.Second}, "new login keys": {rotate: true}} {
+		w := newWorld(t)
+		now := w.clock()
+		anna := w.user("anna")
+		var code string
+		w.do(func(tx *state.Tx) (err error) {
+			code, err = account.CreateSignInCode(tx, anna, tx.Now().Add(time.Hour))
+			return err
+		})
+		if listed := account.Sessions(w.db.Local(), anna); len(listed) > 0 {
+			t.Errorf("a code is listed as a session: %v", listed)
+		}
+		*now = now.Add(c.after)
+		if c.rotate {
+			w.do(account.RotateLoginKeys)
+		}
+		w.do(func(tx *state.Tx) error {
+			if _, _, err := account.RedeemSignInCode(tx, code); (err == nil) != c.works {
+				t.Errorf("%s: %v", name, err)
+			}
+			return nil
+		})
+	}
+}

@@ -107,6 +107,7 @@ func commandLines(file string) map[string]string {
 	}
 	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution"} {
 		settingLines(lines, "settings.", "@"+level, settingsAt(level))
+		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)
 	}
 	settingLines(lines, "hostgroups.settings.", "", settingsAt("hostgroup"))

@@ -35,6 +35,8 @@ func extendSetting(n noun, c *command) {
 			}},
 		command{use: "origin KEY", short: "Show the value for an application on a host, and where it comes from", route: "host.applications.origin-settings.show", columns: value},
 		command{use: "explain KEY", short: "Show why a setting has its value: all candidates, the one in use, and the targets of links", route: "settings.explain.show", level: n.level, send: explain},
+		command{use: "effective", short: "List the values that apply at a level, and where each comes from", route: "settings.explain.list", level: n.level, list: true,
+			columns: columns("KEY", "key", "VALUE", "value", "FROM", "from")},
 		command{use: "tree", short: "Show all settings of an organization at all levels", route: "tree.settings.list", send: settingTree},
 		command{use: "impact KEY", short: "Show what a change of a setting would affect: handlers on hosts, and links and files that no handler writes", route: "settings.impact.show", level: n.level,
 			columns: columns("HANDLERS", "settingHandlerContexts", "OTHERS", "otherResources", "ORCHESTRATIONS", "orchestrationHandlerExecution")},
