@@ -18,7 +18,11 @@ func accountEndpoints() map[string]endpoint {
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},
 		"account.show": {secrets: noSecrets, read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
 			_, codes := account.TOTP(r, user.ID)
-			return spec.Account{User: account.UserDoc(user), TOTP: codes, Session: c.caller.session != nil}, nil
+			doc := spec.Account{User: account.UserDoc(user), TOTP: codes, Rights: c.caller.rights(r)}
+			if session := c.caller.session; session != nil {
+				doc.Session, doc.SessionExpires = true, model.FormatTime(session.Expires)
+			}
+			return doc, nil
 		})},
 		"account.sessions.create": {body: smallBody, secrets: holdsSecrets, audit: auditsItself, takesCode: true, creates: true, run: withBody(createSession)},
 		"account.sessions.list": {secrets: noSecrets, read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {

@@ -44,6 +44,17 @@ type Account struct {
 	model.User
 	TOTP    bool `json:"totp"`    // one-time codes are needed
 	Session bool `json:"session"` // the request was sent in a session, not with the password
+
+	SessionExpires string  `json:"sessionExpires,omitempty"`
+	Rights         []Right `json:"rights"`
+}
+
+// Right lists what the caller may do in an organization, environment or host. The innermost one that is listed decides.
+type Right struct {
+	Organization string   `json:"organization"`
+	Environment  string   `json:"environment,omitempty"`
+	Host         string   `json:"host,omitempty"`
+	May          []string `json:"may"` // read, design, operate, secrets, manage; of an organization also events
 }
 
 // SessionRequest is the body that creates a session.

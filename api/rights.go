@@ -1,0 +1,54 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// rights lists what the caller may do in each organization, and in each environment and host where it is in a group.
+// It leaves out what is hidden from the caller.
+func (c caller) rights(r state.Reader) []spec.Right {
+	all := []spec.Right{}
+	for _, org := range lookup.Organizations(r) {
+		g := c.grantsOf(r, org.ID)
+		role := g.role("", "")
+		if !role.May(auth.SeeName) {
+			continue
+		}
+		right := spec.Right{Organization: org.Name, May: allowedActions(role)}
+		if (scope{org: org, role: role, grants: g}).checkMayReadEvents() == nil {
+			right.May = append(right.May, "events")
+		}
+		all = append(all, right)
+		for id := range g.groups {
+			envID, hostID, hostName := id, "", ""
+			if host, err := lookup.ByID[model.HostRow](r, org.ID, id); err == nil {
+				envID, hostID, hostName = host.EnvID(), id, host.Name
+			}
+			env, err := lookup.ByID[model.EnvironmentRow](r, org.ID, envID)
+			if role := g.role(envID, hostID); err == nil && role.May(auth.SeeName) {
+				all = append(all, spec.Right{Organization: org.Name, Environment: env.Name, Host: hostName, May: allowedActions(role)})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b spec.Right) int {
+		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
+	})
+	return all
+}
+
+// allowedActions returns the names of the actions that a role allows.
+func allowedActions(role auth.Role) []string {
+	names := []string{auth.Read: "read", auth.Design: "design", auth.Operate: "operate", auth.ReadSecret: "secrets", auth.Manage: "manage"}
+	allowed := []string{}
+	for action := auth.Read; role.May(action); action++ {
+		allowed = append(allowed, names[action])
+	}
+	return allowed
+}
