@@ -1,0 +1,63 @@
+// The entry point: it shows the screen of the URL in the layout.
+import { html, render, signal, useLayoutEffect } from "./vendor/preact.js";
+import { signInNeeded } from "./api.js";
+import { startKeyboard } from "./keyboard.js";
+import { startLive } from "./live.js";
+import { setPreference } from "./preferences.js";
+import { startRouter } from "./router.js";
+import { organization, route } from "./routes.js";
+import { account, expiresSoon, startSession } from "./session.js";
+import { closeDialogs, Dialogs } from "./parts/dialog.js";
+import { ErrorMessage } from "./parts/error.js";
+import { Layout } from "./parts/layout.js";
+import { Notifications } from "./parts/notification.js";
+import { EmptyState, Page } from "./parts/page.js";
+import { Screen } from "./parts/screen.js";
+import { SignIn, SignInDialog } from "./parts/sign-in.js";
+
+const startError = signal(undefined);
+
+function NotFound() {
+  return html`
+    <${Page} title="Not found" />
+    <${EmptyState} text="There is nothing at this address, or you have no access to it.">
+      <a class="btn primary" href="/">Go to the overview</a>
+    <//>
+  `;
+}
+
+function App() {
+  const { screen, params, isPublic } = route.value;
+  const key = JSON.stringify([screen, { ...params, tab: undefined }]);
+  const found = screen && (!params.org || params.org === organization.value);
+  useLayoutEffect(() => {
+    if (found && params.org) setPreference("organization", params.org);
+    return () => {
+      closeDialogs();
+      scrollTo(0, 0);
+    };
+  }, [key, found]);
+
+  if (account.value === undefined) return html`<main class="gate"><${ErrorMessage} error=${startError.value} /></main>`;
+  if (isPublic) return html`<${Screen} key=${key} file=${screen} props=${params} />`;
+  if (!account.value) return html`<${SignIn} />`;
+  return html`
+    <${Layout}>${found ? html`<${Screen} key=${key} file=${screen} props=${params} />` : html`<${NotFound} />`}<//>
+    <${Dialogs} />
+    <${Notifications} />
+    ${(signInNeeded.value || expiresSoon.value) && html`<${SignInDialog} />`}
+  `;
+}
+
+function connect() {
+  startSession().catch((error) => {
+    startError.value = error;
+    setTimeout(connect, 2000);
+  });
+}
+
+connect();
+startRouter();
+startKeyboard();
+startLive(organization);
+render(html`<${App} />`, document.getElementById("app"));

@@ -1,0 +1,42 @@
+// The words for states, and the reads of the fleet that several screens share.
+import { orgPath, withQuery } from "./api.js";
+import { useData } from "./live.js";
+import { orgURL } from "./router.js";
+
+/** hostStates has the kind and the word of each state of a host, exceptions first. */
+export const hostStates = {
+  failed: { kind: "error", word: "Failed" },
+  drifted: { kind: "drift", word: "Drifted" },
+  updating: { kind: "running", word: "Updating" },
+  offline: { kind: "offline", word: "Offline" },
+  "not-applied": { kind: "unapplied", word: "Not applied" },
+  "in-sync": { kind: "ok", word: "In sync" },
+  "not-provisioned": { kind: "none", word: "Not provisioned" },
+};
+
+/** changeKind returns the kind of Status for the state of a change, or of a host within one. */
+export const changeKind = (state) =>
+  ({ succeeded: "ok", failed: "error", stopped: "error", running: "running", paused: "unapplied", pending: "pending" })[state] ?? "none";
+
+/** The options of useData for lists of hosts, and of changes. */
+export const onHosts = { on: ["host", "environment", "compliance", "setting", "selector", "hostgroup", "group"] };
+export const onChanges = { on: ["change", "rollout", "host", "presence"] };
+
+/** fleetPath returns the path that lists the hosts of an organization. */
+export const fleetPath = (org, query) => withQuery(orgPath(org, "hosts", ""), query);
+
+/** hostsURL returns the URL of the hosts that match a query. */
+export const hostsURL = (org, q) => withQuery(orgURL(org, "hosts"), { q });
+
+/** useFleet returns the number of hosts, their counts by state, and the environments with theirs. */
+export function useFleet(org) {
+  const { data, error } = useData(org && fleetPath(org, { limit: 1, group: "environment" }), onHosts);
+  const states = Object.fromEntries(data?.facets.state?.map(({ value, count }) => [value, count]) ?? []);
+  return { total: data?.total, first: data?.items[0], states, environments: data?.groups ?? [], error };
+}
+
+/** useOpenChanges reads the changes that are running, paused or stopped. */
+export const useOpenChanges = (org) => useData(org && withQuery(orgPath(org, "changes", ""), { state: "open" }), onChanges);
+
+/** finished returns the number of hosts on which a change has ended. */
+export const finished = ({ hosts, counts }) => hosts - (counts.pending ?? 0) - (counts.running ?? 0);

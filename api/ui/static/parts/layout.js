@@ -1,0 +1,114 @@
+import { html, useEffect, useRef } from "../vendor/preact.js";
+import { useFleet, useOpenChanges } from "../fleet.js";
+import { connection } from "../live.js";
+import { orgURL } from "../router.js";
+import { organization, route, sections } from "../routes.js";
+import { account, organizations, signOut } from "../session.js";
+import { clock, count, number } from "../text.js";
+import { CommandLine } from "./copy.js";
+import { Dialog, openDialog } from "./dialog.js";
+import { Brand, Icon } from "./icon.js";
+import { Menu, Popover } from "./menu.js";
+import { announce, notify } from "./notification.js";
+import { page } from "./page.js";
+import { openScreenDialog } from "./screen.js";
+
+/** useStateAnnouncement announces changes in the number of hosts that need attention. */
+function useStateAnnouncement({ total, states }) {
+  const exceptions = ["failed", "drifted", "offline"].filter((state) => states[state]);
+  const text = total && (exceptions.map((state) => `${count(states[state], "host")} ${state}`).join(", ") || "No host needs attention");
+  const said = useRef(undefined);
+  useEffect(() => {
+    if (text && said.current) announce("fleet", text);
+    said.current = text;
+  }, [text]);
+}
+
+function Sidebar({ onClose }) {
+  const org = organization.value;
+  const fleet = useFleet(org);
+  const counts = { Hosts: fleet.total, Drift: fleet.states.drifted, Changes: useOpenChanges(org).data?.count };
+  const groups = Object.groupBy(sections(org), (section) => section.group);
+  useStateAnnouncement(fleet);
+  const link = ({ label, href }) => html`
+    <a key=${label} href=${href} aria-current=${label === route.value.section ? "page" : undefined} onClick=${onClose}>
+      <${Icon} name=${label.toLowerCase()} />${label}
+      ${counts[label] > 0 && html`<span class="count ${label === "Drift" ? "drift" : ""}">${number(counts[label])}</span>`}
+    </a>
+  `;
+  return html`
+    <nav class="sidebar" aria-label="Main">
+      <${Brand} />${groups.Fleet?.map(link)}
+      ${["Configuration", "Operations"].map((name) => groups[name] && html`<h2>${name}</h2>${groups[name].map(link)}`)}
+      ${groups.Site && html`<div class="foot">${groups.Site.map(link)}</div>`}
+    </nav>
+  `;
+}
+
+const Drawer = ({ onClose }) => html`<${Dialog} class="drawer" title="Menu" onClose=${onClose}><${Sidebar} onClose=${onClose} /><//>`;
+
+/** Breadcrumbs opens the siblings of each part: organizations, screens, and what the screen offers. */
+function Breadcrumbs() {
+  const { section, params } = route.value;
+  const { title, crumbs = [], siblings } = page.value;
+  const menu = (label, items) => html`
+    <${Menu} class="crumb" label=${label} items=${items.map((item) => ({ ...item, current: item.label === label }))} />
+  `;
+  const crumb = ({ label, href, siblings }) => {
+    if (siblings) return html`<${Popover} class="crumb" label=${label}>${siblings}<//>`;
+    return href ? html`<a class="crumb" href=${href}>${label}</a>` : html`<span class="crumb">${label}</span>`;
+  };
+  const others = organizations.value.map((name) => ({ label: name, href: orgURL(name) }));
+  const parts = [
+    params.org && menu(params.org, others),
+    section && menu(section, sections(organization.value)),
+    ...[...crumbs, { label: title, siblings }].filter((part) => part?.label && part.label !== section).map(crumb),
+  ];
+  return html`<nav aria-label="Breadcrumbs"><ol class="crumbs">${parts.filter(Boolean).map((part) => html`<li>${part}</li>`)}</ol></nav>`;
+}
+
+function Topbar() {
+  const { username } = account.value;
+  const { status, since } = connection.value;
+  const { command } = page.value;
+  const accountItems = [
+    { label: "Account", href: "/account" },
+    { label: "Keyboard shortcuts", run: () => openScreenDialog("shortcuts") },
+    { label: "API documentation", href: "/api/docs" },
+    { label: "Sign out", run: () => signOut().catch((error) => notify(`You are still signed in: ${error.message}`)) },
+  ];
+  return html`
+    <header class="topbar">
+      <button class="btn skip" onClick=${() => document.querySelector("h1")?.focus()}>Skip to content</button>
+      <button class="btn open-drawer" onClick=${() => openDialog(Drawer)}>Menu</button>
+      <${Breadcrumbs} />
+      ${
+        command &&
+        html`
+        <${Popover} class="btn quiet" label=${html`<${Icon} name="terminal" />Command`}>
+          <p class="small muted">The same on the command line</p>
+          <${CommandLine} text=${command} />
+        <//>
+      `
+      }
+      <button class="search" onClick=${() => openScreenDialog("palette")}><${Icon} name="search" />Search<kbd aria-hidden="true">/</kbd></button>
+      <span class="live ${status}" role="status">${{ live: "Live", connecting: "Connecting" }[status] ?? `Stale: as of ${clock(since)}`}</span>
+      <${Menu} class="avatar" label=${username.slice(0, 2).toUpperCase()} name="Signed in as ${username}" items=${accountItems} />
+    </header>
+  `;
+}
+
+function StaleNotice() {
+  const { status, since } = connection.value;
+  if (status !== "stale") return null;
+  return html`<p class="notice drift">The cluster does not answer. The data below is from ${clock(since)}. The page keeps trying.</p>`;
+}
+
+/** Layout puts the navigation around a screen. */
+export const Layout = ({ children }) => html`
+  <div class="app">
+    <${Topbar} />
+    <${Sidebar} />
+    <main><${StaleNotice} />${children}</main>
+  </div>
+`;

@@ -1,0 +1,89 @@
+import { html, signal, useEffect, useState } from "../vendor/preact.js";
+import { orgPath, send } from "../api.js";
+import { finished, onChanges } from "../fleet.js";
+import { useData } from "../live.js";
+import { orgURL, pathname } from "../router.js";
+import { count, number, sentence } from "../text.js";
+import { Icon } from "./icon.js";
+import { ProgressBar } from "./status.js";
+
+const notes = signal([]);
+const announcement = signal("");
+const unannounced = new Map();
+let announceTimer;
+
+/** announce has screen readers say a text, at most every 5 s. Of the texts that wait, the last of each topic is said. */
+export function announce(topic, text) {
+  const flush = () => {
+    announcement.value = [...unannounced.values()].join("; ");
+    announceTimer = unannounced.size > 0 && setTimeout(flush, 5000);
+    unannounced.clear();
+  };
+  unannounced.set(topic, text);
+  if (!announceTimer) flush();
+}
+
+/** useProgressAnnouncement announces the progress of a change. */
+export function useProgressAnnouncement(change) {
+  const failed = change?.counts.failed ? `, ${number(change.counts.failed)} failed` : "";
+  const text = change && `${number(finished(change))} of ${count(change.hosts, "host")} done${failed}`;
+  useEffect(() => void (text && announce(change.id, text)), [text]);
+}
+
+/** notify shows a short text. With an organization and a plan it also shows the progress of that change. */
+export function notify(text, org = "", plan = "") {
+  notes.value = [...notes.value.filter((note) => !plan || note.plan !== plan).slice(-2), { key: Math.random(), text, org, plan }];
+  announce("notification", text);
+}
+
+/** write sends a request. If it causes a change, a notification with the title shows the progress. */
+export async function write(request, title = "") {
+  const answer = await send(request);
+  const plan = answer.headers.get("X-Muster-Plan");
+  if (plan) notify(title, decodeURIComponent(request.path.split(/[/?]/)[2]), plan);
+  return answer;
+}
+
+function Notification({ note }) {
+  const { text, org, plan } = note;
+  const { data: change, error } = useData(plan && orgPath(org, "plans", plan), onChanges);
+  const [inUse, setInUse] = useState(false);
+  const url = orgURL(org, "changes", plan);
+  const close = () => void (notes.value = notes.value.filter((other) => other !== note));
+  const expires = !inUse && (!plan || error?.status === 404 || ["succeeded", "cancelled"].includes(change?.state));
+  useProgressAnnouncement(change);
+  useEffect(() => {
+    if (plan && pathname.value === url) return close();
+    const timer = expires && setTimeout(close, 8000);
+    return () => clearTimeout(timer);
+  }, [expires, pathname.value]);
+  const waitsFor = change?.state === "running" && change.waiting?.find((wait) => wait.waiting.includes("offline"));
+  return html`
+    <div class="notification" onPointerEnter=${() => setInUse(true)} onPointerLeave=${() => setInUse(false)} onfocusin=${() => setInUse(true)}>
+      <div class="row">
+        <b class="grow">${text || sentence(change?.description)}</b>
+        <button class="btn quiet s" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
+      </div>
+      ${
+        change &&
+        html`
+        <${ProgressBar} change=${change} />
+        <div class="row small muted">
+          <span>${sentence(change.state)}: ${number(finished(change))} of ${count(change.hosts, "host")}</span>
+          ${change.counts.failed > 0 && html`<span class="status error">${number(change.counts.failed)} failed</span>`}
+          <a class="link end" href=${url}>View change</a>
+        </div>
+        ${waitsFor && html`<p class="small muted">Waits for the agent of ${waitsFor.host}.</p>`}
+      `
+      }
+    </div>
+  `;
+}
+
+/** Notifications is the place of notifications and announcements in the page. */
+export const Notifications = () => html`
+  <aside class="notifications" aria-label="Notifications">
+    <p class="visually-hidden" id="announcement" role="status">${announcement.value}</p>
+    ${notes.value.map((note) => html`<${Notification} key=${note.key} note=${note} />`)}
+  </aside>
+`;

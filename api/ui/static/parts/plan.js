@@ -1,0 +1,130 @@
+import { html, useEffect, useState } from "../vendor/preact.js";
+import { send } from "../api.js";
+import { count, number, sentence } from "../text.js";
+import { Diff } from "./diff.js";
+
+const typingMs = 250;
+const namedHosts = 3;
+const uploads = new WeakMap();
+
+/** requestKey returns a text that changes when the request does. An upload is compared by identity: keep it with useMemo. */
+function requestKey(request) {
+  const { body } = request;
+  if ((body instanceof FormData || body instanceof Blob) && !uploads.has(body)) uploads.set(body, Math.random());
+  return JSON.stringify([request, uploads.get(body)]);
+}
+
+/**
+ * usePlan returns {plan, error, current} of the dry run of a request. While the request changes, the last plan stays, and current is false.
+ * @param {import("../api.js").Request | null} request
+ */
+export function usePlan(request) {
+  const [result, setResult] = useState({});
+  const key = request ? requestKey(request) : "";
+  useEffect(() => {
+    if (!request) return;
+    const abort = new AbortController();
+    let timer = setTimeout(ask, result.key ? typingMs : 0);
+    async function ask() {
+      try {
+        const { data } = await send({ ...request, as: undefined, query: { ...request.query, dry_run: true }, signal: abort.signal });
+        setResult({ key, plan: data });
+      } catch (error) {
+        if (abort.signal.aborted) return;
+        setResult({ key, error });
+        if (error.temporary) timer = setTimeout(ask, 2000);
+      }
+    }
+    return () => {
+      clearTimeout(timer);
+      abort.abort();
+    };
+  }, [key]);
+  return request ? { plan: result.plan, error: result.error, current: result.key === key } : { current: false };
+}
+
+/** hostNames names the first of a list of ENVIRONMENT/HOST. */
+function hostNames(hosts, most = namedHosts) {
+  const names = hosts.slice(0, most).map((host) => host.split("/").at(-1));
+  return names.join(", ") + (hosts.length > most ? ` and ${number(hosts.length - most)} more` : "");
+}
+
+function Step(task, i) {
+  const remarks = [task.drift && `Now: ${task.drift}`, [task.effect, task.detail].filter(Boolean).join(": "), task.note];
+  return html`
+    <li>
+      <p><span class="position">${i + 1}</span>${sentence(task.description)}</p>
+      ${remarks.filter(Boolean).map((remark) => html`<p class="remark">${sentence(remark)}</p>`)}
+      ${task.error && html`<p class="remark removed">Would fail: ${task.error}</p>`}
+      ${task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`}
+    </li>
+  `;
+}
+
+/** Group shows the steps that several hosts have in common. */
+function Group({ hosts, tasks, first }) {
+  const [open, setOpen] = useState(first);
+  return html`
+    <details open=${open} ontoggle=${(event) => setOpen(event.target.open)}>
+      <summary>
+        ${hostNames(hosts)} <span class="muted">${count(tasks.length, "step")} </span>
+        ${fails({ tasks }) && html`<span class="tag error">Would fail</span>`}
+      </summary>
+      ${open && html`<ol>${tasks.map(Step)}</ol>`}
+    </details>
+  `;
+}
+
+const fails = (group) => group.tasks.some((task) => task.error);
+
+/** groupsOf returns the hosts of a plan that have equal steps, those that would fail first. */
+function groupsOf(plan) {
+  const tasksOf = (host) => [...(host.machine ?? []), ...(host.changes ?? []).flatMap((change) => change.tasks)];
+  const equal = Map.groupBy(plan.hosts ?? [], (host) => JSON.stringify(tasksOf(host)));
+  const groups = [...equal.values()].map((hosts) => ({ hosts: hosts.map((host) => host.host), tasks: tasksOf(hosts[0]) }));
+  return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a));
+}
+
+/** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */
+export function affectedHosts(plan) {
+  const spared = [...(plan.skipped ?? []), ...(plan.refused ?? [])].flatMap((group) => group.hosts);
+  return plan.selected ? plan.selected.length - spared.length : (plan.count ?? 0);
+}
+
+/** objectsText says what is stored: "1 setting updated". */
+function objectsText(objects) {
+  const nouns = { context: "installation", enroltoken: "enrolment token", applicationkey: "key", selector: "view", instance: "machine" };
+  const texts = objects.map(({ kind, count: n }) => {
+    const [type, verb] = kind.split(".");
+    return `${count(n, nouns[type] ?? type)} will be ${verb}.`;
+  });
+  return texts.join(" ");
+}
+
+/** Plan shows what a write would do: hosts, steps and diffs. */
+export function Plan({ plan }) {
+  const [shown, setShown] = useState(5);
+  if (!plan?.dryRun) return null;
+  if (plan.untried)
+    return html`<div class="plan"><p class="muted">This request takes effect at once. The server cannot preview it.</p></div>`;
+  const hosts = affectedHosts(plan);
+  const groups = groupsOf(plan);
+  const warnings = Map.groupBy(plan.hosts?.filter((host) => host.warning) ?? [], (host) => host.warning);
+  const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
+  return html`
+    <div class="plan">
+      <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} will change` : "no host will change"}</strong></p>
+      ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
+      ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
+      ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
+      ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.hosts[0]} ...${group} first=${i === 0} />`)}
+      ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}
+      ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown.</p>`}
+      ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you may not see will change, too.</p>`}
+      ${
+        plan.selected?.length > 1 &&
+        html`<details><summary>All ${count(plan.selected.length, "selected host")}</summary><p>${hostNames(plan.selected, 10_000)}</p></details>`
+      }
+    </div>
+  `;
+}

@@ -1,0 +1,95 @@
+import { html, useEffect, useState } from "../vendor/preact.js";
+import { flags } from "../text.js";
+import { CommandLine } from "./copy.js";
+import { Dialog, openDialog } from "./dialog.js";
+import { ErrorMessage } from "./error.js";
+import { Field } from "./field.js";
+import { write } from "./notification.js";
+import { affectedHosts, Plan, usePlan } from "./plan.js";
+
+/** Waves edits how a change reaches many hosts. planned is what the server would do, which includes the organization's default. */
+function Waves({ waves, planned = {}, onChange }) {
+  const field = (name, label, placeholder) => html`
+    <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
+  `;
+  const batches = planned.batch && planned.batch !== "all" ? `in batches of ${planned.batch}` : "all hosts at once";
+  const parts = [planned.canary && `${planned.canary} first`, batches, planned.maxFailures && `stop after ${planned.maxFailures} failed`];
+  return html`
+    <details class="waves">
+      <summary>Rollout: ${parts.filter(Boolean).join(", ")}</summary>
+      <div class="fields">
+        ${field("batch", "Batch", "5, 10% or all")}${field("max_failures", "Stop after failures", "2")}${field("canary", "Canary", "host name")}
+      </div>
+    </details>
+  `;
+}
+
+/**
+ * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
+ * typeName is a text that the user must type first. onError also gets the errors of the plan. buttons are further buttons, or a function
+ * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout.
+ */
+export function WriteForm({ request, title, verb = "Save", command, danger, typeName, noWaves, buttons, children, ...handlers }) {
+  const { onDone, onError, onCancel } = handlers;
+  const [waves, setWaves] = useState({});
+  const [typed, setTyped] = useState("");
+  const [saving, setSaving] = useState(false);
+  const [failure, setFailure] = useState(undefined);
+  const { plan, error, current } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
+  const ready = current && !error && !saving && (!typeName || typed === typeName);
+  useEffect(() => void (error && onError?.(error)), [error]);
+  useEffect(() => void (current || setFailure(undefined)), [current]);
+
+  async function submit(query = {}) {
+    if (!ready) return;
+    setSaving(true);
+    setFailure(undefined);
+    try {
+      const answer = await write({ ...request, query: { ...request.query, ...waves, ...query } }, title);
+      await onDone?.(answer);
+    } catch (refusal) {
+      setFailure(refusal);
+      onError?.(refusal);
+    }
+    setSaving(false);
+  }
+  const onSubmit = (event) => {
+    event.preventDefault();
+    submit();
+  };
+
+  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > 1) || Object.keys(waves).length > 0);
+  const waveFlags = flags({ batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary });
+  return html`
+    <form class="write" onSubmit=${onSubmit}>
+      <div class="write-body" aria-busy=${Boolean(request) && !current}>
+        <div class="form">
+          ${children}${typeName ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />` : null}
+        </div>
+        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan} />`}
+      </div>
+      <${ErrorMessage} error=${failure ?? error} />
+      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}
+      ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${command + waveFlags} /></details>`}
+      <div class="form-footer">
+        <button class="btn primary ${danger ? "danger" : ""}" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined}>
+          <span>${verb}</span>
+        </button>
+        ${typeof buttons === "function" ? buttons({ ready, submit }) : buttons}
+        ${onCancel && html`<button type="button" class="btn quiet" onClick=${onCancel}>${verb.startsWith("Cancel") ? "Back" : "Cancel"}</button>`}
+      </div>
+    </form>
+  `;
+}
+
+/** WriteDialog is a WriteForm in a dialog, which closes when the write is confirmed. */
+export function WriteDialog({ onClose, onDone, wide, ...form }) {
+  const done = (answer) => {
+    onClose();
+    return onDone?.(answer);
+  };
+  return html`<${Dialog} title=${form.title} wide=${wide} onClose=${onClose}><${WriteForm} ...${form} onDone=${done} onCancel=${onClose} /><//>`;
+}
+
+/** confirmWrite opens a WriteDialog for a request that needs no input. text says what it does. */
+export const confirmWrite = ({ text, ...props }) => openDialog(WriteDialog, { children: text ? html`<p>${text}</p>` : null, ...props });

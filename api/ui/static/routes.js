@@ -1,0 +1,72 @@
+// All screens, and the entries of the navigation.
+import { computed } from "./vendor/preact.js";
+import { preferences } from "./preferences.js";
+import { match, orgURL, pathname } from "./router.js";
+import { account, may, organizations } from "./session.js";
+
+/** Each route has its URL, its file in screens/, and the entry of the navigation that it belongs to. */
+const routes = [
+  ["/", "home"],
+  ["/o/:org", "overview", "Overview"],
+  ["/o/:org/hosts", "hosts", "Hosts"],
+  ["/o/:org/hosts/new", "host-new", "Hosts"],
+  ["/o/:org/hosts/:env/:host/:tab?", "host", "Hosts"],
+  ["/o/:org/drift", "drift", "Drift"],
+  ["/o/:org/changes", "changes", "Changes"],
+  ["/o/:org/changes/:plan", "change", "Changes"],
+  ["/o/:org/applications", "applications", "Applications"],
+  ["/o/:org/applications/:app/:tab?", "application", "Applications"],
+  ["/o/:org/settings", "settings", "Settings"],
+  ["/o/:org/platforms", "platforms", "Platforms"],
+  ["/o/:org/platforms/:name/:tab?", "platform", "Platforms"],
+  ["/o/:org/distributions", "distributions", "Distributions"],
+  ["/o/:org/distributions/:name/:tab?", "distribution", "Distributions"],
+  ["/o/:org/jobs/:name?", "jobs", "Jobs"],
+  ["/o/:org/audit", "audit", "Audit"],
+  ["/o/:org/quota", "organization", "Organization"],
+  ["/o/:org/people", "people", "Organization"],
+  ["/o/:org/keys", "keys", "Organization"],
+  ["/o/:org/webhooks/:name?", "webhooks", "Organization"],
+  ["/o/:org/channels/:name?", "channels", "Organization"],
+  ["/account/:tab?", "account"],
+  ["/cluster", "cluster", "Cluster"],
+  ["/users/:name?", "users", "Users"],
+  ["/register", "register"],
+  ["/confirm", "register"],
+];
+
+/** route is {screen, section, params, isPublic} of the current URL. An unknown URL has no screen. */
+export const route = computed(() => {
+  for (const [pattern, screen, section] of routes) {
+    const params = match(pattern, pathname.value);
+    if (params) return { screen, section, params, isPublic: screen === "register" };
+  }
+  return { params: {} };
+});
+
+/** organization is that of the URL, or else the last one that the user saw. */
+export const organization = computed(() => {
+  const names = organizations.value;
+  return [route.value.params.org, preferences.value.organization, names[0]].find((name) => names.includes(name));
+});
+
+/** sections returns the entries of the navigation that the user has access to. */
+export function sections(org) {
+  const reads = may("read", org);
+  const entry = (group, label, shown, href = orgURL(org, label.toLowerCase())) => shown && { group, label, href };
+  return [
+    entry("Fleet", "Overview", org, orgURL(org)),
+    entry("Fleet", "Hosts", org),
+    entry("Fleet", "Drift", org),
+    entry("Fleet", "Changes", org),
+    entry("Configuration", "Applications", reads),
+    entry("Configuration", "Settings", org),
+    entry("Configuration", "Platforms", reads),
+    entry("Configuration", "Distributions", reads),
+    entry("Operations", "Jobs", reads),
+    entry("Operations", "Audit", reads),
+    entry("Site", "Organization", reads, orgURL(org, "quota")),
+    entry("Site", "Users", account.value.admin, "/users"),
+    entry("Site", "Cluster", account.value.admin, "/cluster"),
+  ].filter(Boolean);
+}

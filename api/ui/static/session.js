@@ -1,0 +1,79 @@
+// Who is signed in, and what they may do. The session itself is a cookie that scripts cannot read.
+import { computed, signal } from "./vendor/preact.js";
+import { send, signInNeeded } from "./api.js";
+
+const warningMs = 10 * 60_000;
+
+/** account is the answer of GET /account; null if nobody is signed in, undefined until that is known. */
+export const account = signal(undefined);
+
+/** loginMethods is the answer of GET /login. */
+export const loginMethods = signal({});
+
+/** expiresSoon is true in the last ten minutes of the session. */
+export const expiresSoon = signal(false);
+
+/** organizations are the names of the user's organizations. */
+export const organizations = computed(() => [...new Set(account.value?.rights.map((right) => right.organization))]);
+
+const tabs = new BroadcastChannel("session");
+let warning;
+
+/**
+ * may reports whether the user may do something at an organization, environment or host. The innermost level decides.
+ * @param {"read" | "design" | "operate" | "secrets" | "manage" | "events"} action
+ */
+export function may(action, org, env = "", host = "") {
+  const at = (e, h) => rightsIn(org).find((right) => (right.environment ?? "") === e && (right.host ?? "") === h);
+  return (at(env, host) ?? at(env, "") ?? at("", ""))?.may.includes(action) ?? false;
+}
+
+/** maySomewhere reports whether the user may do something in any part of an organization. */
+export const maySomewhere = (action, org) => rightsIn(org).some((right) => right.may.includes(action));
+
+const rightsIn = (org) => account.value?.rights.filter((right) => right.organization === org) ?? [];
+
+/** loadAccount reads the account and its rights again. */
+export async function loadAccount() {
+  const { data, headers } = await send({ path: "/account" });
+  const before = account.peek();
+  if (before && before.uuid !== data.uuid) return location.assign("/"); // nothing of another user stays on the page
+  signInNeeded.value = false;
+  account.value = data;
+  if (before?.sessionExpires === data.sessionExpires) return;
+  const left = Date.parse(data.sessionExpires) - Date.parse(headers.get("Date")) - warningMs;
+  expiresSoon.value = false;
+  clearTimeout(warning);
+  if (left < 2 ** 31) warning = setTimeout(() => (expiresSoon.value = true), left);
+}
+
+/** startSession finds out who is signed in. */
+export async function startSession() {
+  tabs.onmessage = ({ data }) => (data === "out" ? location.assign("/") : loadAccount());
+  const { data } = await send({ path: "/login", anonymous: true });
+  loginMethods.value = data;
+  if (!data.session) return void (account.value = null);
+  await loadAccount();
+  tabs.postMessage("in"); // other tabs may wait for a sign-in at the identity provider
+}
+
+/** signIn begins a session in all tabs. Requests that waited for one go on. */
+export async function signIn(username, password, code) {
+  const credentials = String.fromCharCode(...new TextEncoder().encode(`${username}:${password}`));
+  const headers = { Authorization: `Basic ${btoa(credentials)}` };
+  if (code) headers["X-ComodIT-TotpToken"] = code;
+  await send({ method: "POST", path: "/account/sessions/", body: { cookie: true }, headers, anonymous: true });
+  await loadAccount();
+  tabs.postMessage("in");
+}
+
+/** signOut ends the session on the server and in all tabs. */
+export async function signOut() {
+  try {
+    await send({ method: "DELETE", path: "/account/sessions/current", anonymous: true });
+  } catch (error) {
+    if (error.status !== 401) throw error;
+  }
+  tabs.postMessage("out");
+  location.assign("/");
+}

@@ -1,0 +1,71 @@
+// Numbers, times and commands as text.
+
+const months = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
+
+/** number groups digits: 1,204. */
+export const number = (n) => String(n ?? 0).replace(/\B(?=(\d{3})+$)/g, ",");
+
+/** count returns a number with its noun: "1 host", "3 hosts". */
+export const count = (n, noun, plural = `${noun}s`) => `${number(n)} ${n === 1 ? noun : plural}`;
+
+/** sentence begins a text with a capital, unless its first word looks like a name or a path. */
+export const sentence = (text) => (text ?? "").replace(/^[a-z](?=[a-z]*( |$))/, (letter) => letter.toUpperCase());
+
+/** bytes returns a size in binary units. */
+export function bytes(n) {
+  const power = Math.min(Math.floor(Math.log2(n || 1) / 10), 4);
+  return `${Number((n / 1024 ** power).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** duration returns milliseconds in their largest unit. */
+export function duration(ms) {
+  const seconds = ms / 1000;
+  if (seconds < 10) return `${seconds.toFixed(1)} s`;
+  if (seconds < 60) return `${Math.floor(seconds)} s`;
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
+  return seconds < 86400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} d`;
+}
+
+/** clock returns the local time of day: 14:02. */
+export const clock = (time) => new Date(time).toTimeString().slice(0, 5);
+
+/** timeText is relative up to one day, and a date after that. The form "age" leaves out "ago"; "clock" gives the time of day. */
+export function timeText(time, now, form = "") {
+  const date = new Date(time);
+  const age = now - date.getTime();
+  if (Math.abs(age) >= 86400_000) {
+    const year = date.getFullYear() === new Date(now).getFullYear() ? "" : ` ${date.getFullYear()}`;
+    return `${date.getDate()} ${months[date.getMonth()]}${year}`;
+  }
+  if (form === "clock") return clock(date);
+  if (Math.abs(age) < 60_000) return form === "age" ? "now" : "just now";
+  if (age < 0) return `in ${duration(-age)}`;
+  return form === "age" ? duration(age) : `${duration(age)} ago`;
+}
+
+/** shellWord quotes a word for a POSIX shell. */
+export const shellWord = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${String(word).replaceAll("'", `'\\''`)}'`);
+
+/** flags returns the flags of a command line, each after a space. Empty values are left out, and true gives the flag alone. */
+export function flags(values) {
+  const short = { org: "-O", env: "-E", q: "-q", f: "-f" };
+  return Object.entries(values)
+    .filter(([, value]) => value || value === 0)
+    .map(([name, value]) => ` ${short[name] ?? `--${name}`}${value === true ? "" : ` ${shellWord(value)}`}`)
+    .join("");
+}
+
+/** command returns a command line of words and objects with flags. */
+export function command(...words) {
+  const given = words.filter((word) => word || word === 0);
+  return "muster" + given.map((word) => (typeof word === "object" ? flags(word) : ` ${shellWord(word)}`)).join("");
+}
+
+/** csv returns rows of values as CSV. Text that a spreadsheet would run as a formula gets a leading apostrophe. */
+export function csv(rows) {
+  const field = (value) => {
+    const text = typeof value === "number" ? String(value) : String(value ?? "").replace(/^[=+\-@\t\r]/, "'$&");
+    return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+  };
+  return rows.map((row) => row.map(field).join(",") + "\n").join("");
+}
