@@ -5,7 +5,7 @@ SHELL       := /bin/bash
 
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
-GOBUILD  := go build -ldflags '$(LDFLAGS)'
+GOBUILD  := GOGC=300 go build -ldflags '$(LDFLAGS)'
 FUZZTIME ?= 10s
 TEMPLATETIME ?= 60s
 SERVER_ARCHS ?= amd64 arm64
@@ -44,8 +44,9 @@ test-short: ## the tests without guest systems, real daemons and long loads; nee
 test-lab: setup ## only the packages that test with guest systems, real daemons and whole installations (root)
 	@scripts/gotest -timeout 25m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
 
+# Password hashes share no memory between callers, and take ten times as long if they are instrumented.
 race: ## the short tests of everything that runs in one process, under the race detector
-	@CGO_ENABLED=1 scripts/gotest -race -short -timeout 25m $(RACE)
+	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 25m $(RACE)
 
 check: ## format, vet, static analysis, import table, tidy module, generated files, other platforms
 	@scripts/check

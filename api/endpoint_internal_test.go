@@ -19,10 +19,10 @@ func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 
 // UndeclaredSecret returns a secret in the answer of an endpoint that declares none; "" if there is none.
 func UndeclaredSecret(route string, doc []byte) string {
-	if endpoints()[route].secrets != noSecrets {
+	rest := afterSecret(doc)
+	if rest == nil || endpoints()[route].secrets != noSecrets {
 		return ""
 	}
-	rest := afterSecret(doc)
 	return string(rest[:min(len(rest), 60)])
 }
 
