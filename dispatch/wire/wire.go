@@ -131,6 +131,16 @@ type StepResult struct {
 	Output  json.RawMessage `json:"output,omitempty"` // of VerbAct
 }
 
+// StepTime says when a step ran, in Unix milliseconds.
+type StepTime struct {
+	Step    int   `json:"step"`
+	Started int64 `json:"started"`
+	Ended   int64 `json:"ended"`
+}
+
+// MaxStepTimes is for how many steps of an order times are reported.
+const MaxStepTimes = 64
+
 // Result reports the outcomes of an order's steps. The agent repeats the final one until a Receipt contains its Sequence.
 type Result struct {
 	Agent    string       `json:"agent"`
@@ -138,6 +148,7 @@ type Result struct {
 	Sequence uint64       `json:"sequence,omitempty"` // counts the agent's final results and alerts; never reused. 0: the order is still running
 	Outcomes string       `json:"outcomes"`           // one Outcome for each step
 	Details  []StepResult `json:"details,omitempty"`  // of the steps with an error or an output
+	Times    []StepTime   `json:"times,omitempty"`    // of the first MaxStepTimes steps that changed something or failed
 	At       time.Time    `json:"at"`
 }
 

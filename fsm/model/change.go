@@ -81,6 +81,13 @@ type TaskResult struct {
 	Reported bool   `json:"reported,omitempty"`
 }
 
+// TaskTime says when a task ran, in Unix milliseconds of the machine's clock.
+type TaskTime struct {
+	Task    int   `json:"task"`
+	Started int64 `json:"started"`
+	Ended   int64 `json:"ended"`
+}
+
 // Change is a numbered piece of work for one host (contract sections 3.3 and 4.2). It is a row.
 type Change struct {
 	ID          string       `json:"id"` // also its key in the contract's sense
@@ -96,11 +103,15 @@ type Change struct {
 	Order       string       `json:"order,omitempty"` // id of its order, if any
 	Epoch       uint64       `json:"epoch,omitempty"` // in which it was created
 	Done        bool         `json:"done,omitempty"`
-	Plan        string       `json:"plan,omitempty"`      // key of its deferred plan, or of the group of its rollout
+	Plan        string       `json:"plan,omitempty"`      // key of its rollout, or else of its deferred plan
+	Held        bool         `json:"held,omitempty"`      // it waits for its wave, and so do all later changes of the host
 	Retries     string       `json:"retries,omitempty"`   // id of the change whose failed tasks it repeats
 	Cancelled   bool         `json:"cancelled,omitempty"` // cancellation was requested; the agent may not know yet
 	Secrets     []Owner      `json:"secrets,omitempty"`   // owners of the secrets that files of the host had read when it was planned
 	Cause       Cause        `json:"cause,omitzero"`
+	Started     time.Time    `json:"started,omitzero"` // when its order was created
+	Ended       time.Time    `json:"ended,omitzero"`
+	Times       []TaskTime   `json:"times,omitempty"` // of the first tasks that changed something or failed
 
 	// Tasks are the tasks with their results, or nil. They are not part of the row: see lookup.WithTasks.
 	Tasks []Task `json:"-"`

@@ -77,6 +77,9 @@ type ChangeView struct {
 	Environment  string     `json:"environment"`
 	Host         string     `json:"host"`
 	Created      string     `json:"created"`
+	Started      string     `json:"started,omitempty"`
+	Ended        string     `json:"ended,omitempty"`
+	Plan         string     `json:"plan,omitempty"` // id of its rollout
 	Actor        string     `json:"actor,omitempty"`
 	Cause        string     `json:"cause,omitempty"`   // the message of the audit record of the request that caused it
 	Request      string     `json:"request,omitempty"` // id of this request, as in the audit record
@@ -97,5 +100,8 @@ type TaskView struct {
 	Interrupted bool       `json:"interrupted,omitempty"`
 	Changed     bool       `json:"changed,omitempty"`
 	Output      string     `json:"output,omitempty"`
+	Started     string     `json:"started,omitempty"`
+	Ended       string     `json:"ended,omitempty"`
+	Diff        string     `json:"diff,omitempty"`    // on request: from the file that an earlier change wrote
 	Waiting     string     `json:"waiting,omitempty"` // while it is pending: why it is not done yet
 }

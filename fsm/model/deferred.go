@@ -23,6 +23,7 @@ type DeferredPlan struct {
 	Created  time.Time    `json:"created"`
 	Actor    string       `json:"actor,omitempty"`
 	Cause    Cause        `json:"cause,omitzero"`
+	Rollout  string       `json:"rollout,omitempty"` // key
 	Owner    Owner        `json:"owner"`             // of settings
 	Keys     []string     `json:"keys,omitempty"`    // keys that were written
 	Readers  []string     `json:"readers,omitempty"` // ids of the applications whose templates may read the keys
@@ -99,11 +100,13 @@ type UpcomingChange struct {
 
 // PlanProgress is the progress of a rollout on the hosts that the caller may read.
 type PlanProgress struct {
-	Processed int           `json:"processed"`
-	Failed    int           `json:"failed"`  // of the processed
-	Pending   int           `json:"pending"` // a deferred plan counts as one
-	Failures  []PlanFailure `json:"failures"`
-	Waiting   []PlanWait    `json:"waiting,omitempty"` // the first of the pending changes
+	Processed int            `json:"processed"`
+	Failed    int            `json:"failed"`  // of the processed
+	Pending   int            `json:"pending"` // a deferred plan counts as one
+	Failures  []PlanFailure  `json:"failures"`
+	Waiting   []PlanWait     `json:"waiting,omitempty"` // the first of the pending hosts
+	Errors    []RolloutError `json:"errors,omitempty"`  // the most frequent first
+	Rollout
 }
 
 // PlanWait is a pending change with the reason why it is not done yet.

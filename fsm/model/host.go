@@ -32,6 +32,7 @@ type Host struct {
 	Sync         Sync      `json:"sync,omitempty"`          // absent without a machine
 	Reason       string    `json:"reason,omitempty"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
 	Failed       []int     `json:"failedChanges,omitempty"` // changes with failures that nothing has resolved yet
+	Pause        *Pause    `json:"pause,omitempty"`
 }
 
 // HostRow is the row of a host.
@@ -39,6 +40,7 @@ type HostRow struct {
 	Object
 	Description string `json:"description,omitempty"`
 	Labels      Labels `json:"labels,omitempty"`
+	Pause       *Pause `json:"pause,omitempty"` // the leader removes it when it expires
 }
 
 // Table names the table of hosts.
@@ -47,8 +49,14 @@ func (*HostRow) Table() string { return "host" }
 // EnvID returns the id of the host's environment.
 func (h *HostRow) EnvID() string { return h.OwnerID }
 
-// Ranges returns those of every object, and the hosts of the organization.
-func (h *HostRow) Ranges() []string { return append(h.Object.Ranges(), HostsOfOrganization(h.OrgID)) }
+// Ranges returns those of every object, the hosts of the organization, and the paused hosts.
+func (h *HostRow) Ranges() []string {
+	r := append(h.Object.Ranges(), HostsOfOrganization(h.OrgID))
+	if h.Pause != nil {
+		r = append(r, PausedHosts)
+	}
+	return r
+}
 
 // Parent returns the environment.
 func (h *HostRow) Parent() (table, key string) { return "environment", h.OwnerID }

@@ -18,6 +18,7 @@ type Organization struct {
 	Environments []string  `json:"environments"`
 	Groups       []string  `json:"groups"`
 	Settings     []Setting `json:"settings"`
+	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
 }
 
 // OrganizationRow is the row of an organization.
@@ -29,6 +30,7 @@ type OrganizationRow struct {
 	AccessKey   string    `json:"accessKey"`
 	SecretKey   string    `json:"secretKey"`
 	Created     time.Time `json:"created"`
+	Waves       Waves     `json:"waves,omitzero"`
 
 	// Importing is set during an import, in which the organization has a temporary name and is invisible.
 	Importing *Importing `json:"importing,omitempty"`

@@ -14,6 +14,23 @@ type Plan struct {
 	LeftOut int `json:"leftOut,omitempty"`
 	// NoAccessToAllResources is whether further hosts are hidden from the caller.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
+	// Groups has the same hosts as Hosts. Those with equal steps and differences are in one group.
+	Groups []PlanGroup `json:"groups,omitempty"`
+	Waves  Waves       `json:"waves,omitzero"`
+
+	// Only for an action on a selection.
+	Description string      `json:"description,omitempty"`
+	Selected    []string    `json:"selected,omitempty"` // all hosts, as ENVIRONMENT/HOST
+	Skipped     []PlanGroup `json:"skipped,omitempty"`  // hosts with nothing to do
+	Refused     []PlanGroup `json:"refused,omitempty"`  // hosts on which it would fail
+	Confirm     bool        `json:"confirm,omitempty"`  // the selector has bare words
+}
+
+// PlanGroup is what a plan says about several hosts alike.
+type PlanGroup struct {
+	Hosts   []string     `json:"hosts"`             // ENVIRONMENT/HOST
+	Changes []PlanChange `json:"changes,omitempty"` // with the numbers of the first host
+	Reason  string       `json:"reason,omitempty"`
 }
 
 // PlanObjects counts the writes of one kind.

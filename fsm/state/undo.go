@@ -49,3 +49,26 @@ func ViewWithUndo(v *View, undo []byte) (Reader, error) {
 	}
 	return tx.Untracked(), nil
 }
+
+// Atomic runs fn. If fn fails, its writes are discarded, and the transaction can continue. Its reads still count.
+func (tx *Tx) Atomic(fn func() error) error {
+	saved := make(map[rowName]pending, len(tx.writes))
+	for name, p := range tx.writes {
+		saved[name] = *p
+	}
+	appends, contents := slices.Clone(tx.appends), len(tx.contents)
+	err := fn()
+	if err == nil {
+		return nil
+	}
+	for name, p := range tx.writes {
+		if was, ok := saved[name]; ok {
+			*p = was
+		} else {
+			tx.track(ReadRow, name.table, name.key)
+			delete(tx.writes, name)
+		}
+	}
+	tx.appends, tx.contents, tx.cached = appends, tx.contents[:contents], nil
+	return err
+}

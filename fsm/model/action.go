@@ -1,0 +1,54 @@
+package model
+
+import (
+	"encoding/json"
+	"time"
+)
+
+// HostAction is what is done to each host of a selection. Which fields it needs depends on Action.
+type HostAction struct {
+	Action      string             `json:"action"`
+	Application string             `json:"application,omitempty"`
+	Settings    []Setting          `json:"settings,omitempty"`
+	Services    []ServiceSwitch    `json:"services,omitempty"`
+	Purge       bool               `json:"purge,omitempty"`
+	Resource    string             `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
+	Handler     string             `json:"handler,omitempty"`
+	Key         string             `json:"key,omitempty"`
+	Value       json.RawMessage    `json:"value,omitempty"`
+	Name        string             `json:"name,omitempty"` // of a service or package
+	Verb        string             `json:"verb,omitempty"`
+	Release     string             `json:"release,omitempty"`
+	Environment string             `json:"environment,omitempty"`
+	Labels      map[string]*string `json:"labels,omitempty"` // null removes one
+	For         string             `json:"for,omitempty"`    // length of a pause, or of the trial of a new agent
+	Reason      string             `json:"reason,omitempty"`
+}
+
+// ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that match.
+type ActionRequest struct {
+	HostAction
+	Q      string   `json:"q,omitempty"`
+	Hosts  []string `json:"hosts,omitempty"` // ENVIRONMENT/HOST or id
+	Yes    bool     `json:"yes,omitempty"`   // confirms a selector with bare words
+	DryRun bool     `json:"dry_run,omitempty"`
+}
+
+// Pause is a maintenance window of a host: its changes wait.
+type Pause struct {
+	Until  time.Time `json:"until"`
+	Reason string    `json:"reason,omitempty"`
+	By     string    `json:"by,omitempty"`
+}
+
+// String describes the pause for people.
+func (p *Pause) String() string {
+	text := "paused by " + p.By + " until " + p.Until.UTC().Format(time.RFC3339)
+	if p.Reason != "" {
+		text += ": " + p.Reason
+	}
+	return text
+}
+
+// PausedHosts is the range of all hosts with a Pause.
+const PausedHosts = "paused"

@@ -1,0 +1,196 @@
+package model
+
+import (
+	"slices"
+	"time"
+)
+
+// RolloutState is the state of a rollout, or of one host in it.
+type RolloutState string
+
+// The states of rollouts and of their hosts.
+const (
+	RolloutRunning   RolloutState = "running"
+	RolloutSucceeded RolloutState = "succeeded"
+	RolloutFailed    RolloutState = "failed"
+	RolloutCancelled RolloutState = "cancelled"
+
+	// Only of hosts.
+	RolloutPending RolloutState = "pending"
+	RolloutSkipped RolloutState = "skipped"
+
+	// Only of rollouts.
+	RolloutPaused   RolloutState = "paused"
+	RolloutStopped  RolloutState = "stopped" // by its canary or its limit of failures
+	RolloutReverted RolloutState = "reverted"
+	RolloutReplaced RolloutState = "replaced" // a later edit took over its remaining hosts
+)
+
+// Open reports whether work remains in this state.
+func (s RolloutState) Open() bool {
+	return s == RolloutPending || s == RolloutRunning || s == RolloutPaused || s == RolloutStopped
+}
+
+// RolloutRow records what one write does on all its hosts. Each host has a RolloutHostRow.
+type RolloutRow struct {
+	ID       string    `json:"id"`
+	OrgID    string    `json:"orgId"`
+	Created  time.Time `json:"created"`
+	Actor    string    `json:"actor,omitempty"`
+	Title    string    `json:"title"` // what the hosts get
+	Cause    Cause     `json:"cause,omitzero"`
+	Waves    Waves     `json:"waves,omitzero"`
+	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
+	Edit     *Edit     `json:"edit,omitempty"`     // nil if the write is no edit that can be reverted
+
+	// An action on a selection is carried out for each host when its turn comes.
+	Action   *HostAction `json:"action,omitempty"`
+	Query    string      `json:"query,omitempty"`
+	Selected string      `json:"selected,omitempty"` // digest of the JSON list of host ids
+	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
+
+	Replaces   string `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
+	Reverts    bool   `json:"reverts,omitempty"`
+	ReplacedBy string `json:"replacedBy,omitempty"`
+
+	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
+	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or cancelled until the remaining hosts are
+	Reason   string       `json:"reason,omitempty"`   // why it stopped
+	Outcome  RolloutState `json:"outcome,omitempty"`  // cancelled, reverted or replaced; otherwise its hosts decide
+	Wave     int          `json:"wave,omitempty"`     // number of the current wave, from 1
+	WaveSize int          `json:"waveSize,omitempty"` // hosts in it
+	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
+	Attempt  int          `json:"attempt,omitempty"`  // counts the requests to retry
+}
+
+// InWaves reports whether hosts wait for their turn.
+func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
+
+// Table names the table of rollouts.
+func (*RolloutRow) Table() string { return "rollout" }
+
+// Key returns RolloutKey.
+func (r *RolloutRow) Key() string { return RolloutKey(r.OrgID, r.ID) }
+
+// Ranges returns the rollouts of the organization, and the active ones.
+func (r *RolloutRow) Ranges() []string {
+	if r.Active {
+		return []string{ObjectsOf(r.OrgID), ActiveRollouts, ActiveRolloutsOf(r.OrgID)}
+	}
+	return []string{ObjectsOf(r.OrgID)}
+}
+
+// Parent returns the organization.
+func (r *RolloutRow) Parent() (table, key string) { return "organization", r.OrgID }
+
+// RolloutKey returns the key of a rollout. It begins with the organization, so that no id leads to another one.
+func RolloutKey(orgID, id string) string { return orgID + "/" + id }
+
+// ActiveRollouts is the range of all rollouts for which the leader has work.
+const ActiveRollouts = "active"
+
+// ActiveRolloutsOf returns the range of an organization's active rollouts.
+func ActiveRolloutsOf(orgID string) string { return "active/" + orgID }
+
+// Edit names what a write changed: an application, or settings of one owner.
+type Edit struct {
+	AppID string   `json:"appId,omitempty"`
+	Owner Owner    `json:"owner,omitzero"`
+	Keys  []string `json:"keys,omitempty"`
+	Undo  string   `json:"undo"`  // digest of the undo record
+	After string   `json:"after"` // fingerprint of the result, which shows later edits
+}
+
+// Overlaps reports whether two edits changed the same application or setting.
+func (e *Edit) Overlaps(other *Edit) bool {
+	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner {
+		return false
+	}
+	return e.AppID != "" || slices.ContainsFunc(e.Keys, func(key string) bool { return slices.Contains(other.Keys, key) })
+}
+
+// RolloutHostRow is a host in a rollout. It outlives the host and its changes.
+type RolloutHostRow struct {
+	Rollout string       `json:"rollout"` // key
+	OrgID   string       `json:"orgId"`
+	HostID  string       `json:"hostId"`
+	EnvID   string       `json:"envId"`
+	Name    string       `json:"name"`
+	State   RolloutState `json:"state"`
+	First   int          `json:"first,omitempty"`   // number of its first change
+	Changes []int        `json:"changes,omitempty"` // numbers of the changes that decide its state
+	Wave    int          `json:"wave,omitempty"`
+	Attempt int          `json:"attempt,omitempty"` // of the rollout when the host failed; a lower one than the rollout's is retried
+	Started time.Time    `json:"started,omitzero"`
+	Ended   time.Time    `json:"ended,omitzero"`
+	Reason  string       `json:"reason,omitempty"` // of a result that no change explains
+	Undo    *HostAction  `json:"undo,omitempty"`   // reverts the rollout's action on this host
+}
+
+// Table names the table of hosts in rollouts.
+func (*RolloutHostRow) Table() string { return "rollouthost" }
+
+// Key returns RolloutHostKey.
+func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
+
+// Ranges returns the hosts of the rollout.
+func (h *RolloutHostRow) Ranges() []string { return []string{ObjectsOf(h.Rollout)} }
+
+// Parent returns the rollout.
+func (h *RolloutHostRow) Parent() (table, key string) { return "rollout", h.Rollout }
+
+// RolloutHostKey returns the key of a host in the rollout with the given key.
+func RolloutHostKey(rollout, hostID string) string { return rollout + "/" + hostID }
+
+// Rollout is the document of a rollout. It counts only the hosts that its reader may see.
+type Rollout struct {
+	ID          string        `json:"id"`
+	Description string        `json:"description"`
+	Environment string        `json:"environment,omitempty"` // in which the write was made
+	Query       string        `json:"query,omitempty"`
+	Actor       string        `json:"actor"`
+	Request     string        `json:"request,omitempty"` // as in the audit record
+	Created     string        `json:"created"`
+	Ended       string        `json:"ended,omitempty"`
+	State       RolloutState  `json:"state"`
+	Reason      string        `json:"reason,omitempty"`
+	Planning    bool          `json:"planning,omitempty"` // hosts are still being added
+	Hosts       int           `json:"hosts"`
+	Counts      RolloutCounts `json:"counts"`
+	Waves       Waves         `json:"waves,omitzero"`
+	Wave        int           `json:"wave,omitempty"`
+	Reverts     string        `json:"reverts,omitempty"`
+	ReplacedBy  string        `json:"replacedBy,omitempty"`
+	Actions     []string      `json:"actions"` // what the reader can do now: pause, resume, cancel, retry, revert
+}
+
+// RolloutCounts counts hosts by state.
+type RolloutCounts struct {
+	Pending   int `json:"pending"`
+	Running   int `json:"running"`
+	Succeeded int `json:"succeeded"`
+	Failed    int `json:"failed"`
+	Cancelled int `json:"cancelled"`
+	Skipped   int `json:"skipped"`
+}
+
+// RolloutHost is the document of a host in a rollout.
+type RolloutHost struct {
+	UUID        string       `json:"uuid"`
+	Environment string       `json:"environment"`
+	Host        string       `json:"host"`
+	State       RolloutState `json:"state"`
+	Wave        int          `json:"wave,omitempty"`
+	Started     string       `json:"started,omitempty"`
+	Ended       string       `json:"ended,omitempty"`
+	Changes     []int        `json:"changes"`
+	Step        string       `json:"step,omitempty"` // the running or failed one
+	Error       string       `json:"error,omitempty"`
+	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or cancelled
+}
+
+// RolloutError is an error that some hosts of a rollout share.
+type RolloutError struct {
+	Error string `json:"error"`
+	Hosts int    `json:"hosts"`
+}

@@ -1,0 +1,65 @@
+package model
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// BatchAll is the batch that contains every host.
+const BatchAll = "all"
+
+// Waves say how a write reaches its hosts. With the zero value it reaches all at once.
+type Waves struct {
+	Batch       string `json:"batch,omitempty"`       // hosts in one wave: "5", "10%" or BatchAll
+	MaxFailures int    `json:"maxFailures,omitempty"` // no wave begins once so many hosts have failed
+	Canary      string `json:"canary,omitempty"`      // the host that goes first: its id in rows, ENVIRONMENT/HOST in documents
+}
+
+// Validate returns Invalid if the batch or the number of failures is impossible.
+func (w Waves) Validate() error {
+	if w.MaxFailures < 0 {
+		return Errorf(Invalid, "max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
+	}
+	if w.Batch == "" || w.Batch == BatchAll {
+		return nil
+	}
+	if n, percent := w.batch(); n < 1 || percent && n > 100 {
+		return Errorf(Invalid, "batch is %.40q: give a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
+	}
+	return nil
+}
+
+// batch returns the number in Batch, or 0.
+func (w Waves) batch() (n int, percent bool) {
+	text, percent := strings.CutSuffix(w.Batch, "%")
+	n, err := strconv.Atoi(strings.TrimSpace(text))
+	if err != nil || len(text) > 10 {
+		return 0, false
+	}
+	return n, percent
+}
+
+// Size returns how many of all hosts are in one wave. A share is rounded down, to at least one host.
+func (w Waves) Size(hosts int) int {
+	n, percent := w.batch()
+	switch {
+	case n < 1:
+		return hosts
+	case percent:
+		return max(hosts*n/100, 1)
+	}
+	return min(n, hosts)
+}
+
+// String describes the waves for people.
+func (w Waves) String() string {
+	text := fmt.Sprintf("batches of %s, max failures %d", w.Batch, w.MaxFailures)
+	if w.Batch == BatchAll {
+		text = "all hosts at once"
+	}
+	if w.Canary != "" {
+		text = "first " + w.Canary + ", then " + text
+	}
+	return text
+}
