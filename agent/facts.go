@@ -2,6 +2,8 @@ package agent
 
 import (
 	"bufio"
+	"crypto/sha256"
+	"fmt"
 	"net"
 	"os"
 	"runtime"
@@ -28,6 +30,9 @@ func Facts(root string) map[string]string {
 			f["os"], f["osVersion"] = release["ID"], release["VERSION_ID"]
 		}
 		break
+	}
+	if id, err := readMachineID(root + "/etc/machine-id"); err == nil && id != "" {
+		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id))) // machine-id(5) asks not to expose the id itself
 	}
 	for name, addr := range addresses(net.Interfaces) {
 		f["ip."+name] = addr

@@ -34,6 +34,9 @@ type call struct {
 	invitedTo    string         // id of the organization whose invitation the caller answers
 	tree         *filetree.Tree // unpacked from the body
 
+	refusal error              // of a platform that was asked before the write
+	orphan  *model.InstanceRow // to be adopted
+
 	computing func()    // ends the turn of an expensive computation
 	computed  time.Time // when it began
 	turns     []func()  // end the other turns of the request

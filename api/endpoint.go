@@ -30,6 +30,7 @@ type endpoint struct {
 	audit   auditing
 
 	local        bool // uses this node's state, so it works without a leader
+	outlivesHost bool // also answers for a deleted host that has a timeline; the scope has no host then
 	takesCode    bool // accepts a one-time code with the password
 	ownWait      bool // handles the parameter wait itself
 	answersLater bool // after makes the answer, so none is stored for the idempotency key

@@ -19,7 +19,7 @@ func endpoints() map[string]endpoint {
 		hostEndpoints(), contextEndpoints(), liveEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
 		bootEndpoints(), consoleEndpoints(),
-		platformEndpoints(), imageEndpoints(), distributionEndpoints(), flavorEndpoints(), attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), orchestrationEndpoints(), orchestrationHandlerEndpoints(),
+		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(), attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), orchestrationEndpoints(), orchestrationHandlerEndpoints(),
 		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
 		maps.Copy(all, some)

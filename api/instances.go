@@ -32,8 +32,6 @@ type Machines interface {
 	Defaults(class string) ([]model.Setting, []model.Parameter, map[string][]byte)
 	// Boot returns what the templates of a host's platform and distribution get besides the state.
 	Boot(r state.Reader, orgID, hostID string) (plan.Boot, error)
-	// Test checks settings with the driver of a class.
-	Test(ctx context.Context, class string, settings []model.Setting) error
 }
 
 // noMachines implements Machines for a server without drivers.
@@ -70,9 +68,6 @@ func (noMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[stri
 // Boot implements Machines.
 func (noMachines) Boot(state.Reader, string, string) (plan.Boot, error) { return plan.Boot{}, nil }
 
-// Test implements Machines.
-func (noMachines) Test(context.Context, string, []model.Setting) error { return nil }
-
 // driverTimeout is how long a request waits for a driver.
 const driverTimeout = 10 * time.Second
 
@@ -100,7 +95,7 @@ func instanceEndpoints() map[string]endpoint {
 		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
 	}
 	return map[string]endpoint{
-		"host.instance.set": {need: auth.Operate, secrets: noSecrets, write: func(c *call, tx *state.Tx, at scope) (any, error) {
+		"host.instance.set": {need: auth.Operate, secrets: noSecrets, prepare: checkProvisioning, write: func(c *call, tx *state.Tx, at scope) (any, error) {
 			return c.instance(tx, at, orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver))
 		}},
 		"host.instance.properties.set": {need: auth.Operate, body: listBody, secrets: noSecrets, write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
@@ -123,6 +118,7 @@ func instanceEndpoints() map[string]endpoint {
 		"host.instance.resume": power(model.ActionResume),
 		"host.instance.stop":   power(model.ActionStop),
 		"host.instance.off":    power(model.ActionOff),
+		"host.instance.reboot": power(model.ActionReboot),
 		"host.instance.create_image": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
 			if bool(image.CreateDistribution) && !at.role.May(auth.Design) {
 				return nil, forbidden()

@@ -67,8 +67,8 @@ func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[st
 		map[string][]byte{"machine.fmt": []byte("${_host.name} in ${zone}")}
 }
 
-func (fakeMachines) Test(_ context.Context, _ string, settings []model.Setting) error {
-	for _, s := range settings {
+func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform) error {
+	for _, s := range doc.Settings {
 		if s.Key == "bad" {
 			return model.Errorf(model.Invalid, "the driver tried the settings: bad")
 		}
@@ -76,7 +76,26 @@ func (fakeMachines) Test(_ context.Context, _ string, settings []model.Setting) 
 	return nil
 }
 
-func withMachines(c *api.Config) { c.Machines = fakeMachines{} }
+func (fakeMachines) Check(context.Context, *state.Tx, string, func()) error { return nil }
+
+func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
+	all := []model.PlatformObject{{ID: "lost", Kind: "machine", Name: "lost", Status: model.OwnedOrphan}}
+	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
+		h, _ := state.Get[model.HostRow](r, i.HostID)
+		all = append(all, model.PlatformObject{ID: i.ID, Kind: "machine", Name: h.Name, Status: model.OwnedInUse, Instance: i.ID})
+	}
+	return all, nil
+}
+
+func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformRow, string) error {
+	return nil
+}
+
+func (fakeMachines) Orphan(_ context.Context, _ state.Reader, p *model.PlatformRow, _, id string) (model.InstanceRow, error) {
+	return model.InstanceRow{ID: id, PlatformID: p.ID, Handle: id, State: model.InstanceRunning}, nil
+}
+
+func withMachines(c *api.Config) { c.Machines, c.Platforms = fakeMachines{}, fakeMachines{} }
 
 // machine creates a host on platform "vms" of class "sim", whose machine is in a state.
 func (s *site) machine(name string, st model.InstanceState) {

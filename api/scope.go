@@ -124,6 +124,8 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	at.host, err = lookup.HostByName(r, at.org.ID, at.env.ID, name)
 	if err == nil {
 		at.role, at.owner = at.grants.role(at.env.ID, at.host.ID), lookup.OwnerOf(at.host)
+	} else if c.endpoint.outlivesHost && at.role.May(auth.Read) && deletedHostTimeline(r, at.env.ID, name) != nil {
+		return nil
 	}
 	return checkVisible(err, at.role, "there is no host %q in environment %q", name, at.env.Name)
 }

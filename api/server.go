@@ -88,6 +88,8 @@ type Config struct {
 
 	// Machines asks the drivers that create machines; nil: provisioning is refused.
 	Machines Machines
+	// Platforms asks platforms; nil: nothing is checked or found.
+	Platforms Platforms
 
 	// Consoles reaches the consoles of machines; nil: they have none.
 	Consoles Consoles

@@ -93,20 +93,6 @@ func platformDoc(c *call, r state.Reader, at scope, row *model.PlatformRow) mode
 	return doc
 }
 
-// testPlatform checks a new platform's settings with its driver, if the request asks for that.
-func testPlatform(c *call) error {
-	if !c.flag("test", false) {
-		return nil
-	}
-	doc, err := model.Decode[model.Platform](c.body)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
-	defer cancel()
-	return c.srv.cfg.Machines.Test(ctx, doc.Driver.ClassName, doc.Settings)
-}
-
 func distributionEndpoints() map[string]endpoint {
 	return objects[model.DistributionRow, model.Distribution, *model.DistributionRow]{
 		read: auth.Read, change: auth.Design, secrets: marksSecrets,

@@ -124,6 +124,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if at, err = c.scope(tx); err != nil {
 		return at, nil, err
 	}
+	if c.refusal != nil {
+		return at, nil, c.refusal
+	}
 	if err := c.checkConditions(tx); err != nil {
 		return at, nil, err
 	}

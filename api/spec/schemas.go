@@ -19,7 +19,7 @@ func wireTypes() map[string]reflect.Type {
 	for _, v := range []any{
 		model.Flavor{}, model.File{}, model.Parameter{}, model.Setting{}, model.SettingTree{}, model.SettingImpact{}, model.OriginSetting{},
 		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},
-		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.Plan{}, model.PlanProgress{}, model.Quota{}, model.QuotaUse{},
+		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.PlanProgress{}, model.Quota{}, model.QuotaUse{},
 		ConsoleOutput{},
 		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
 		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},

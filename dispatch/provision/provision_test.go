@@ -137,12 +137,14 @@ type fixture struct {
 	t         *testing.T
 	db        *statetest.DB
 	fake      *fakeDriver
+	serves    drivers.Driver // fake, or a driver around it
 	org, host string
 }
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	w := &fixture{t: t, db: statetest.New(t, orchestrate.Tables()...), fake: newFakeDriver()}
+	w.serves = w.fake
 	w.do(func(tx *state.Tx) error {
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "O"}, "", true)
 		if err != nil {
@@ -246,17 +248,24 @@ func (l *leader) Update(ctx context.Context, fn func(tx *state.Tx) error) error 
 	return l.DB.Update(ctx, fn)
 }
 
+func (w *fixture) queries() provision.DriverQueries {
+	return provision.DriverQueries{
+		Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}}, ClusterID: "here", View: w.db.View,
+		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
+			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
+			return id, err
+		},
+	}
+}
+
 // lead starts a leader. kill ends its term like a crash, stop ends it in order.
 func (w *fixture) lead(l *leader) (kill, stop func()) {
 	l.DB = w.db
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	duty := provision.New(provision.Config{
-		Epoch: 1, Term: 1, Store: l, Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.fake}}, Log: slog.New(slog.DiscardHandler),
-		Token: func(r state.Reader, i *model.InstanceRow) (string, error) {
-			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
-			return id, err
-		},
+		Epoch: 1, Term: 1, Store: l, DriverQueries: w.queries(), Log: slog.New(slog.DiscardHandler),
+		ConsoleTail: func(string) string { return "Kernel panic\n" },
 	})
 	go func() { done <- duty.Run(ctx) }()
 	kill = func() {

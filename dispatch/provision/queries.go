@@ -1,8 +1,10 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -11,13 +13,19 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// DriverQueries answers API requests that need a driver but change no machine. It works on every node.
+// DriverQueries answers API requests that need a driver but change no host's machine. It works on every node.
 type DriverQueries struct {
 	Drivers drivers.Set
 	// Addresses returns the URLs at which machines reach a node and the bus; it may be nil.
 	Addresses func() (node string, bus []string)
 	// MachineToken returns the enrolment token of an instance.
 	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
+	// ClusterID marks the objects that drivers create.
+	ClusterID string
+	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
+	Reach func(organization string) drivers.Reach
+	// View returns the state with all commits so far.
+	View func(ctx context.Context) (*state.View, error)
 }
 
 // Driver returns what a class's driver supports, or false if there is no driver.
@@ -40,18 +48,10 @@ func (d DriverQueries) Token(r state.Reader, i *model.InstanceRow) (string, erro
 
 // Console returns the address of a machine's console, or empty strings if it has none.
 func (d DriverQueries) Console(ctx context.Context, r state.Reader, i *model.InstanceRow) (host, port string, err error) {
-	p, ok := state.Get[model.PlatformRow](r, i.PlatformID)
-	if !ok {
-		return "", "", nil
-	}
-	driver, _ := d.Drivers.For(p.Document.Driver.ClassName)
+	driver, call, _ := d.CallFor(r, i) // without a driver there is no console
 	consoler, ok := driver.(drivers.Consoler)
 	if !ok {
 		return "", "", nil
-	}
-	call, err := newCall(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
-	if err != nil {
-		return "", "", err
 	}
 	c, err := consoler.Console(ctx, call)
 	return c.Host, c.Port, err
@@ -59,16 +59,12 @@ func (d DriverQueries) Console(ctx context.Context, r state.Reader, i *model.Ins
 
 // Images returns the images of a platform, or none if its driver does not support them.
 func (d DriverQueries) Images(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.Image, error) {
-	driver, _ := d.Drivers.For(p.Document.Driver.ClassName)
+	driver, call, _ := d.platformCall(r, p, "") // without a driver there are no images
 	im, ok := driver.(drivers.Imager)
 	if !ok {
 		return nil, nil
 	}
-	all, err := settings(r, lookup.OwnerOf(p))
-	if err != nil {
-		return nil, err
-	}
-	return im.Images(ctx, drivers.Call{Settings: all})
+	return im.Images(ctx, call)
 }
 
 // ImageParameters returns the parameters for creating images on platforms of a class.
@@ -90,31 +86,66 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 	return nil, nil, nil
 }
 
-// Test lets the driver of a class check settings. It returns nil if the class has no driver or the driver
-// cannot check them. A final error is Invalid and says what to change.
-func (d DriverQueries) Test(ctx context.Context, class string, given []model.Setting) error {
-	driver, _ := d.Drivers.For(class)
-	t, ok := driver.(drivers.Tester)
-	if !ok {
-		return nil
+// Test lets the driver check the settings of a new platform, if it can. Error: Invalid, with one message per problem.
+func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error {
+	inherited, err := settings(r, lookup.OwnerOfOrganizationID(orgID))
+	if err != nil {
+		return err
 	}
-	all := make(map[string]json.RawMessage, len(given))
-	for _, s := range given {
-		all[s.Key] = s.Value
+	call, given := d.organizationCall(r, orgID), map[string]bool{}
+	for _, p := range doc.Parameters {
+		call.Settings[p.Key] = p.Value
 	}
-	if findings := t.Test(ctx, drivers.Call{Settings: all}); len(findings) > 0 {
-		return model.Errorf(model.Invalid, "the driver rejected the settings: %s", findings)
+	for _, s := range doc.Settings {
+		call.Settings[s.Key], given[s.Key] = s.Value, true
+	}
+	for key, value := range inherited {
+		call.Settings[key], given[key] = value, true
+	}
+	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
+	driver, _ := d.choose(doc.Driver.ClassName, given)
+	if tester, ok := driver.(drivers.Tester); ok {
+		if findings := tester.Test(ctx, call); len(findings) > 0 {
+			return &model.Error{Code: model.Invalid, Messages: findingLines(findings)}
+		}
 	}
 	return nil
 }
 
-// CallFor returns the driver of a machine and the call that reaches it. Error: Conflict (it has no driver).
-func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Driver, drivers.Call, error) {
-	if p, ok := state.Get[model.PlatformRow](r, i.PlatformID); ok {
-		if driver, ok := d.Drivers.For(p.Document.Driver.ClassName); ok {
-			call, err := newCall(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
-			return driver, call, err
-		}
+// Check returns Conflict, with one message per problem, if the machine that the dry run tx has begun to provision cannot
+// be created. Problems that may pass are left to the job. It calls rendered before it waits for the platform.
+func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
+	i, _ := state.Get[model.InstanceRow](tx, hostID)
+	w, ok := state.Get[model.MachineWork](tx, i.ID)
+	if !ok || w.Step != model.StepCheck || awaitsPredecessor(tx, w) {
+		return nil
 	}
-	return nil, drivers.Call{}, model.Errorf(model.Conflict, "the machine was not made by a platform that this server has a driver for")
+	driver, call, err := d.callOf(tx, w)
+	checker, ok := driver.(drivers.Checker)
+	if !ok {
+		return err
+	}
+	s, err := d.spec(tx, w)
+	if err != nil {
+		return model.Errorf(model.Conflict, "%s", err)
+	}
+	rendered()
+	render := s.Render
+	var refused error
+	s.Render = func(ctx context.Context, of drivers.FileOf, name string, vars map[string]any) (text []byte, err error) {
+		defer rendered()
+		refused = cmp.Or(refused, tx.Try(func(*state.Tx) error {
+			text, err = render(ctx, of, name, vars)
+			return nil
+		}))
+		return text, cmp.Or(refused, err)
+	}
+	_, findings := checker.Check(ctx, call, s)
+	if _, err := enrolLimit(tx, w, driver.Describe(), call); err != nil {
+		findings = append(findings, drivers.Finding{Problem: err.Error()})
+	}
+	if refused != nil || ctx.Err() != nil || !needsChange(findings) {
+		return refused
+	}
+	return &model.Error{Code: model.Conflict, Messages: findingLines(findings)}
 }

@@ -28,6 +28,10 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 	}
 	drift, found := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
+	if instance.Gone {
+		doc.State, doc.Reason, doc.Sync = model.HostError, instance.Error, model.SyncUnknown
+		return
+	}
 	if instance.Provisioning {
 		doc.State, doc.Reason = model.HostProvisioning, cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
 		if instance.State == model.InstanceError {

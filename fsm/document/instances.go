@@ -107,7 +107,7 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 			}
 		}
 	}
-	doc.Waiting, doc.Error = agents.WaitsFor(r, hostID), i.Error
+	doc.Waiting, doc.Error, doc.Reason = agents.WaitsFor(r, hostID), i.Error, i.Reason
 	if doc.Waiting == "" {
 		doc.Waiting = machineWaits(r, i)
 	}
@@ -128,12 +128,14 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 	switch {
 	case !ok && i.Provisioning:
 		return "its agent is to enrol again, with the token of muster host reenrol or muster host separate"
-	case !ok || w.Failed:
+	case !ok || !w.Blocks():
 		return ""
+	case w.Progress != "" && w.Error == "":
+		return w.Progress
 	case w.Step == model.StepEnrol:
 		return "the machine is there: its agent is to enrol with the machine's own token"
 	case w.Error != "":
-		return string(w.Do) + ": it is tried again at " + model.FormatTime(w.Next)
+		return string(w.Do) + ": it is tried again at " + model.FormatTime(w.Next) + ": " + w.Error
 	case w.Step == model.StepBoot:
 		return string(w.Do) + ": the driver was asked, and is looked after"
 	}

@@ -316,7 +316,7 @@ func Busy(r state.Reader, hostID string) bool {
 	if !ok {
 		return false
 	}
-	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && !w.Failed {
+	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
 		return true
 	}
 	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0

@@ -3,7 +3,7 @@ package notify
 import (
 	"cmp"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -13,7 +13,7 @@ import (
 const (
 	maxEntries      = 100
 	maxEntryText    = 4 << 10
-	maxTimelineText = 16 << 10
+	maxTimelineText = 12 << 10
 )
 
 // MachineNote adds an event to the timeline of a machine. A repeated event only counts as another attempt.
@@ -33,12 +33,14 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	} else if !ok {
 		return nil
 	}
+	t.Ended = time.Time{}
+	if _, has := state.Get[model.InstanceRow](tx, hostID); !has {
+		t.Ended = tx.Now()
+	}
 	if e.Start.IsZero() {
 		e.Start = tx.Now()
 	}
-	if len(e.Text) > maxEntryText {
-		e.Text = strings.ToValidUTF8(e.Text[:maxEntryText], "") + "…"
-	}
+	e.Text = model.CutText(e.Text, maxEntryText)
 	if !mergeEntry(t.Entries, e) {
 		e.Number, e.Attempt = 1, max(e.Attempt, 1)
 		if n := len(t.Entries); n > 0 {

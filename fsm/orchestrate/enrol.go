@@ -154,6 +154,9 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	if err := applyTokenDefaults(tx, token, host.ID); err != nil {
 		return nil, err
 	}
+	if err := warnOfSharedMachineID(tx, host.ID); err != nil {
+		return nil, err
+	}
 	token.Used++
 	if err := state.Put(tx, token); err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		return nil
 	}
 	w.Installer = report
-	if err := notify.MachineNote(tx, i, "install", "the installer reports: "+report); err != nil {
+	if err := notify.MachineNote(tx, i, stageInstall, "the installer reports: "+report); err != nil {
 		return err
 	}
 	if report == "failed" {

@@ -101,7 +101,7 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	}
 	return withProperties(tx, h, i.Properties, nil, func() error {
 		deleteInstanceRows(tx, hostID)
-		return nil
+		return cancelStage(tx, i)
 	})
 }
 

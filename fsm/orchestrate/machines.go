@@ -6,8 +6,8 @@ import (
 	"crypto/hkdf"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/agents"
@@ -26,7 +26,8 @@ type DriverInfo struct {
 }
 
 // Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then on. It
-// also retries a provisioning that failed for good. driver returns a driver by the class that the platform names. Errors:
+// also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform.
+// driver returns a driver by the class that the platform names. Errors:
 // NotFound (the host), Conflict (no platform, no driver, there is a machine).
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
@@ -34,9 +35,14 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 		return err
 	}
 	if i, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
-		return provisionAgain(tx, h, i)
+		if !i.Gone {
+			return provisionAgain(tx, h, i)
+		}
+		if err := Destroy(tx, orgID, hostID); err != nil { // its disks may be left
+			return err
+		}
 	}
-	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCall}, nil)
+	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
 }
 
 // Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's agent has
@@ -50,7 +56,7 @@ func Reattach(tx *state.Tx, orgID, hostID string, props []model.Property, driver
 		return err
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
-		return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
+		return errHasInstance(h)
 	}
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall}, sortedProperties(nil, props))
 }
@@ -95,7 +101,10 @@ func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (Driv
 	if _, err := ensureMachineToken(tx, i); err != nil {
 		return err
 	}
-	return beginWork(tx, h, i, class, w)
+	if err := beginWork(tx, h, i, class, w); err != nil || w.Do != model.ActionCreate {
+		return err
+	}
+	return warnOfOldAgent(tx, i)
 }
 
 func errNoDriver(p *model.PlatformRow) error {
@@ -106,33 +115,73 @@ func errNoDriver(p *model.PlatformRow) error {
 func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class string, w model.MachineWork) error {
 	w.InstanceID, w.OrgID, w.HostID, w.PlatformID, w.Class = i.ID, i.OrgID, i.HostID, i.PlatformID, class
 	w.Name, w.Mark, w.Begun, w.Actor = canonicalName(tx, h), model.NewID(), tx.Now(), tx.Actor()
-	if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID, "machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
+	if w.Do == model.ActionCleanUp {
+		w.Actor = ""
+	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID, "machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
+		return err
+	}
+	if err := errors.Join(cancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
 		return err
 	}
 	return state.Put(tx, &w)
 }
 
+func errHasInstance(h *model.HostRow) error {
+	return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
+}
+
 // provisionAgain retries a provisioning that failed for good.
 func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
-	if !ok || !w.Failed || !i.Provisioning {
-		return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
+	if !ok || !w.Provisions() {
+		return errHasInstance(h)
 	}
-	resetWork(tx, w)
-	if w.Step == model.StepEnrol { // the driver checks the machine, and makes it again if it does not exist
+	if err := checkIdle(tx, h, i); err != nil {
+		return err
+	}
+	return restartWork(tx, w)
+}
+
+// restartWork makes failed or waiting work due at once.
+func restartWork(tx *state.Tx, w *model.MachineWork) error {
+	failed := w.Failed
+	w.Failed, w.Attempts, w.Error, w.Inputs, w.Console, w.Next, w.Mark = false, 0, "", "", "", time.Time{}, model.NewID()
+	if i := instanceOfWork(tx, w); i != nil && w.Do != model.ActionCleanUp {
+		if i.Error, i.Gone = "", false; w.Provisions() && i.Provisioning {
+			i.State = model.InstanceStarting
+		}
+		if err := putInstance(tx, i); err != nil {
+			return err
+		}
+	}
+	if !failed {
+		return state.Put(tx, w)
+	}
+	w.Retries++
+	w.Since = time.Time{}
+	if w.Step != model.StepCheck { // the driver continues with what it finds
 		w.Step = model.StepCall
 	}
-	i.State, i.Error = model.InstanceStarting, ""
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
+	if w.Installer != "done" {
+		w.Installer = ""
+	}
+	if err := beginStage(tx, w, firstStage(w)); err != nil {
 		return err
 	}
 	return state.Put(tx, w)
 }
 
-// resetWork makes failed work due again.
-func resetWork(tx *state.Tx, w *model.MachineWork) {
-	w.Failed, w.Attempts, w.Error, w.Next, w.Begun, w.Mark = false, 0, "", time.Time{}, tx.Now(), model.NewID()
+// ResumeMachine retries the work with a mark, since its settings have changed.
+func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
+	w, ok := state.Edit[model.MachineWork](tx, instanceID)
+	if !ok || w.Mark != mark {
+		return nil
+	}
+	note := model.MachineEntry{Instance: instanceID, Step: w.Stage, Result: model.StepNote, Text: "settings or templates have changed: trying again"}
+	if err := notify.MachineEntry(tx, w.HostID, note); err != nil {
+		return err
+	}
+	return restartWork(tx, w)
 }
 
 // MachineToken derives the enrolment token of an instance from the organization's signing key: its id and the seed of its key. It
@@ -205,7 +254,7 @@ func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*
 		return nil, err
 	}
 	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
-	i.Provisioning, i.State, i.Error = false, model.InstanceRunning, ""
+	i.Provisioning, i.State, i.Error, i.Gone = false, model.InstanceRunning, "", false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return nil, err
@@ -213,8 +262,8 @@ func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*
 	if err := skipDeferred(tx, h); err != nil {
 		return nil, err
 	}
-	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && (w.Step == model.StepEnrol || w.Failed) {
-		state.Delete[model.MachineWork](tx, i.ID) // other work continues: the driver has not returned the handle yet
+	if err := endWaitForAgent(tx, i); err != nil {
+		return nil, err
 	}
 	if err := installAll(tx, h.ID); err != nil {
 		return nil, err
@@ -228,6 +277,18 @@ func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*
 	}
 	i.Installs = counter.Next
 	return h, state.Put(tx, i)
+}
+
+// endWaitForAgent ends the work that waits for the agent of a machine. Work in which the driver has more to do continues.
+func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
+	w, ok := state.Edit[model.MachineWork](tx, i.ID)
+	switch {
+	case !ok:
+		return beginCleanUp(tx, i)
+	case w.Failed, w.Provisions() && (w.Step == model.StepBoot || w.Step == model.StepEnrol):
+		return finishProvisioning(tx, w, i)
+	}
+	return nil
 }
 
 // checkHasAgent returns Conflict if the host has no machine with an agent.
@@ -276,134 +337,6 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 	}
 }
 
-// Power starts a power action (contract section 4.1). Errors: NotFound, Conflict (the action does not match the state, the
-// instance is locked, other work is in progress, the driver has no power actions).
-func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver func(class string) (DriverInfo, bool)) error {
-	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
-	if err != nil {
-		return err
-	}
-	if !info.Power {
-		return model.Errorf(model.Conflict, "platform %q (%s) has no power actions: use the machine's own", p.Name, info.Name)
-	}
-	if do == model.ActionStop || do == model.ActionOff {
-		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
-			return err
-		}
-	}
-	if from := powerFrom(do); !slices.Contains(from, i.State) {
-		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s", h.Name, i.State, powerPhrase(do), joinStates(from))
-	}
-	if err := checkIdle(tx, h, i); err != nil {
-		return err
-	}
-	if do == model.ActionStart {
-		i.State = model.InstanceStarting
-	}
-	i.Error = ""
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
-		return err
-	}
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: do, Step: model.StepCall})
-}
-
-// AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.
-func AskedBy(tx *state.Tx) string {
-	if tx.Actor() == "" {
-		return ""
-	}
-	return ", asked by " + tx.Actor()
-}
-
-// drivenMachine returns the machine of a host with its platform and driver. Errors: NotFound, Conflict (no driver made it, it is being
-// provisioned).
-func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool)) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
-	if i, err = instanceFor(tx, orgID, hostID); err != nil {
-		return nil, nil, nil, info, err
-	}
-	if h, err = lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
-		return nil, nil, nil, info, err
-	}
-	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
-	switch {
-	case !ok:
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "the machine of host %q was not made by a platform: use the machine's own power actions", h.Name)
-	case i.Provisioning:
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q is being provisioned: wait until it is ready, or delete the instance", h.Name)
-	}
-	if info, ok = driver(p.Document.Driver.ClassName); !ok {
-		return nil, nil, nil, info, errNoDriver(p)
-	}
-	return i, h, p, info, nil
-}
-
-// checkIdle returns Conflict while work on a machine is in progress.
-func checkIdle(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
-	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && !w.Failed {
-		return model.Errorf(model.Conflict, "%s of the machine of host %q is in progress since %s: wait for it", w.Do, h.Name, model.FormatTime(w.Begun))
-	}
-	return nil
-}
-
-// powerFrom returns the states in which an action is possible.
-func powerFrom(do model.MachineAction) []model.InstanceState {
-	switch do {
-	case model.ActionStart:
-		return []model.InstanceState{model.InstanceStopped, model.InstanceError}
-	case model.ActionResume:
-		return []model.InstanceState{model.InstancePaused}
-	case model.ActionOff:
-		return []model.InstanceState{model.InstanceRunning, model.InstancePaused, model.InstanceStarting, model.InstanceError}
-	}
-	return []model.InstanceState{model.InstanceRunning} // pause, stop
-}
-
-// powerTo returns the state to which an action leads.
-func powerTo(do model.MachineAction) model.InstanceState {
-	switch do {
-	case model.ActionStart, model.ActionResume:
-		return model.InstanceRunning
-	case model.ActionPause:
-		return model.InstancePaused
-	}
-	return model.InstanceStopped
-}
-
-func joinStates(states []model.InstanceState) string {
-	var texts []string
-	for _, s := range states {
-		texts = append(texts, string(s))
-	}
-	return strings.Join(texts, " or ")
-}
-
-// CreateImage starts to make an image of a machine. The default name is that of the host. The errors are those of Power.
-func CreateImage(tx *state.Tx, orgID, hostID string, image model.Image, driver func(class string) (DriverInfo, bool)) error {
-	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
-	if err != nil {
-		return err
-	}
-	if !info.Images {
-		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", p.Name, info.Name)
-	}
-	if image.Name == "" {
-		image.Name = h.Name
-	}
-	if err := model.CheckName("image", image.Name); err != nil {
-		return err
-	}
-	if image.CreateDistribution {
-		if _, err := lookup.ByName[model.DistributionRow](tx, orgID, image.Name); err == nil {
-			return model.NameTaken("distribution", image.Name)
-		}
-	}
-	if err := checkIdle(tx, h, i); err != nil {
-		return err
-	}
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionImage, Step: model.StepCall, Image: &image})
-}
-
 // Machines lists the work on the machines of an organization, the oldest first.
 func Machines(r state.Reader, orgID string) []model.Machine {
 	rows := slices.Clone(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)))
@@ -444,19 +377,7 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	if err != nil {
 		return nil, err
 	}
-	if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok && i.ID == w.InstanceID && i.Provisioning && w.Failed {
-		h, err := lookup.ByID[model.HostRow](tx, orgID, w.HostID)
-		if err != nil {
-			return nil, err
-		}
-		if err := provisionAgain(tx, h, i); err != nil {
-			return nil, err
-		}
-		w, _ = state.Get[model.MachineWork](tx, id)
-		return w, nil
-	}
-	resetWork(tx, w)
-	return w, state.Put(tx, w)
+	return w, restartWork(tx, w)
 }
 
 // AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a host has it).
@@ -469,13 +390,5 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 		return model.Errorf(model.Conflict, "the machine is that of %s: delete or forget that host's instance", w.Name)
 	}
 	state.Delete[model.MachineWork](tx, id)
-	return nil
-}
-
-// powerPhrase returns an action as part of a sentence.
-func powerPhrase(do model.MachineAction) string {
-	if do == model.ActionOff {
-		return "power it off"
-	}
-	return string(do) + " it"
+	return endStage(tx, w, model.StepCancelled, "the machine was left on its platform"+AskedBy(tx))
 }

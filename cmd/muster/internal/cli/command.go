@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"net/url"
@@ -36,6 +37,7 @@ type command struct {
 	access   access
 	waits    waiting
 	waitHelp string
+	timeout  time.Duration // default of --timeout, if not 10 minutes
 
 	flags func(f *pflag.FlagSet)
 	in    []string // path parameters for flags, besides those in the route
@@ -84,7 +86,7 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 			help = c.waitHelp
 		}
 		cmd.Flags().Bool("wait", false, help)
-		cmd.Flags().Duration("timeout", 10*time.Minute, "how long to wait")
+		cmd.Flags().Duration("timeout", cmp.Or(c.timeout, 10*time.Minute), "how long to wait")
 	}
 	for i, sub := range c.sub {
 		if slices.ContainsFunc(c.sub[i+1:], func(later command) bool { return later.name() == sub.name() }) {

@@ -155,13 +155,14 @@ func hostLines(lines map[string]string, file string) {
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "instance h",
 		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
 		"host.instance.console.show": "console h", "host.instance.screen.show": "screen h -",
-		"host.instance.reenrol": "reenrol h", "host.instance.upgrade_agent": "upgrade-agent h",
+		"host.instance.timeline.show": "timeline h",
+		"host.instance.reenrol":       "reenrol h", "host.instance.upgrade_agent": "upgrade-agent h",
 		"host.instance.token": "token h", "host.instance.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h", "host.orchestrations.list": "orchestrations h",
 		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
-	for v := range strings.FieldsSeq("start pause resume stop off forget lock unlock") {
+	for v := range strings.FieldsSeq("start pause resume stop off reboot forget lock unlock") {
 		lines["host.instance."+v] = "muster host " + v + " h -E e"
 	}
 	for _, what := range []string{"platform", "distribution"} {
@@ -187,6 +188,7 @@ func hostLines(lines map[string]string, file string) {
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "quota mine",
+		"platforms.machines.list": "platform machines x", "host.instance.adopt": "platform adopt x --host h -E e",
 		"platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",
 		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",

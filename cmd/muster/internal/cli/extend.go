@@ -53,9 +53,10 @@ func (n noun) extend(c *command) {
 			f.Bool("test", false, "check the settings with the driver")
 		})
 		c.sub = append(c.sub,
-			command{use: "images " + name, short: "List the images that a platform has", route: "platforms.images.show", list: true, columns: columns("ID", "id", "NAME", "name")},
+			command{use: "images " + name, short: "List the images that a platform has", route: "platforms.images.show", list: true, columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays")},
 			command{use: "image-parameters " + name, short: "List the parameters for creating an image", route: "platforms.driver.image_parameters.show", list: true,
 				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value")})
+		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.String("flavor", "", "add the settings and the answer file of a flavor: see muster flavor list")

@@ -16,7 +16,7 @@ import (
 )
 
 func instanceColumns() []model.Column {
-	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname", "WAITS", "waiting", "ERROR", "error")
+	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname", "WAITS", "waiting", "REASON", "reason", "ERROR", "error")
 }
 
 // instanceCommand returns the same command as "host instance".
@@ -29,15 +29,18 @@ func instanceCommand() command {
 func machineCommands() []command {
 	all := []command{
 		{use: "instance HOST", short: "Show the machine of a host", route: "host.instance.show", columns: instanceColumns()},
-		{use: "provision HOST", short: "Create the machine of a host", route: "host.instance.set", waits: waitsItself, waitHelp: "wait until the host is ready", send: onMachine(isReady),
+		{use: "provision HOST", short: "Create the machine of a host", route: "host.instance.set", waits: waitsItself, waitHelp: "print the steps until the host is ready", timeout: 2 * time.Hour, send: provisionAndFollow,
 			long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, its agent has\n" +
 				"enrolled and its applications are installed. On a platform of class FreeDriver, create the machine\n" +
-				"yourself, and start the agent there with the token that muster host token prints.",
+				"yourself, and start the agent there with the token that muster host token prints.\n\n" +
+				"The platform is checked first; if it has problems, all are listed and nothing is created. After a failure, run the\n" +
+				"command again to continue with the same machine, or to replace one that was deleted on the platform.",
 			example: "  muster host provision web1 --wait -O acme -E Dev\n  muster host provision web1 --property ip.eth0=192.0.2.7",
 			flags: func(f *pflag.FlagSet) {
 				f.StringArray("property", nil, "KEY=VALUE of a machine that exists already: none is created; may be repeated")
 			},
 			request: provision},
+		machineTimelineCommand(),
 		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster host destroy web1 -O acme -E Dev\n  muster machine list"},
 		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
 		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.instance.upgrade_agent", waits: waitsForHost,
@@ -78,7 +81,7 @@ func machineCommands() []command {
 	}{
 		{"start", "Start the machine of a host", model.InstanceRunning}, {"pause", "Pause the machine of a host", model.InstancePaused},
 		{"resume", "Resume the paused machine of a host", model.InstanceRunning}, {"stop", "Shut down the machine of a host", model.InstanceStopped},
-		{"off", "Turn off the machine of a host, at once", model.InstanceStopped},
+		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {"reboot", "Restart the machine of a host", model.InstanceRunning},
 	} {
 		all = append(all, command{use: power.verb + " HOST", short: power.short, route: "host.instance." + power.verb, waits: waitsItself, waitHelp: "wait until it is done",
 			send: onMachine(func(m machine) (bool, error) { return !m.working() && m.instance.State == power.state, m.failure() })})
@@ -219,7 +222,7 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 			defer tick.Stop()
 			for last := ""; ; {
 				m, err := s.machine(ctx, op.Params)
-				if err != nil && ctx.Err() == nil && !client.IsUnreachable(err) {
+				if err != nil && ctx.Err() == nil && !isPassing(err) {
 					return err
 				}
 				if err == nil {

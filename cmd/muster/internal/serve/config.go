@@ -17,8 +17,6 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/drivers/free"
-	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
 )
 
@@ -57,6 +55,8 @@ type config struct {
 	AuditAge     time.Duration
 	AuditMiB     int
 	WebhookAllow string
+
+	PlatformAllow string
 
 	version string       // of this program
 	drivers *drivers.Set // nil: those of an ordinary server
@@ -148,6 +148,8 @@ func (c *config) defineDuties(s *settings) {
 	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0, "how long processed changes are kept (24h or more); the last 20 of each host are always kept")
 	s.number(&c.Changes.Max, "change-most", 1000, 20, 0, "how many processed changes are kept per host (20 or more)")
 	s.check(func() error { _, err := c.webhookNetworks(); return err })
+	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
+	s.check(func() error { _, err := c.platformReach(""); return err })
 }
 
 // nodeName matches the names of nodes. The cluster package has the same rule.
@@ -257,22 +259,20 @@ func list(text string) []string {
 // webhookNetworks returns the private networks that webhooks may call.
 func (c *config) webhookNetworks() (all []netip.Prefix, err error) {
 	for _, text := range list(c.WebhookAllow) {
-		network, err := netip.ParsePrefix(text)
-		if addr, addrErr := netip.ParseAddr(text); addrErr == nil && addr.Zone() == "" {
-			network, err = addr.Prefix(addr.BitLen())
-		}
+		network, err := parseNetwork(text)
 		if err != nil {
 			return nil, fmt.Errorf("--webhook-allow %q: give networks like 10.1.0.0/16, or addresses, separated by commas", text)
 		}
-		all = append(all, network.Masked())
+		all = append(all, network)
 	}
 	return all, nil
 }
 
-// machines returns the drivers of this server.
-func (c *config) machines() drivers.Set {
-	if c.drivers != nil {
-		return *c.drivers
+// parseNetwork parses a network or a single address.
+func parseNetwork(text string) (netip.Prefix, error) {
+	network, err := netip.ParsePrefix(text)
+	if addr, addrErr := netip.ParseAddr(text); addrErr == nil && addr.Zone() == "" {
+		network, err = addr.Prefix(addr.BitLen())
 	}
-	return drivers.Set{ByClass: map[string]drivers.Driver{model.FreeDriver: free.Driver{}}}
+	return network.Masked(), err
 }

@@ -65,7 +65,8 @@ func DevCommand(version string) *cobra.Command {
 terminal, and writes the same to DIR/dev.json once it is ready. State survives a restart with the same --data;
 Ctrl-C stops it.
 
-With --simulate, hosts can be provisioned on a platform of any class of driver. Their machines are agents in this
+Platforms may use this machine's libvirt. With --simulate, platforms of any class are simulated unless they have
+a setting that says where they are, like libvirt.connectUrl. Their machines are agents in this
 process with the real protocol, each on a folder below DIR/machines. Files are written there; packages, their
 repositories, services, users and groups are only written down, and no program is run. Packages whose name begins with
 no-such- fail.`,
@@ -86,7 +87,7 @@ no-such- fail.`,
 			return d.run(cmd.Context(), nodes, httpAddr)
 		},
 	}
-	cmd.Flags().BoolVar(&simulate, "simulate", false, "make machines for every class of driver: agents in this process, each on a scratch folder below --data")
+	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: agents in this process, each on a scratch folder below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
@@ -195,7 +196,7 @@ func (d *dev) openMachines(cfgs []config) error {
 	}
 	d.machines = machines
 	for i := range cfgs {
-		cfgs[i].drivers = &drivers.Set{Any: d.machines}
+		cfgs[i].drivers = &drivers.Set{ByClass: realDrivers(), Any: d.machines}
 	}
 	return nil
 }
@@ -245,6 +246,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c.Name, c.Data, c.Advertise = name, filepath.Join(d.dir, name), host
 		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
 		c.SnapshotEvery, c.Drain, c.AgentPackages, c.UIDir = 0, 0, d.packages, d.uiDir
+		c.PlatformAllow = "local"
 		if i == 0 {
 			c.HTTP = httpAddr
 		}

@@ -56,6 +56,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
 		{Name: "jobs", Run: d.onNode(d.runJobs)},
 		{Name: "old requests", Run: d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys")},
+		{Name: "old timelines", Run: d.repeat(orchestrate.DeleteOldTimelines, "deleted old timelines of machines")},
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
@@ -228,14 +229,21 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
 		Drivers: d.cfg.machines(), MachineToken: enrolTokens{d.cfg.pin(n)}.MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
+		ClusterID: n.ClusterID(), View: n.View, Reach: d.cfg.reachOf,
 	}
 }
 
 // provision carries out the work on machines.
 func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return provision.New(provision.Config{
-		Epoch: lead.Epoch, Term: lead.Term, Store: leaderStore{lead, n}, Drivers: d.cfg.machines(), Addresses: d.queries(n).Addresses,
-		Token: enrolTokens{d.cfg.pin(n)}.MachineToken, Log: d.log.With("part", "provision", "term", lead.Term),
+		Epoch: lead.Epoch, Term: lead.Term, Store: leaderStore{lead, n}, DriverQueries: d.queries(n),
+		ConsoleTail: func(instanceID string) string {
+			if recorder := d.consoles.Load(); recorder != nil {
+				return recorder.Tail(instanceID)
+			}
+			return ""
+		},
+		Log: d.log.With("part", "provision", "term", lead.Term),
 	}).Run(ctx)
 }
 

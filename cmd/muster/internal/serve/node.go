@@ -282,11 +282,12 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	installs := m.installs(n)
+	machines := duties.queries(n)
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		InstallLine: installs.line,
-		Machines:    duties.queries(n), Consoles: consoleAPI{duties.queries(n), n},
+		Machines:    machines, Platforms: machines, Consoles: consoleAPI{machines, n},
 		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
 	if err != nil {

@@ -1,0 +1,176 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Platforms asks platforms what they have and can do.
+type Platforms interface {
+	// Test checks the settings of a new platform. Error: Invalid, with one message per problem.
+	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error
+	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
+	// be created. It calls rendered before it waits for the platform.
+	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error
+	// Objects lists the machines, disks and images of a platform.
+	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
+	// DeleteOrphan deletes an object that nothing uses from a platform.
+	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string) error
+	// Orphan returns a machine that a host can adopt.
+	Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error)
+}
+
+// consoleLines is how many lines of a failed machine's console its timeline shows.
+const consoleLines = 20
+
+func platformObjectEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"platforms.machines.list":   reading(auth.Read, noSecrets, listPlatformObjects),
+		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, audit: auditedAfter, run: deleteOrphan},
+		"host.instance.adopt": {need: auth.Operate, secrets: noSecrets, prepare: findOrphan, write: func(c *call, tx *state.Tx, at scope) (any, error) {
+			return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
+		}},
+		"host.instance.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
+	}
+}
+
+// askPlatform runs ask before a write. The write returns its error, so that a repeated request with an
+// idempotency key gets its first answer.
+func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at scope) error) error {
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return err
+	}
+	at, err := c.scope(view)
+	if err == nil {
+		c.endComputation()
+		ctx, cancel := context.WithTimeout(c.req.Context(), min(driverTimeout, c.srv.cfg.Timeout/2))
+		defer cancel()
+		err = ask(ctx, view, at)
+	}
+	c.refusal = err
+	if c.query.Get("dry_run") == "true" {
+		return c.admit(c.charged)
+	}
+	return nil
+}
+
+// testPlatform checks a new platform's settings with its driver, if the request asks for that.
+func testPlatform(c *call) error {
+	if !c.flag("test", false) || c.srv.cfg.Platforms == nil {
+		return nil
+	}
+	doc, err := model.Decode[model.Platform](c.body)
+	if err != nil {
+		return err
+	}
+	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
+		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc)
+	})
+}
+
+// checkProvisioning asks the platform whether a host's machine can be created.
+func checkProvisioning(c *call) error {
+	if c.srv.cfg.Platforms == nil {
+		return nil
+	}
+	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
+		defer c.endComputation()
+		err := state.DryRun(view.WithAdmission(c.admit), c.caller.name).Try(func(tx *state.Tx) error {
+			if err := orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver); err != nil {
+				return err
+			}
+			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.endComputation)
+		})
+		if model.CodeOf(err) != model.Conflict {
+			return nil // a busy node leaves the check to the job
+		}
+		return err
+	})
+}
+
+// findOrphan looks for the machine that a host is to adopt.
+func findOrphan(c *call) error {
+	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
+		_, p, err := lookup.PlatformOf(view, at.org.ID, at.host.ID)
+		switch {
+		case !at.grants.role("", "").May(auth.Operate): // the machine may come from any environment
+			return forbidden()
+		case c.query.Get("machine") == "":
+			return model.Errorf(model.Invalid, "machine: give the id of a machine from the platform's list")
+		case err != nil || c.srv.cfg.Platforms == nil:
+			return model.Errorf(model.Conflict, "host %q has no platform: give it that of the machine first", at.host.Name)
+		}
+		orphan, err := c.srv.cfg.Platforms.Orphan(ctx, view, p, at.host.ID, c.query.Get("machine"))
+		c.orphan = &orphan
+		return err
+	})
+}
+
+// listPlatformObjects leaves out the objects of hosts that the caller may not read.
+func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
+	p, err := namedPlatform(c, r, at)
+	if err != nil || c.srv.cfg.Platforms == nil {
+		return list[model.PlatformObject](nil), err
+	}
+	all, err := c.srv.cfg.Platforms.Objects(c.req.Context(), r, p)
+	return list(slices.DeleteFunc(all, func(o model.PlatformObject) bool {
+		for _, hostID := range state.Keys[model.InstanceRow](r, model.InstanceWithID(o.Instance)) {
+			h, ok := state.Get[model.HostRow](r, hostID)
+			if ok && !at.mayRead(h) {
+				return true
+			}
+		}
+		return !at.machineRole(r, o.Instance).May(auth.Read)
+	})), err
+}
+
+func deleteOrphan(c *call, view *state.View, at scope) (any, error) {
+	p, err := namedPlatform(c, view, at)
+	if err != nil {
+		return nil, err
+	}
+	if c.srv.cfg.Platforms == nil {
+		return nil, model.Errorf(model.Conflict, "this server has no drivers")
+	}
+	return nil, c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"])
+}
+
+// deletedHostTimeline returns the timeline of the last deleted host with a name, or nil.
+func deletedHostTimeline(r state.Reader, envID, name string) (last *model.MachineTimeline) {
+	for _, t := range state.List[model.MachineTimeline](r, model.EndedTimelinesOf(envID, name)) {
+		if _, exists := state.Get[model.HostRow](r, t.HostID); !exists && (last == nil || t.Ended.After(last.Ended)) {
+			last = t
+		}
+	}
+	return last
+}
+
+// showMachineTimeline adds the end of the console to a failure, for those who may read the console.
+func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
+	if at.host == nil {
+		return list(slices.Clone(deletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil
+	}
+	var entries []model.MachineEntry
+	if t, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
+		entries = slices.Clone(t.Entries)
+	}
+	for n, e := range slices.Backward(entries) {
+		if e.Result != model.StepFailed {
+			continue
+		}
+		if w, ok := state.Get[model.MachineWork](r, e.Instance); ok && w.HostID == at.host.ID && w.Console != "" && at.role.May(auth.Operate) {
+			lines := strings.Split(strings.TrimSpace(w.Console), "\n")
+			entries[n].Text += "\nThe machine's output ends with:\n" + strings.Join(lines[max(len(lines)-consoleLines, 0):], "\n")
+		}
+		break
+	}
+	return list(entries), nil
+}

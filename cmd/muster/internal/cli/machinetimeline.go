@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func machineTimelineCommand() command {
+	return command{use: "timeline HOST", short: "Show what happened to the machines of a host, step by step", route: "host.instance.timeline.show", send: printMachineTimeline,
+		long:    "Each step has its start, result, duration and attempt. The timeline stays for 30 days after the machine or the host was deleted.",
+		example: "  muster host timeline web1 -O acme -E Dev\n  muster host timeline web1 --follow",
+		flags:   func(f *pflag.FlagSet) { f.Bool("follow", false, "keep printing what happens, until interrupted") }}
+}
+
+// machineSteps reads the timeline of a host's machines, and returns each state of an entry once.
+type machineSteps struct {
+	cl   *client.Client
+	host map[string]string
+	seen map[int]model.MachineEntry
+}
+
+func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
+	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.instance.timeline.show", Params: t.host})
+	if err != nil {
+		return nil, err
+	}
+	changed, seen := []model.MachineEntry{}, map[int]model.MachineEntry{}
+	for _, e := range all {
+		old := t.seen[e.Number]
+		if old.Result != e.Result || old.Attempt != e.Attempt || e.Result == model.StepRunning && old.Text != e.Text {
+			changed = append(changed, e)
+		}
+		seen[e.Number] = e
+	}
+	t.seen = seen
+	return changed, nil
+}
+
+// stepLine formats an entry in columns of fixed width, so that later lines fit below it.
+func stepLine(e model.MachineEntry) string {
+	took := ""
+	if e.Result == model.StepDone || e.Millis > 0 {
+		took = (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond).String()
+	}
+	lines := strings.Split(e.Text, "\n")
+	if e.Attempt > 1 {
+		lines[0] += fmt.Sprintf(" (attempt %d)", e.Attempt)
+	}
+	if e.Actor != "" {
+		lines[0] += " (asked by " + e.Actor + ")"
+	}
+	for n, line := range lines {
+		lines[n] = strings.TrimSpace(oneLine(line))
+	}
+	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s", readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
+}
+
+func printMachineTimeline(s *session, op client.Op) error {
+	steps := machineSteps{cl: s.cl, host: op.Params}
+	for first := true; ; first = false {
+		entries, err := steps.next(s.ctx)
+		if err != nil && (first || s.ctx.Err() == nil && !isPassing(err)) {
+			return err
+		}
+		if s.tabular() {
+			for _, e := range entries {
+				fmt.Fprintln(s.w, stepLine(e))
+			}
+		} else if first || len(entries) > 0 {
+			if err := s.printValue(entries); err != nil {
+				return err
+			}
+		}
+		if !s.on("follow") {
+			return nil
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-s.ctx.Done():
+			return nil
+		}
+	}
+}
+
+// isPassing reports whether an error may end with the election of a leader or the restart of a node.
+func isPassing(err error) bool {
+	return client.IsUnreachable(err) || model.CodeOf(err) == model.Unavailable
+}
+
+// provisionAndFollow starts a provisioning. With --wait it prints the steps until the host is ready.
+func provisionAndFollow(s *session, op client.Op) error {
+	steps := machineSteps{cl: s.cl, host: op.Params}
+	if s.on("wait") {
+		if _, err := steps.next(s.ctx); err != nil { // earlier entries are not printed
+			return err
+		}
+	}
+	return onMachine(func(m machine) (bool, error) {
+		entries, _ := steps.next(s.ctx) // the next call returns what this one has missed
+		for _, e := range entries {
+			s.note("%s", stepLine(e))
+		}
+		return isReady(m)
+	})(s, op)
+}

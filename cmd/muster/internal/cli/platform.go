@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func platformObjectColumns() []model.Column {
+	return columns("ID", "id", "KIND", "kind", "NAME", "name", "STATUS", "status", "HOST", "host", "STATE", "state", "BYTES", "size")
+}
+
+// platformCommands returns the commands for what exists on a platform. name is the argument that names the platform.
+func platformCommands(name string) []command {
+	return []command{
+		{use: "machines " + name, short: "List the machines, disks and images on a platform, and whose they are", route: "platforms.machines.list", list: true, columns: platformObjectColumns(),
+			long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this organization, and\n" +
+				"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.",
+			example: "  muster platform machines lab -O acme"},
+		{use: "clean " + name, short: "Delete the orphaned machines, disks and images of a platform", route: "platforms.machines.list", send: cleanPlatform,
+			long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, or created after the backup\n" +
+				"that you restored, are orphans too: adopt those that you need first. Foreign objects are never deleted.",
+			example: "  muster platform clean lab --dry-run -O acme\n  muster platform clean lab --yes",
+			flags: func(f *pflag.FlagSet) {
+				f.Bool("yes", false, "do not ask")
+				f.Bool("dry-run", false, "only list what would be deleted")
+			}},
+		{use: "adopt ID", short: "Make an orphaned machine that of a host", route: "host.instance.adopt", extra: 1, columns: instanceColumns(),
+			long: "The host needs the machine's platform and must have no machine. You can start, stop and destroy the machine at once.\n" +
+				"The host is ready when the agent has enrolled again: run the line of muster host reenrol on the machine.",
+			example: "  muster platform adopt 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7 --host web1 -O acme -E Dev",
+			request: func(s *session, op *client.Op) error {
+				op.Query.Set("machine", s.args[0])
+				return nil
+			}},
+	}
+}
+
+// cleanPlatform deletes the orphans that the user has seen and confirmed.
+func cleanPlatform(s *session, op client.Op) error {
+	all, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+	orphans := slices.DeleteFunc(all, func(o json.RawMessage) bool { return field(parse(o), "status") != string(model.OwnedOrphan) })
+	if len(orphans) == 0 && s.tabular() {
+		s.note("platform %s has no orphans", s.args[0])
+		return nil
+	}
+	if err := s.printList(orphans, platformObjectColumns()); err != nil || len(orphans) == 0 || s.on("dry-run") {
+		return err
+	}
+	if err := s.confirm("delete", "These objects and their data will be deleted from the platform."); err != nil {
+		return err
+	}
+	var failures []error
+	for _, o := range orphans {
+		op.Name, op.Params["id"] = "platforms.machines.delete", field(parse(o), "id")
+		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound { // disks go with their machine
+			failures = append(failures, err)
+		}
+	}
+	s.note("deleted %d of %d orphans", len(orphans)-len(failures), len(orphans))
+	return errors.Join(failures...)
+}

@@ -1,0 +1,204 @@
+package provision
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Intervals of a job.
+const (
+	firstProgress = 200 * time.Millisecond // lets quick steps share a commit
+	progressEvery = 5 * time.Second
+	slowestPoll   = 30 * time.Second
+	// resumePowerWithin keeps a corrected setting from stopping a machine long after that was asked for.
+	resumePowerWithin = time.Hour
+)
+
+// job carries out one row of work, as long as the row has its mark.
+type job struct {
+	*Duty
+	id, mark string
+	cancel   context.CancelFunc
+	event    chan struct{} // signals that the platform has reported a change of the machine
+	progress *progress
+	previous drivers.Machine // the last answer of Create
+
+	committing sync.Mutex // keeps progress and results in order
+}
+
+// run works until the row is gone or ctx ends.
+func (j *job) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer j.cancel()
+	wg.Go(func() { j.commitProgress(ctx) })
+	for ctx.Err() == nil {
+		ws := state.NewWatchSet()
+		view := j.cfg.Store.Local().Watched(ws)
+		w, ok := j.work(view)
+		switch {
+		case !ok:
+			return
+		case j.corrected(view, w):
+			j.commit(ctx, func(tx *state.Tx) error { return orchestrate.ResumeMachine(tx, j.id, j.mark) })
+		case w.Failed, awaitsPredecessor(view, w):
+			wait(ctx, ws, nil, time.Time{})
+		case w.Next.After(time.Now()):
+			wait(ctx, ws, nil, w.Next)
+		default:
+			j.step(ctx, w.PlatformID)
+		}
+	}
+}
+
+func (j *job) work(r state.Reader) (*model.MachineWork, bool) {
+	w, ok := state.Get[model.MachineWork](r, j.id)
+	return w, ok && w.Mark == j.mark
+}
+
+// corrected reports whether the settings or templates have changed since the work failed with them.
+func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
+	harmless := w.Provisions() || w.Do == model.ActionDestroy || w.Do == model.ActionCleanUp
+	if w.Inputs == "" || w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin {
+		return false
+	}
+	return j.cfg.inputs(r, w) != w.Inputs
+}
+
+// awaitsPredecessor reports whether the host's previous machine is being destroyed. It may hold the name, the MAC address
+// or the space that the new one needs.
+func awaitsPredecessor(r state.Reader, w *model.MachineWork) bool {
+	if w.Step != model.StepCheck {
+		return false
+	}
+	return slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOfHost(w.HostID)), func(o *model.MachineWork) bool {
+		return o.Do == model.ActionDestroy && o.PlatformID == w.PlatformID && o.Error == ""
+	})
+}
+
+// step calls the driver once and commits the result if it is news. If nothing has advanced, it waits before it returns.
+func (j *job) step(ctx context.Context, platformID string) {
+	release, ok := j.slots.acquire(ctx, platformID)
+	if !ok {
+		return
+	}
+	ws, view := state.NewWatchSet(), j.cfg.Store.Local()
+	w, ok := j.work(view.Watched(ws))
+	if !ok || w.Failed {
+		release()
+		return
+	}
+	before := j.previous
+	result := j.attempt(ctx, view, w)
+	release()
+	if ctx.Err() != nil {
+		return // the work was replaced, or the next leader repeats the call
+	}
+	if result.Final && j.cfg.ConsoleTail != nil {
+		result.Console = j.cfg.ConsoleTail(j.id)
+	}
+	if isNews(view, w, result) {
+		j.commit(ctx, func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, j.id, j.mark, result) })
+	} else if before.Step == j.previous.Step && before.Progress == j.previous.Progress {
+		wait(ctx, ws, j.event, time.Now().Add(j.pollInterval(w)))
+	}
+}
+
+// pollInterval grows with the time that the machine has been taking.
+func (j *job) pollInterval(w *model.MachineWork) time.Duration {
+	if w.Since.IsZero() {
+		return j.cfg.Poll
+	}
+	return max(j.cfg.Poll, min(time.Since(w.Since)/10, slowestPoll))
+}
+
+// isNews reports whether a result changes the state.
+func isNews(r state.Reader, w *model.MachineWork, result orchestrate.DriverResult) bool {
+	i, ok := state.Get[model.InstanceRow](r, w.HostID)
+	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
+		return true
+	}
+	return result.Handle != "" && result.Handle != i.Handle || result.AddsProperties(i)
+}
+
+// commitProgress commits the progress that no result has taken along.
+func (j *job) commitProgress(ctx context.Context) {
+	for {
+		select {
+		case <-j.progress.changed:
+		case <-ctx.Done():
+			return
+		}
+		pause(ctx, firstProgress)
+		j.commit(ctx, nil)
+		pause(ctx, progressEvery-firstProgress)
+	}
+}
+
+// commit records the pending progress, and then runs fn unless it is nil. It retries until ctx or the term ends.
+func (j *job) commit(ctx context.Context, fn func(tx *state.Tx) error) {
+	j.committing.Lock()
+	defer j.committing.Unlock()
+	steps := j.progress.take()
+	if len(steps) == 0 && fn == nil {
+		return
+	}
+	for delay := 100 * time.Millisecond; ctx.Err() == nil; delay = min(2*delay, j.cfg.MinBackoff) {
+		err := j.update(ctx, func(tx *state.Tx) error {
+			if err := orchestrate.RecordProgress(tx, j.id, j.mark, steps); err != nil || fn == nil {
+				return err
+			}
+			return fn(tx)
+		})
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		j.cfg.Log.Warn("outcome of a step not recorded yet", "instance", j.id, "error", err)
+		pause(ctx, delay)
+	}
+}
+
+// progress collects the steps that a driver reports between two commits. It is safe for concurrent use.
+type progress struct {
+	changed chan struct{}
+
+	mu      sync.Mutex
+	last    model.MachineEntry
+	pending []model.MachineEntry
+}
+
+func newProgress(w *model.MachineWork) *progress {
+	return &progress{changed: make(chan struct{}, 1), last: model.MachineEntry{Step: w.Stage, Text: w.Progress}}
+}
+
+func (p *progress) report(step, text string) {
+	text = plan.MaskJobSecrets(text)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if step == "" || step == p.last.Step && text == p.last.Text {
+		return
+	}
+	p.last = model.MachineEntry{Step: step, Text: text, Start: time.Now().UTC()}
+	if n := len(p.pending); n > 0 && p.pending[n-1].Step == step {
+		p.pending[n-1].Text = text
+	} else {
+		p.pending = append(p.pending, p.last)
+	}
+	signal(p.changed)
+}
+
+func (p *progress) take() []model.MachineEntry {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	steps := p.pending
+	p.pending = nil
+	return steps
+}

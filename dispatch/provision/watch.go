@@ -1,0 +1,246 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Intervals of watching.
+const (
+	regroupEvery  = 500 * time.Millisecond // at most, while instances change
+	observeEvery  = 250 * time.Millisecond // at most, which bounds what a platform's events can cause
+	listEvery     = 5 * time.Minute
+	slowestRejoin = 15 * time.Second
+)
+
+// placeKey identifies a hypervisor or region of a platform. It is zero for machines whose driver has no events.
+type placeKey struct{ platformID, name string }
+
+// place keeps the instances of one place true to their machines.
+type place struct {
+	*Duty
+	cancel  context.CancelFunc
+	changed chan struct{} // signals that stale has grown
+
+	mu    sync.Mutex
+	hosts map[string]string // ids by instance id
+	stale map[string]bool   // by instance id; the driver has to be asked
+}
+
+// watchPlaces watches every place that has machines, until ctx ends.
+func (d *Duty) watchPlaces(ctx context.Context) {
+	places := map[placeKey]*place{}
+	var known map[string]placeKey
+	for ctx.Err() == nil {
+		ws, view := state.NewWatchSet(), d.cfg.Store.Local()
+		groups, keys := map[placeKey]map[string]string{}, map[string]placeKey{}
+		for _, i := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
+			key, ok := known[i.ID]
+			if !ok {
+				key = d.placeOf(view, i)
+			}
+			if groups[key] == nil {
+				groups[key] = map[string]string{}
+			}
+			keys[i.ID], groups[key][i.ID] = key, i.HostID
+		}
+		known = keys
+		delete(groups, placeKey{})
+		d.regroup(ctx, places, groups)
+		wait(ctx, ws, nil, time.Time{})
+		pause(ctx, regroupEvery)
+	}
+}
+
+func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) placeKey {
+	driver, _, _ := d.cfg.CallFor(r, i) // without a driver there is nothing to watch
+	if watcher, ok := driver.(drivers.Watcher); ok {
+		return placeKey{i.PlatformID, watcher.Place(i.Handle)}
+	}
+	return placeKey{}
+}
+
+// regroup starts, updates and stops places, so that there is one for each group of machines.
+func (d *Duty) regroup(ctx context.Context, places map[placeKey]*place, groups map[placeKey]map[string]string) {
+	for key, p := range places {
+		if groups[key] == nil {
+			p.cancel()
+			delete(places, key)
+		}
+	}
+	for key, hosts := range groups {
+		if p, ok := places[key]; ok {
+			p.setHosts(hosts)
+			continue
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		p := &place{Duty: d, cancel: cancel, changed: make(chan struct{}, 1), hosts: hosts, stale: map[string]bool{}}
+		places[key] = p
+		d.wg.Go(func() { p.watch(ctx, key) })
+		d.wg.Go(func() { p.observe(ctx) })
+	}
+}
+
+// setHosts replaces the machines of the place. New ones are stale, since their events were dropped so far.
+func (p *place) setHosts(hosts map[string]string) {
+	p.mu.Lock()
+	before := p.hosts
+	p.hosts = hosts
+	p.mu.Unlock()
+	for id := range hosts {
+		if before[id] == "" {
+			p.markStale(id)
+		}
+	}
+}
+
+func (p *place) members() map[string]string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.hosts
+}
+
+// markStale reports false for a machine that does not belong to the place.
+func (p *place) markStale(id string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.hosts[id] == "" {
+		return false
+	}
+	p.stale[id] = true
+	signal(p.changed)
+	return true
+}
+
+// watch subscribes to the events of the place again and again.
+func (p *place) watch(ctx context.Context, key placeKey) {
+	for delay := p.cfg.MinBackoff; ctx.Err() == nil; delay = min(2*delay, slowestRejoin) {
+		err := p.subscribe(ctx)
+		if err == nil {
+			delay = p.cfg.MinBackoff
+		} else if delay < slowestRejoin && ctx.Err() == nil {
+			p.cfg.Log.Warn("the events of a platform cannot be read", "platform", key.platformID, "error", err)
+		}
+		pause(ctx, delay)
+	}
+}
+
+// anyCall returns a call for a random machine of the place, so that the wrong settings of one host do not blind all.
+func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
+	view := p.cfg.Store.Local()
+	for id, hostID := range p.members() {
+		if i, ok := state.Get[model.InstanceRow](view, hostID); ok && i.ID == id {
+			return p.cfg.CallFor(view, i)
+		}
+	}
+	return nil, drivers.Call{}, errors.New("it has no machines")
+}
+
+// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events.
+func (p *place) subscribe(ctx context.Context) error {
+	driver, call, err := p.anyCall()
+	watcher, ok := driver.(drivers.Watcher)
+	if !ok {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	limit := time.AfterFunc(p.cfg.CallTimeout, cancel)
+	events, err := watcher.Watch(ctx, call)
+	limit.Stop()
+	if err != nil {
+		return err
+	}
+	p.wg.Go(func() {
+		for ; ctx.Err() == nil; pause(ctx, listEvery) {
+			p.compare(ctx)
+		}
+	})
+	for e := range events {
+		if p.markStale(e.Key) {
+			p.wake(e.Key)
+		}
+	}
+	return nil
+}
+
+// compare marks the machines as stale that the platform does not list in the state of their instances.
+func (p *place) compare(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
+	defer cancel()
+	listed := map[string]model.InstanceState{}
+	driver, call, _ := p.anyCall()
+	if discoverer, ok := driver.(drivers.Discoverer); ok {
+		all, _ := discoverer.Discover(ctx, call) // without a list, each machine is asked
+		for _, f := range all {
+			if f.Kind == drivers.KindMachine {
+				listed[f.Key] = stateOf(f.State)
+			}
+		}
+	}
+	view := p.cfg.Store.Local()
+	for id, hostID := range p.members() {
+		if i, ok := state.Get[model.InstanceRow](view, hostID); ok && i.State != listed[id] {
+			p.markStale(id)
+		}
+	}
+}
+
+// observe asks for the status of stale machines, one at a time.
+func (p *place) observe(ctx context.Context) {
+	failed := map[string]time.Time{}
+	for {
+		select {
+		case <-p.changed:
+		case <-ctx.Done():
+			return
+		}
+		p.mu.Lock()
+		stale, hosts := p.stale, p.hosts
+		p.stale = map[string]bool{}
+		p.mu.Unlock()
+		maps.DeleteFunc(failed, func(_ string, at time.Time) bool { return time.Since(at) > slowestRejoin })
+		for id := range stale {
+			if _, waits := failed[id]; waits {
+				p.markStale(id)
+			} else if err := p.refresh(ctx, id, hosts[id]); err != nil {
+				p.markStale(id)
+				if model.CodeOf(err) != model.Conflict {
+					failed[id] = time.Now()
+				}
+			}
+		}
+		pause(ctx, observeEvery)
+	}
+}
+
+// refresh records the status of a machine. It returns Conflict while a job works on it.
+func (p *place) refresh(ctx context.Context, id, hostID string) error {
+	view := p.cfg.Store.Local()
+	i, ok := state.Get[model.InstanceRow](view, hostID)
+	if !ok || i.ID != id {
+		return nil
+	}
+	if w, ok := state.Get[model.MachineWork](view, id); ok && w.Blocks() {
+		return model.Errorf(model.Conflict, "a job works on the machine")
+	}
+	driver, call, err := p.cfg.CallFor(view, i)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
+	defer cancel()
+	m, err := driver.Status(ctx, call)
+	if err != nil {
+		return err
+	}
+	return p.update(ctx, func(tx *state.Tx) error { return orchestrate.RecordMachineStatus(tx, i, resultOf(m).MachineStatus) })
+}
