@@ -50,7 +50,7 @@ require (
 	golang.org/x/time v0.16.0
 )
 
-require github.com/expr-lang/expr v1.18.1 // indirect
+require github.com/expr-lang/expr v1.18.1
 
 require (
 	github.com/coder/websocket v1.8.15

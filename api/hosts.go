@@ -12,7 +12,9 @@ import (
 
 func hostEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.HostRow) model.Host {
-		return document.Host(r, row, c.show(at.grants.role(row.EnvID(), row.ID)))
+		host := document.Host(r, row, c.show(at.grants.role(row.EnvID(), row.ID)))
+		host.RuleLabels = c.ruleLabels(r, at, row.ID)
+		return host
 	}
 	all := objects[model.HostRow, model.Host, *model.HostRow]{
 		read: auth.Read, change: auth.Operate, secrets: marksSecrets, doc: doc, inEnv: true, sees: scope.mayRead,
@@ -27,6 +29,23 @@ func hostEndpoints() map[string]endpoint {
 		},
 		remove: orchestrate.DeleteHost,
 	}.endpoints()
+	listAll := all["hosts.list"].read
+	all["hosts.list"] = reading(auth.SeeName, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+		if !c.query.Has("q") {
+			return listAll(c, r, at)
+		}
+		selection, err := c.selectHosts(r, at, c.query.Get("q"))
+		if err != nil {
+			return nil, err
+		}
+		var docs []model.Host
+		for _, h := range selection.Hosts {
+			if h.Row.EnvID() == at.env.ID {
+				docs = append(docs, doc(c, r, at, h.Row))
+			}
+		}
+		return list(docs), nil
+	})
 	all["hosts.clone"] = endpoint{need: auth.ReadSecret, parentNeed: auth.Operate, secrets: marksSecrets, copies: true, write: func(c *call, tx *state.Tx, at scope) (any, error) {
 		row, err := orchestrate.CloneHost(tx, at.org.ID, at.host.ID)
 		if err != nil {

@@ -35,29 +35,36 @@ func (c *call) page(epoch uint64, value any) (any, error) {
 	if !ok {
 		return value, nil
 	}
-	limit := defaultPage
-	if text := c.query.Get("limit"); c.query.Has("limit") {
-		var err error
-		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > maxPage {
-			return nil, model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", maxPage, text)
-		}
-	}
-	after := ""
-	if text := c.query.Get("cursor"); text != "" {
-		from, last, ok := c.parseCursor(text)
-		if !ok {
-			return nil, model.Errorf(model.Invalid, "cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
-		}
-		if from != epoch {
-			return nil, model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: start without a cursor", from, epoch)
-		}
-		after = last
+	limit, after, err := c.pageBounds(epoch, defaultPage, maxPage)
+	if err != nil {
+		return nil, err
 	}
 	part, last, more := whole.Page(after, limit)
 	if !more {
 		return part, nil
 	}
 	return part.(interface{ WithCursor(string) any }).WithCursor(c.cursor(epoch, last)), nil
+}
+
+// pageBounds returns the size of the page that the parameters ask for, and the identifier after which it begins.
+func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after string, err error) {
+	limit = usual
+	if text := c.query.Get("limit"); c.query.Has("limit") {
+		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > most {
+			return 0, "", model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", most, text)
+		}
+	}
+	if text := c.query.Get("cursor"); text != "" {
+		from, last, ok := c.parseCursor(text)
+		if !ok {
+			return 0, "", model.Errorf(model.Invalid, "cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
+		}
+		if from != epoch {
+			return 0, "", model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: start without a cursor", from, epoch)
+		}
+		after = last
+	}
+	return limit, after, nil
 }
 
 // cursor returns the cursor for the items after an identifier. It has a digest of the path and of the parameters that select items, so

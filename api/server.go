@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -94,6 +95,9 @@ type Config struct {
 	// Consoles reaches the consoles of machines; nil: they have none.
 	Consoles Consoles
 
+	// Fleet caches the summaries of hosts; nil: the server has its own.
+	Fleet *fleet.Index
+
 	// Hooks runs webhooks for callers; nil: the route answers 503.
 	Hooks Hooks
 
@@ -147,6 +151,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Limits = limits.Default()
 	}
 	cfg.Timeout, cfg.Root = cmp.Or(cfg.Timeout, 30*time.Second), cmp.Or(cfg.Root, "/api")
+	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
 	cfg.MaxBody, cfg.MaxContent = cmp.Or(cfg.MaxBody, 1<<20), cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
 		cfg: cfg, matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),

@@ -29,7 +29,7 @@ func main() {
 // execute runs a command line and returns the exit status.
 func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root := rootCommand(os.Getenv)
-	root.SetArgs(append([]string{}, args...)) // nil would be those of the process
+	root.SetArgs(cli.ProtectSelectors(root, args))
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)

@@ -19,6 +19,12 @@ func HostState(r state.Reader, hostID string) model.HostState {
 	return doc.State
 }
 
+// State returns a document that has only the state of a host, whether it is in sync, the reason and the failed changes.
+func State(r state.Reader, hostID string) (doc model.Host) {
+	setState(r, &doc, hostID)
+	return doc
+}
+
 // setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes that failed.
 func setState(r state.Reader, doc *model.Host, hostID string) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)

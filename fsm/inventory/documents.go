@@ -146,7 +146,7 @@ func Values(r state.Reader, hostID, command, path string) []string {
 			return s.values
 		}
 	}
-	values := appendScalars(nil, AtPath(Value(r, d.OrgID, d.Latest), path))
+	values := Scalars(Value(r, d.OrgID, d.Latest), path)
 	size := len(path)
 	for _, v := range values {
 		size += len(v) + 16
@@ -156,6 +156,9 @@ func Values(r state.Reader, hostID, command, path string) []string {
 	}
 	return values
 }
+
+// Scalars returns the scalars at and below a path of a decoded value as texts, in no order.
+func Scalars(value any, path string) []string { return appendScalars(nil, AtPath(value, path)) }
 
 func appendScalars(out []string, value any) []string {
 	switch v := value.(type) {

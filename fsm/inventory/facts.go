@@ -59,16 +59,16 @@ func FactName(name string) (canonical string, known bool) {
 	return name, slices.Contains(FactNames(), name)
 }
 
-// facts is the decoded document of facts.
-type facts map[string]string
+// Facts is the decoded document of facts.
+type Facts map[string]string
 
 // UnmarshalJSON accepts an object of texts and numbers.
-func (f *facts) UnmarshalJSON(data []byte) error {
+func (f *Facts) UnmarshalJSON(data []byte) error {
 	var all map[string]any
 	if err := json.Unmarshal(data, &all); err != nil {
 		return err
 	}
-	*f = make(facts, len(all))
+	*f = make(Facts, len(all))
 	for name, value := range all {
 		switch v := value.(type) {
 		case string:
@@ -87,19 +87,28 @@ func (f *facts) UnmarshalJSON(data []byte) error {
 
 // Fact returns a fact of a host by its name or alias.
 func Fact(r state.Reader, hostID, name string) (string, bool) {
-	all := decoded[facts](r, hostID, model.DocumentFacts)
-	if all == nil {
-		return "", false
+	return FactsOf(r, hostID).Get(name, r.Now())
+}
+
+// FactsOf returns the facts that a host has last reported. Do not change them.
+func FactsOf(r state.Reader, hostID string) Facts {
+	if all := decoded[Facts](r, hostID, model.DocumentFacts); all != nil {
+		return *all
 	}
-	if value, ok := (*all)[name]; ok {
+	return nil
+}
+
+// Get returns a fact by its name or alias.
+func (f Facts) Get(name string, now time.Time) (string, bool) {
+	if value, ok := f[name]; ok {
 		return value, true
 	}
 	name, _ = FactName(name)
 	if name == "uptime" { // not stored, or the document would change all the time
-		if boot, err := time.Parse(time.RFC3339, (*all)["bootTime"]); err == nil {
-			return strconv.Itoa(max(0, int(r.Now().Sub(boot).Seconds()))), true
+		if boot, err := time.Parse(time.RFC3339, f["bootTime"]); err == nil {
+			return strconv.Itoa(max(0, int(now.Sub(boot).Seconds()))), true
 		}
 	}
-	value, ok := (*all)[name]
+	value, ok := f[name]
 	return value, ok
 }

@@ -86,7 +86,7 @@ func validateValue(command string, value []byte) error {
 	}
 	switch command {
 	case model.DocumentFacts:
-		return new(facts).UnmarshalJSON(value)
+		return new(Facts).UnmarshalJSON(value)
 	case model.DocumentPackages:
 		return new(Packages).UnmarshalJSON(value)
 	}

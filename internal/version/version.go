@@ -24,6 +24,19 @@ func Debian(a, b string) int { return compare(a, b, debianPart) }
 // RPM compares two versions as rpm-version(7) describes.
 func RPM(a, b string) int { return compare(a, b, rpmPart) }
 
+// Installed compares an installed version with one that a person gave, by the rules of a family of operating systems. Epoch and
+// release count only if given has them: 1:9.2-3 is equal to 9.2.
+func Installed(family, installed, given string) int {
+	part := debianPart
+	switch strings.ToLower(family) {
+	case "redhat", "rhel", "fedora", "suse":
+		part = rpmPart
+	}
+	epoch, upstream, release := Split(installed)
+	givenEpoch, givenUpstream, givenRelease := Split(given)
+	return cmp.Or(compareDigits(epoch, cmp.Or(givenEpoch, epoch)), part(upstream, givenUpstream), part(release, cmp.Or(givenRelease, release)))
+}
+
 func compare(a, b string, part func(a, b string) int) int {
 	epochA, upstreamA, releaseA := Split(a)
 	epochB, upstreamB, releaseB := Split(b)

@@ -365,7 +365,7 @@ func checkArguments(cmd *cobra.Command) {
 		switch {
 		case len(args) < least:
 			return usagef("%s needs %s%s", cmd.CommandPath(), strings.Join(words, " "), see)
-		case len(args) > len(words):
+		case len(args) > len(words) && !strings.Contains(cmd.Use, "..."):
 			return usagef("%s takes no argument %q%s", cmd.CommandPath(), args[len(words)], see)
 		}
 		return nil

@@ -22,6 +22,9 @@ const completionTimeout = 2 * time.Second
 
 // complete completes the arguments of a command with names from the server, or with files.
 func (c command) complete(env func(string) string) cobra.CompletionFunc {
+	if strings.Contains(c.use, selectorArgument) {
+		return completeSelector(env)
+	}
 	words := argumentsOf(c.use)
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= len(words) {
@@ -146,6 +149,9 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 		completeFlags(sub, env)
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Shorthand == "q" {
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeSelector(env)) // as below
+		}
 		if f.Annotations[namesType] == nil {
 			return
 		}
@@ -159,7 +165,7 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 		return
 	}
 	_ = cmd.RegisterFlagCompletionFunc("output", func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-		forms, directive := beginning([]string{formTable, formWide, "json", "yaml", "name", formPath}, typed)
+		forms, directive := beginning([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath}, typed)
 		if len(forms) == 1 && forms[0] == formPath {
 			directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
 		}

@@ -43,6 +43,8 @@ func (n noun) extend(c *command) {
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
 	case "environment":
 		c.alias = "env"
+	case "selector":
+		c.alias = "rule"
 	case "application":
 		c.alias = "app"
 	case "platform":
@@ -69,6 +71,7 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, hostCommands()...)
 		c.sub = append(c.sub, consoleCommands()...)
 		c.sub = append(c.sub, hostLabel())
+		c.sub = append(c.sub, fleetHostCommands()...)
 	case "file":
 		c.in = []string{"plat", "dist"}
 		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload},

@@ -94,6 +94,9 @@ func showHost(s *session, op client.Op) error {
 	if field(parse(whole), "labels") != "" {
 		cols = append(cols, columns("LABELS", "labels")...)
 	}
+	if field(parse(whole), "ruleLabels") != "" {
+		cols = append(cols, columns("LABELS BY RULES", "ruleLabels")...)
+	}
 	if err := s.printOne(whole, cols); err != nil || !s.tabular() {
 		return err
 	}

@@ -28,6 +28,7 @@ func columns(pairs ...string) []model.Column {
 const (
 	formTable = "table"
 	formWide  = "wide"
+	formCSV   = "csv"
 	formPath  = "jsonpath="
 )
 
@@ -39,14 +40,14 @@ type printer struct {
 
 func (p printer) checkForm() error {
 	switch p.form {
-	case formTable, formWide, "json", "yaml", "name", "":
+	case formTable, formWide, formCSV, "json", "yaml", "name", "":
 		return nil
 	}
 	if path, ok := strings.CutPrefix(p.form, formPath); ok {
 		_, err := parseJSONPath(path)
 		return err
 	}
-	return usagef("-o takes table, wide, json, yaml, name or jsonpath=EXPRESSION, not %q", p.form)
+	return usagef("-o takes table, wide, csv, json, yaml, name or jsonpath=EXPRESSION, not %q", p.form)
 }
 
 // tabular reports whether the output is a table for people.
@@ -62,6 +63,8 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 	switch {
 	case p.whole():
 		return p.printValue(append([]json.RawMessage{}, items...))
+	case p.form == formCSV:
+		return p.printCSV(items, cols)
 	case p.form == "name":
 		for _, it := range items {
 			if _, err := fmt.Fprintln(p.w, field(parse(it), cols[0].Field)); err != nil {
@@ -91,7 +94,7 @@ func (p printer) printOne(doc json.RawMessage, cols []model.Column) error {
 	switch {
 	case p.whole():
 		return p.printDocument(doc)
-	case p.form == "name":
+	case p.form == "name" || p.form == formCSV:
 		return p.printList([]json.RawMessage{doc}, cols)
 	case p.form == formWide:
 		cols = widened(cols, []json.RawMessage{doc})
@@ -262,7 +265,7 @@ func field(v any, path string) string {
 		}
 		v = m[name]
 	}
-	if labels, ok := v.(map[string]any); ok && path == "labels" {
+	if labels, ok := v.(map[string]any); ok && (path == "labels" || path == "ruleLabels") {
 		return labelsCell(labels)
 	}
 	return cell(v)

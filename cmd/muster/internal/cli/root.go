@@ -75,6 +75,7 @@ func refuseUnknownTopics(root *cobra.Command) {
 func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), treeCommand(), templateCommand(), instanceCommand(), complianceCommand(), accountCommand(), eventsCommand(), auditCommand(), logCommand(),
 		clusterCommand(), snapshotCommand(), debugCommand(), webCommand())
+	all = append(all, fleetCommands()...)
 	var cmds []*cobra.Command
 	for _, c := range append(all, folderCommands()...) {
 		cmd := c.build(env, true)
@@ -95,5 +96,5 @@ func connectionFlags(f *pflag.FlagSet) {
 }
 
 func outputFlag(f *pflag.FlagSet) {
-	f.StringP("output", "o", formTable, "table, wide, json, yaml, name or jsonpath=EXPRESSION: see muster help output")
+	f.StringP("output", "o", formTable, "table, wide, csv, json, yaml, name or jsonpath=EXPRESSION: see muster help output")
 }

@@ -21,6 +21,9 @@ const (
 // printTable prints aligned rows with the same number of cells, without trailing spaces. Except for -o wide, it fits tableWidth:
 // long cells are truncated, and those of the last column are wrapped to a number of lines; 0 means any.
 func (p printer) printTable(rows [][]string, lines int) error {
+	if p.form == formCSV {
+		return p.writeCSV(rows)
+	}
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {

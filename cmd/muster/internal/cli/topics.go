@@ -55,6 +55,7 @@ Errors are one line on standard error. Standard output has only the result.`},
 
   table            columns for people, the default
   wide             the same with all other plain fields
+  csv              the columns in full, with a heading; a cell that looks like a formula gets an apostrophe
   json, yaml       the documents of the server; create -f reads what show prints
   name             only the names, one in each line
   jsonpath=WHAT    what a JSONPath (RFC 9535) selects: texts unchanged, other values as JSON
@@ -65,6 +66,7 @@ JSON arrays, so an expression for a list begins with [*]:`,
   muster host list -O acme -E Dev -o jsonpath='[*].name'
   muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
   muster host show web1 -O acme -E Dev -o jsonpath='{.name} is {.state}{"\n"}'`},
+		selectorTopic(),
 		{Use: "rights", Short: "The groups, and what their members may do", Long: `Every organization, environment and host has these groups:
 
   admin        everything, also groups, application keys, enrolment tokens and the organization itself
@@ -112,7 +114,7 @@ func addGroups(root *cobra.Command) {
 	}{
 		{"Begin:", []string{"dev", "server", "login", "logout", "web", "context", "account"}},
 		{describe, nil},
-		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "machine", "compliance", "hostgroup", "orchestration", "job", "enrol-token"}},
+		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "machine", "compliance", "drift", "search", "selector", "hostgroup", "orchestration", "job", "enrol-token"}},
 		{"Folders and files:", []string{"export", "import", "diff", "apply", "edit"}},
 		{"People and programs:", []string{"user", "group", "key", "invitation", "quota", "webhook", "notification", "events", "audit", "log"}},
 		{"The cluster:", []string{"cluster", "snapshot", "debug", "recover"}},

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/provision/console"
 	"github.com/muster-hq/muster/dispatch/schedule"
 	"github.com/muster-hq/muster/fsm/account"
+	"github.com/muster-hq/muster/fsm/fleet"
 	"github.com/muster-hq/muster/fsm/jobs"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
@@ -38,6 +39,7 @@ type duties struct {
 	opened <-chan *cluster.Node // closed once node is set
 	node   atomic.Pointer[cluster.Node]
 	relay  *agentRelay
+	fleet  fleet.Index // shared with the API
 
 	installs func(n *cluster.Node) installs
 	consoles atomic.Pointer[console.Recorder] // while this node leads
@@ -60,6 +62,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
+		{Name: "host states", Run: d.reportHostStates},
 		{Name: "logs", Run: d.compactLogs},
 		{Name: "changes", Run: d.cleanChanges},
 		{Name: "webhooks", Run: d.webhooks},
@@ -104,6 +107,11 @@ func (d *duties) onNode(run func(ctx context.Context, lead *cluster.Lead, n *clu
 // planDeferred carries out deferred plans.
 func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.NewPlanner(lead).Work(ctx, waitPending(n, orchestrate.HasDeferredPlans))
+}
+
+// reportHostStates turns changes of the summaries of hosts into events.
+func (d *duties) reportHostStates(ctx context.Context, lead *cluster.Lead) error {
+	return fleet.NewReporter(lead, &d.fleet).Run(ctx)
 }
 
 // deleteMarked deletes organizations and environments that are marked as being deleted.

@@ -1,0 +1,123 @@
+package api
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/fleet"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Sizes of pages, in items.
+const (
+	maxFleetPage      = 10000
+	defaultSearchPage = 20
+)
+
+func fleetEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"fleet.hosts.list":      reading(auth.SeeName, marksSecrets, listFleet),
+		"fleet.compliance.list": reading(auth.SeeName, marksSecrets, listFleetDrift),
+		"fleet.search":          reading(auth.SeeName, noSecrets, searchObjects),
+		"fleet.history":         reading(auth.SeeName, noSecrets, listHostCounts),
+		"fleet.suggest": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			return unpagedList(c.fleet(r, at).Suggest(c.query.Get("q"), c.fleetAccess(r, at))), nil
+		}),
+	}
+}
+
+// unpaged is a short list whose items have no identifiers, so that it has no pages.
+type unpaged[T any] spec.List[T]
+
+func unpagedList[T any](items []T) unpaged[T] {
+	return unpaged[T]{Count: len(items), Items: append([]T{}, items...)}
+}
+
+// pageRequest returns the page that the parameters sort, offset, limit and cursor ask for.
+func (c *call) pageRequest(r state.Reader, limit int) (req fleet.PageRequest, err error) {
+	req.Sort = c.query.Get("sort")
+	if req.Limit, req.After, err = c.pageBounds(r.Epoch(), limit, maxFleetPage); err != nil {
+		return req, err
+	}
+	if text := c.query.Get("offset"); text != "" && req.After == "" { // a cursor is already past the offset
+		if req.Offset, err = strconv.Atoi(text); err != nil || req.Offset < 0 {
+			return req, model.Errorf(model.Invalid, "offset: give the number of items to skip, not %.40q", text)
+		}
+	}
+	return req, nil
+}
+
+// nextCursor returns the cursor for a position, or "" without one.
+func (c *call) nextCursor(r state.Reader, position string) string {
+	if position == "" {
+		return ""
+	}
+	return c.cursor(r.Epoch(), position)
+}
+
+func listFleet(c *call, r state.Reader, at scope) (any, error) {
+	req, err := c.pageRequest(r, defaultPage)
+	if err != nil {
+		return nil, err
+	}
+	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
+	if err != nil {
+		return nil, err
+	}
+	facets := selection.Facets()
+	hosts, next, err := selection.Page(req)
+	if err != nil {
+		return nil, err
+	}
+	answer := spec.HostList{
+		Count: len(hosts), Items: make([]model.HostSummary, len(hosts)), Cursor: c.nextCursor(r, next), Total: len(selection.Hosts),
+		All: selection.All, BareWords: selection.BareWords, Facets: facets, Warnings: selection.Warnings,
+	}
+	for i, h := range hosts {
+		answer.Items[i] = h.Summary
+	}
+	if key := c.query.Get("group"); key != "" {
+		answer.Groups, err = selection.GroupBy(key)
+	}
+	return answer, err
+}
+
+func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
+	req, err := c.pageRequest(r, defaultPage)
+	if err != nil {
+		return nil, err
+	}
+	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
+	if err != nil {
+		return nil, err
+	}
+	answer, err := selection.Drift(c.query.Get("group"), c.query.Get("resource"), req)
+	answer.Cursor = c.nextCursor(r, answer.Cursor)
+	return answer, err
+}
+
+func searchObjects(c *call, r state.Reader, at scope) (any, error) {
+	req, err := c.pageRequest(r, defaultSearchPage)
+	if err != nil {
+		return nil, err
+	}
+	results, total, next, err := c.fleet(r, at).Search(c.query.Get("q"), c.fleetAccess(r, at), req)
+	return spec.SearchResults{Count: len(results), Items: results, Total: total, Cursor: c.nextCursor(r, next)}, err
+}
+
+func listHostCounts(c *call, r state.Reader, at scope) (any, error) {
+	text := c.query.Get("since")
+	since, err := model.ParseTime("since", text)
+	if age, ageErr := time.ParseDuration(text); ageErr == nil && age >= 0 {
+		since = r.Now().Add(-age)
+	} else if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil && strings.HasSuffix(text, "d") {
+		since = r.Now().AddDate(0, 0, -int(days))
+	} else if err != nil {
+		return nil, model.Errorf(model.Invalid, "since: give an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
+	}
+	return unpagedList(c.fleet(r, at).History(since, c.fleetAccess(r, at))), nil
+}

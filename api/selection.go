@@ -1,0 +1,72 @@
+package api
+
+import (
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/fleet"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// selectHosts returns the hosts that a selector matches among those that the caller may read, by name. An empty selector matches all. In a
+// transaction, it reads the state before it and causes no conflicts.
+func (c *call) selectHosts(r state.Reader, at scope, text string) (*fleet.Selection, error) {
+	selection, err := c.fleet(r, at).Select(text, c.fleetAccess(r, at))
+	if err == nil {
+		selection.SortByName()
+	}
+	return selection, err
+}
+
+func (c *call) fleet(r state.Reader, at scope) *fleet.Fleet { return c.srv.cfg.Fleet.Get(r, at.org.ID) }
+
+// fleetAccess returns what the caller may see of hosts. A query that looks into documents with secrets counts as reading secrets.
+func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
+	masked := c.maskSecrets || c.flag("obfuscate", false)
+	return fleet.Access{
+		Read: func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(auth.Read) },
+		Secrets: func(envID, hostID string) bool {
+			may := !masked && at.grants.role(envID, hostID).May(auth.ReadSecret)
+			c.showsSecret = c.showsSecret || may && c.isRead()
+			return may
+		},
+		Settings: c.sees(state.Committed(r), at),
+		Complete: at.grants.mayEverywhere(auth.Read),
+	}
+}
+
+// mayEverywhere reports whether an action is allowed at the organization and at everything in it.
+func (g grants) mayEverywhere(action auth.Action) bool {
+	for _, groups := range g.groups {
+		if !auth.Resolve(g.groups[g.orgID], groups).May(action) {
+			return false
+		}
+	}
+	return g.role("", "").May(action)
+}
+
+// checkingSelectors adds the checks of saved selectors to a write.
+func checkingSelectors(write writeFunc) writeFunc {
+	isRule := func(row *model.SelectorRow) bool { return row != nil && len(row.Document.Labels) > 0 }
+	return func(c *call, tx *state.Tx, at scope) (any, error) {
+		answer, err := write(c, tx, at)
+		if err != nil {
+			return nil, err
+		}
+		for _, change := range state.Changed[model.SelectorRow](tx) {
+			if (isRule(change.Old) || isRule(change.New)) && !at.grants.mayEverywhere(auth.ReadSecret) {
+				return nil, model.Errorf(model.Forbidden, "a rule reads and labels all hosts, which needs the group users or admin everywhere: ask an administrator of the organization")
+			}
+		}
+		return answer, c.fleet(tx, at).CheckSelectors(tx, c.fleetAccess(tx, at))
+	}
+}
+
+// ruleLabels returns the labels that rules add to a host.
+func (c *call) ruleLabels(r state.Reader, at scope, hostID string) model.Labels {
+	if fleet.HasRules(state.Committed(r), at.org.ID) {
+		if h := c.fleet(r, at).Host(hostID); h != nil {
+			return h.RuleLabels
+		}
+	}
+	return nil
+}

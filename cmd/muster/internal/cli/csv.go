@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"encoding/csv"
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// printCSV prints objects as CSV with a heading.
+func (p printer) printCSV(items []json.RawMessage, cols []model.Column) error {
+	rows := make([][]string, 1, len(items)+1)
+	for _, col := range cols {
+		rows[0] = append(rows[0], col.Title)
+	}
+	for _, item := range items {
+		doc, cells := parse(item), make([]string, len(cols))
+		for i, col := range cols {
+			cells[i] = field(doc, col.Field)
+		}
+		rows = append(rows, cells)
+	}
+	return p.writeCSV(rows)
+}
+
+func (p printer) writeCSV(rows [][]string) error {
+	for _, row := range rows {
+		for i := range row {
+			row[i] = csvCell(row[i])
+		}
+	}
+	return csv.NewWriter(p.w).WriteAll(rows)
+}
+
+// csvCell makes a text of another user harmless: it removes control characters except newlines, and puts an apostrophe before what a
+// spreadsheet would run as a formula.
+func csvCell(text string) string {
+	lines := strings.Split(text, "\n")
+	for i := range lines {
+		lines[i] = oneLine(lines[i])
+	}
+	text = strings.Join(lines, "\n")
+	start := strings.TrimSpace(text)
+	if _, err := strconv.ParseFloat(start, 64); err != nil && len(start) > 1 && strings.Contains("=+-@", start[:1]) {
+		return "'" + text
+	}
+	return text
+}

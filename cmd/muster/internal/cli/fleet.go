@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// fleetHostCommands returns the subcommands of host that ask about many hosts.
+func fleetHostCommands() []command {
+	return []command{
+		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts,
+			long: "List the hosts that a selector matches in the whole organization, the most urgent first: see muster help selectors.\n" +
+				"Without a selector, list those of the current environment with their full documents, or all if there is none.",
+			example: "  muster host list 'app:web env:prod -state:ready'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10",
+			flags: func(f *pflag.FlagSet) {
+				queryFlag(f)
+				f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
+				f.Int("limit", 0, "list only the first so many")
+			}},
+		{use: "count " + selectorArgument, short: "Count hosts by state, or by any other key", run: countHosts,
+			example: "  muster host count\n  muster host count app:web --by package.openssl",
+			flags: func(f *pflag.FlagSet) {
+				queryFlag(f)
+				f.String("by", "state", "a key of selectors, like env, app, os, reason or label.tier")
+			}},
+		{use: "trend", short: "List the numbers of hosts by state, for each quarter of an hour of the last week", route: "fleet.history", list: true,
+			example: "  muster host trend --since 24h -o csv", columns: append(columns("TIME", "time"), statusColumns()...),
+			flags: func(f *pflag.FlagSet) { f.String("since", "", "an age like 24h or 7d, or a time") }},
+	}
+}
+
+func statusColumns() (cols []model.Column) {
+	for _, status := range model.HostStatuses() {
+		cols = append(cols, model.Column{Title: strings.ToUpper(string(status)), Field: "states." + string(status)})
+	}
+	return cols
+}
+
+// fleetCommands returns the top-level commands that ask about a whole organization.
+func fleetCommands() []command {
+	return []command{
+		{use: "drift " + selectorArgument, short: "Which hosts have drifted, and how", run: listFleetDrift, in: []string{"org", "env"},
+			long: "List the drift of all hosts, or of those that a selector matches. Equal differences are shown once, with their hosts.\n" +
+				"-o csv and -o wide have a row for each host and resource. muster compliance show prints the diff of a file.",
+			example: "  muster drift\n  muster drift env:prod --by host\n  muster drift -o csv",
+			flags: func(f *pflag.FlagSet) {
+				queryFlag(f)
+				f.String("by", "", "group by resource (the default), host, environment or none")
+				f.String("resource", "", "only the resource with this name or id")
+			}},
+		{use: "search WORD...", short: "Find hosts, applications, settings, files and other objects by name", run: searchObjects, in: []string{"org"},
+			example: "  muster search nginx\n  muster search 10.57.189",
+			flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") }},
+	}
+}
+
+// documentsOf returns values as JSON, for printList.
+func documentsOf[T any](values []T) []json.RawMessage {
+	docs := make([]json.RawMessage, len(values))
+	for i, v := range values {
+		docs[i] = model.ToJSON(v)
+	}
+	return docs
+}
+
+func listHosts(s *session) error {
+	query, given := s.givenSelector(), s.cmd.Flags().Changed
+	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
+		if !given("sort") && !given("limit") {
+			return command{route: "hosts.list", list: true, columns: typeOfParam("host").Command.Columns}.call(s)
+		}
+		query = model.Term("env", env)
+	}
+	list, err := s.selectedHosts(query)
+	if err != nil {
+		return err
+	}
+	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS", "address", "APPLICATIONS", "applications")
+	if s.form != formTable {
+		cols = append(cols, columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
+	}
+	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
+		return err
+	}
+	if s.tabular() {
+		s.note("%d of %d hosts match", list.Total, list.All)
+	}
+	return nil
+}
+
+func countHosts(s *session) error {
+	op, err := s.fleetOperation("fleet.hosts.list", s.givenSelector())
+	if err != nil {
+		return err
+	}
+	op.Query.Set("group", s.text("by"))
+	op.Query.Set("limit", "1")
+	var list spec.HostList
+	if err := s.cl.Call(s.ctx, op, &list); err != nil {
+		return err
+	}
+	s.noteWarnings(list.Warnings)
+	cols := columns(strings.ToUpper(s.text("by")), "value", "HOSTS", "count")
+	if s.form != formTable {
+		cols = append(cols, statusColumns()...)
+	}
+	return s.printList(documentsOf(list.Groups), append(cols, columns("SUCH AS", "hosts")...))
+}
+
+func searchObjects(s *session) error {
+	op, err := s.fleetOperation("fleet.search", strings.Join(s.args, " "))
+	if err != nil {
+		return err
+	}
+	var found spec.SearchResults
+	if err := s.cl.Call(s.ctx, op, &found); err != nil {
+		return err
+	}
+	if err := s.printList(documentsOf(found.Items), columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
+		return err
+	}
+	if found.Total > found.Count {
+		s.note("%d of %d results: give more words, or --limit", found.Count, found.Total)
+	}
+	return nil
+}
+
+func listFleetDrift(s *session) error {
+	op, err := s.fleetOperation("fleet.compliance.list", s.givenSelector())
+	if err != nil {
+		return err
+	}
+	by := s.text("by")
+	if s.form == formCSV || s.form == formWide {
+		by = cmp.Or(by, "none")
+	}
+	list, err := s.readDrift(op, by)
+	if err != nil {
+		return err
+	}
+	s.noteWarnings(list.Warnings)
+	switch {
+	case by == "none":
+		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE", "name", "SINCE", "since", "DIFFERENCE", "message")
+		err = s.printList(documentsOf(list.Items), cols)
+	case s.form != formTable:
+		err = s.printList(documentsOf(list.Items), columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
+	default:
+		var single model.DriftList
+		if single, err = s.readDrift(op, "none"); err == nil {
+			_, err = io.WriteString(s.w, driftText(list.Items, single.Items))
+		}
+	}
+	if err == nil && s.tabular() {
+		s.note("%d of %d hosts have drifted", list.Hosts, list.All)
+	}
+	return err
+}
+
+// readDrift reads all pages of the drift in a grouping.
+func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
+	op.Query = maps.Clone(op.Query)
+	op.Query.Set("group", by)
+	op.Query.Set("limit", fleetPage)
+	var groups []model.DriftGroup
+	for {
+		var page model.DriftList
+		if err := s.cl.Call(s.ctx, op, &page); err != nil {
+			return page, err
+		}
+		if groups = append(groups, page.Items...); page.Cursor == "" {
+			page.Items = groups
+			return page, nil
+		}
+		op.Query.Set("cursor", page.Cursor)
+	}
+}
+
+// driftText returns each group with its differences and all their hosts. It takes them from the single errors, since a group lists only
+// the first.
+func driftText(groups, single []model.DriftGroup) string {
+	hosts := map[string]map[string][]string{} // by id of the group, and by message
+	for _, g := range groups {
+		hosts[g.ID] = map[string][]string{}
+	}
+	for _, e := range single {
+		host := e.Environment + "/" + e.Host
+		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
+			if byMessage := hosts[id]; byMessage != nil {
+				byMessage[e.Message] = append(byMessage[e.Message], host)
+			}
+		}
+	}
+	var b strings.Builder
+	for _, g := range groups {
+		if g.Application != "" {
+			g.Message += " (" + g.ID + ")"
+		}
+		fmt.Fprintln(&b, oneLine(g.Message))
+		for _, message := range slices.Sorted(maps.Keys(hosts[g.ID])) {
+			fmt.Fprintln(&b, "  "+oneLine(message))
+			if g.Host == "" {
+				b.WriteString(indentedWords(hosts[g.ID][message]))
+			}
+		}
+	}
+	return b.String()
+}
+
+// indentedWords fills indented lines with words, and never splits one.
+func indentedWords(words []string) string {
+	const indent = "   "
+	var b strings.Builder
+	line := indent
+	for _, word := range words {
+		if line != indent && len(line)+len(word) >= tableWidth {
+			b.WriteString(line + "\n")
+			line = indent
+		}
+		line += " " + oneLine(word)
+	}
+	return b.String() + line + "\n"
+}

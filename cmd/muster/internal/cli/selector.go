@@ -1,0 +1,197 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// selectorArgument is the argument of commands that take a selector without -q.
+const selectorArgument = "[QUERY...]"
+
+// fleetPage is how many items one request asks for.
+const fleetPage = "10000"
+
+func queryFlag(f *pflag.FlagSet) {
+	f.StringP("query", "q", "", "selector of hosts, like 'app:web env:prod': see muster help selectors")
+}
+
+// selectorFlags adds the flags of a command that acts on the hosts of a selector.
+func selectorFlags(f *pflag.FlagSet) {
+	queryFlag(f)
+	f.BoolP("yes", "y", false, "do not ask, even if the selector has bare words")
+}
+
+// selector returns a selector that is narrowed to the environment of -E. The default environment does not count, so that a
+// selector means the same everywhere.
+func (s *session) selector(text string) string {
+	if env := s.text("environment"); env != "" {
+		return bothSelectors(text, model.Term("env", env))
+	}
+	return text
+}
+
+// bothSelectors returns the selector of the hosts that match two selectors. If one is invalid it returns that one, for its error.
+func bothSelectors(a, b string) string {
+	parts := []string{a, b}
+	for i, text := range parts {
+		tree, err := selector.Parse(text)
+		if err != nil {
+			return text
+		}
+		if _, isOr := tree.(selector.Or); isOr {
+			parts[i] = "(" + text + ")"
+		}
+	}
+	return strings.TrimSpace(strings.Join(parts, " "))
+}
+
+// givenSelector returns the selector in the arguments, -q and -E.
+func (s *session) givenSelector() string {
+	return s.selector(bothSelectors(strings.Join(s.args, " "), s.text("query")))
+}
+
+// fleetOperation returns the operation of a route of the organization for a selector.
+func (s *session) fleetOperation(route, query string) (client.Op, error) {
+	op := client.Op{Name: route}
+	if err := s.fill(&op, nil); err != nil {
+		return op, err
+	}
+	op.Query.Set("q", query)
+	return op, nil
+}
+
+// selectedHosts returns all hosts that a selector matches, and prints the server's warnings.
+func (s *session) selectedHosts(query string) (spec.HostList, error) {
+	op, err := s.fleetOperation("fleet.hosts.list", query)
+	if err != nil {
+		return spec.HostList{}, err
+	}
+	limited := op.Query.Has("limit")
+	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
+	hosts := []model.HostSummary{}
+	for {
+		var page spec.HostList
+		if err := s.cl.Call(s.ctx, op, &page); err != nil {
+			return page, err
+		}
+		if hosts = append(hosts, page.Items...); page.Cursor == "" || limited {
+			s.noteWarnings(page.Warnings)
+			page.Items, page.Count = hosts, len(hosts)
+			return page, nil
+		}
+		op.Query.Set("cursor", page.Cursor)
+	}
+}
+
+func (s *session) noteWarnings(warnings []string) {
+	for _, warning := range warnings {
+		s.note("warning: %s", oneLine(warning))
+	}
+}
+
+// confirmedSelector returns the selector of -q for an action. If it has bare words, the hosts are shown and the user is asked; the
+// result then selects exactly those.
+func (s *session) confirmedSelector(action string) (string, error) {
+	if strings.TrimSpace(s.text("query")) == "" {
+		return "", usagef("-q is empty: give a selector, or '*' for all hosts")
+	}
+	query := s.selector(s.text("query"))
+	list, err := s.selectedHosts(query)
+	switch {
+	case err != nil:
+		return "", err
+	case list.Total == 0:
+		return "", model.Errorf(model.NotFound, "no host matches %s", query)
+	case !list.BareWords || s.on("yes") || s.on("dry-run"):
+		return query, nil
+	}
+	ids := make([]string, len(list.Items))
+	for i, h := range list.Items {
+		ids[i] = h.UUID
+		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
+	}
+	question := fmt.Sprintf("%s: a bare word matches any part of a name, address or id. These are %d of %d hosts.", action, list.Total, list.All)
+	return model.Term("id", ids...), s.confirm("yes", question)
+}
+
+// ProtectSelectors returns a command line in which negated terms, such as -state:ready, are not mistaken for flags.
+func ProtectSelectors(root *cobra.Command, args []string) []string {
+	out := append([]string{}, args...)
+	cmd, _, err := root.Find(args)
+	if err != nil || !strings.Contains(cmd.Use, selectorArgument) {
+		return out
+	}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.LocalFlags())
+	flags.AddFlagSet(cmd.InheritedFlags())
+	for i := 0; i < len(out); i++ {
+		var flag *pflag.Flag
+		switch arg := out[i]; {
+		case len(arg) < 2 || arg[0] != '-':
+		case arg[1] == '-':
+			flag = flags.Lookup(arg[2:])
+		case len(arg) == 2:
+			flag = flags.ShorthandLookup(arg[1:])
+		case flags.ShorthandLookup(arg[1:2]) == nil || arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
+			out[i] = " " + arg
+		}
+		if flag != nil && flag.NoOptDefVal == "" {
+			i++ // its value
+		}
+	}
+	return out
+}
+
+// completeSelector completes the last term of a selector.
+func completeSelector(env func(string) string) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		texts, directive := completeFrom(cmd, args, env, typed, func(s *session) []string {
+			op, err := s.fleetOperation("fleet.suggest", typed)
+			if err != nil {
+				return nil
+			}
+			terms := s.names(op, "value")
+			for i := range terms {
+				terms[i] = typed[:strings.LastIndexByte(typed, ' ')+1] + terms[i]
+			}
+			return terms
+		})
+		return texts, directive | cobra.ShellCompDirectiveNoSpace
+	}
+}
+
+func selectorTopic() *cobra.Command {
+	return &cobra.Command{Use: "selectors", Short: "How to select hosts", Long: `A selector is a list of terms. A host must match all of them:
+
+  web*                     a pattern of the name; * alone is all hosts
+  web                      a bare word: part of the name, address or id. Actions then ask, or need --yes
+  state:drifted            failed, drifted, updating, offline, not-applied, in-sync, not-provisioned;
+                           also ready, error, defined, provisioning
+  env:prod app:web         likewise name, id, os, platform, distribution, hostgroup, reason
+  address:10.1.0.0/16      an address, a pattern or a network
+  agent:offline            online, offline, none; agent.version<1.4
+  drift:site.conf          a resource that has drifted; drift:* is any
+  label.tier:web           label:tier is any value
+  setting.port:8443        the effective value for an application of the host; never a secret
+  fact.os:debian           fact.cpus>=8
+  package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does
+  document.facter.a.b:x    a value in the answer to an inventory command; document:facter is any answer
+  group:shop               a saved selector: see muster selector
+
+-TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
+quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/fleet.md has the details.
+
+A selector covers the whole organization. -E narrows it; MUSTER_ENVIRONMENT does not.`,
+		Example: `  muster host list 'app:web env:prod -state:ready'
+  muster host list 'package.openssl<3.0.15'
+  muster host list '(app:web or label.tier:web) {setting.workers > fact.cpus * 2}'`}
+}

@@ -1,0 +1,134 @@
+package fleet
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Limits of counts.
+const (
+	maxFacetValues = 200
+	maxGroups      = 10000
+	hostsInGroup   = 5 // that are named
+)
+
+func facetKeys() []string {
+	return []string{keyState, keyEnvironment, keyApplication, keyOS, keyPlatform, keyAgent}
+}
+
+// distinctOf returns the sorted values of a host, each once. It reuses buffer.
+func (q *query) distinctOf(values valuesFunc, h *Host, buffer []string) []string {
+	if q.work < 0 {
+		return nil
+	}
+	buffer = values(h, buffer[:0])
+	if len(buffer) < 2 {
+		q.spend(0)
+		return buffer
+	}
+	q.spend(len(buffer) * workPerValue)
+	slices.Sort(buffer)
+	return slices.Compact(buffer)
+}
+
+// count returns how many hosts have each of the first maxGroups values.
+func (q *query) count(values valuesFunc, lists ...[]*Host) map[string]int {
+	counts := map[string]int{}
+	var buffer []string
+	for _, hosts := range lists {
+		for _, h := range hosts {
+			buffer = q.distinctOf(values, h, buffer)
+			for _, value := range buffer {
+				if len(counts) < maxGroups || counts[value] > 0 {
+					counts[value]++
+				}
+			}
+		}
+	}
+	return counts
+}
+
+// Facets counts the hosts by state, environment, application, system, platform and agent. Except for applications, the terms of
+// a facet's own key are left out, so that it shows what other values would select.
+func (s *Selection) Facets() map[string][]model.Facet {
+	all := map[string][]model.Facet{}
+	for _, key := range facetKeys() {
+		f, _ := s.query.field(key) // the keys are known
+		facets := []model.Facet{}
+		for value, count := range s.query.count(f.values, s.Hosts, s.nearMisses[key]) {
+			facets = append(facets, model.Facet{Value: value, Count: count, Query: model.Term(key, value)})
+		}
+		slices.SortFunc(facets, func(a, b model.Facet) int { return compareFacets(key, a, b) })
+		all[key] = facets[:min(len(facets), maxFacetValues)]
+	}
+	return all
+}
+
+// compareFacets orders states by urgency, and other values by their number of hosts.
+func compareFacets(key string, a, b model.Facet) int {
+	if key == keyState {
+		return urgency(model.HostStatus(a.Value)) - urgency(model.HostStatus(b.Value))
+	}
+	return cmp.Or(b.Count-a.Count, strings.Compare(a.Value, b.Value))
+}
+
+func urgency(status model.HostStatus) int { return slices.Index(model.HostStatuses(), status) }
+
+// GroupBy counts the hosts by the values of a key. Hosts without a value are in the group "". Error: Invalid.
+func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
+	f, err := s.query.field(key)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "group: %v", err)
+	}
+	groups := map[model.Facet]*model.HostCount{}
+	count := func(value, query string, h *Host) {
+		id := model.Facet{Value: value, Query: query}
+		g := groups[id]
+		if g == nil {
+			g = &model.HostCount{Facet: model.Facet{Value: shorten(value), Query: cmp.Or(query, model.Term(f.key, shorten(value)))}, States: model.StatusCounts{}}
+			groups[id] = g
+		}
+		addToCount(g, &h.Summary)
+	}
+	var values []string
+	without := "-" + f.key + ":*"
+	for _, h := range s.Hosts {
+		if values = s.query.distinctOf(f.values, h, values); len(values) == 0 {
+			count("", without, h)
+		}
+		for _, value := range values {
+			if count(value, "", h); len(groups) > maxGroups {
+				return nil, model.Errorf(model.Invalid, "group: %s has more than %d values: select fewer hosts", f.key, maxGroups)
+			}
+		}
+	}
+	sorted := slices.SortedFunc(maps.Values(groups), func(a, b *model.HostCount) int {
+		return cmp.Or(compareFacets(f.key, a.Facet, b.Facet), strings.Compare(a.Query, b.Query))
+	})
+	return sorted, s.query.checkWork()
+}
+
+func addToCount(g *model.HostCount, h *model.HostSummary) {
+	g.Count++
+	g.States[h.Status]++
+	g.Environments = insertSorted(g.Environments, h.Environment)
+	if len(g.Hosts) < hostsInGroup || h.Name < g.Hosts[hostsInGroup-1] {
+		g.Hosts = insertSorted(g.Hosts, h.Name)
+		g.Hosts = g.Hosts[:min(len(g.Hosts), hostsInGroup)]
+	}
+	if h.Since != "" && (g.Since == "" || h.Since < g.Since) {
+		g.Since = h.Since
+	}
+}
+
+// insertSorted adds a text to a sorted set.
+func insertSorted(set []string, text string) []string {
+	if i, found := slices.BinarySearch(set, text); !found {
+		return slices.Insert(set, i, text)
+	}
+	return set
+}

@@ -1,0 +1,215 @@
+package fleet
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/expr-lang/expr/ast"
+	"github.com/expr-lang/expr/parser"
+
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// maxRegexp is the size of the largest regular expression, in instructions.
+const maxRegexp = 1000
+
+// expression is a condition in the language of expr-lang. Its tree is compiled to the predicates of terms, so keys, versions, missing
+// values and the limit of work mean the same in both. There are no loops.
+type expression struct {
+	*query
+	source []rune
+}
+
+func (q *query) expression(text string) (predicate, error) {
+	tree, err := parser.Parse(text)
+	if err != nil {
+		reason, _, _ := strings.Cut(err.Error(), "\n")
+		return nil, fmt.Errorf("in {%.80s}: %s", text, reason)
+	}
+	return expression{q, []rune(text)}.condition(tree.Node)
+}
+
+func (e expression) condition(node ast.Node) (predicate, error) {
+	switch n := node.(type) {
+	case *ast.UnaryNode:
+		if n.Operator == "not" || n.Operator == "!" {
+			part, err := e.condition(n.Node)
+			return not(part), err
+		}
+	case *ast.BinaryNode:
+		switch n.Operator {
+		case "and", "&&":
+			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
+			return allOf(parts...), err
+		case "or", "||":
+			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
+			return anyOf(parts...), err
+		case "==", "in":
+			return e.comparison(n.Left, selector.Equal, n.Right)
+		case "!=":
+			equal, err := e.comparison(n.Left, selector.Equal, n.Right)
+			return not(equal), err
+		case "<", "<=", ">", ">=":
+			return e.comparison(n.Left, selector.Operator(n.Operator), n.Right)
+		case "matches", "contains", "startsWith", "endsWith":
+			return e.search(n)
+		}
+	}
+	return nil, fmt.Errorf("%.80q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith", node.String())
+}
+
+func (e expression) comparison(left ast.Node, operator selector.Operator, right ast.Node) (predicate, error) {
+	if keyOf(left) == "" && keyOf(right) != "" {
+		left, right = right, left
+		operator = selector.Operator(strings.NewReplacer("<", ">", ">", "<").Replace(string(operator)))
+	}
+	if key := keyOf(left); key != "" {
+		if _, isNil := right.(*ast.NilNode); isNil {
+			present, err := e.compareKey(key, operator, selector.Value{Text: "*", Pattern: true})
+			return not(present), err
+		}
+		if values := e.literals(right); values != nil {
+			return e.term(selector.Term{Key: key, Operator: operator, Values: values})
+		}
+	}
+	sides, err := compileEach(e.query, []ast.Node{left, right}, e.operand)
+	if err != nil {
+		return nil, err
+	}
+	return e.anyValue(sides[0], func(h *Host, value string) bool {
+		return slices.ContainsFunc(sides[1].values(h, nil), func(other string) bool {
+			return e.spend(len(value)+len(other)) && sides[0].holds(h, value, operator, other)
+		})
+	}), nil
+}
+
+// search compiles the operators that look for a text or a regular expression.
+func (e expression) search(n *ast.BinaryNode) (predicate, error) {
+	text, ok := n.Right.(*ast.StringNode)
+	if !ok {
+		return nil, fmt.Errorf("%s needs a text in quotes on its right", n.Operator)
+	}
+	quoted := regexp.QuoteMeta(text.Value)
+	pattern := map[string]string{"matches": text.Value, "contains": quoted, "startsWith": "^" + quoted, "endsWith": quoted + "$"}[n.Operator]
+	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if err != nil {
+		return nil, err
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err != nil || len(program.Inst) > maxRegexp {
+		return nil, fmt.Errorf("the regular expression %.80q is too large: use fewer repetitions", text.Value)
+	}
+	re, err := regexp.Compile(pattern)
+	if err != nil {
+		return nil, err
+	}
+	f, err := e.operand(n.Left)
+	return e.anyValue(f, func(_ *Host, value string) bool {
+		return e.spend(len(value)*len(program.Inst)) && re.MatchString(value)
+	}), err
+}
+
+// operand compiles a key, literals, len(KEY) or arithmetic.
+func (e expression) operand(node ast.Node) (*field, error) {
+	if key := keyOf(node); key != "" {
+		return e.field(key)
+	}
+	if values := e.literals(node); values != nil {
+		return &field{values: func(_ *Host, list []string) []string {
+			for _, v := range values {
+				list = append(list, v.Text)
+			}
+			return list
+		}}, nil
+	}
+	switch n := node.(type) {
+	case *ast.BuiltinNode:
+		if n.Name == "len" && len(n.Arguments) == 1 {
+			f, err := e.operand(n.Arguments[0])
+			return &field{values: single(func(h *Host) string { return strconv.Itoa(len(e.distinctOf(f.values, h, nil))) })}, err
+		}
+	case *ast.BinaryNode:
+		if calculate := arithmetic()[n.Operator]; calculate != nil {
+			sides, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.operand)
+			return &field{values: single(func(h *Host) string {
+				result := calculate(e.numberOf(sides[0], h), e.numberOf(sides[1], h))
+				if math.IsNaN(result) || math.IsInf(result, 0) {
+					return ""
+				}
+				return strconv.FormatFloat(result, 'f', -1, 64)
+			})}, err
+		}
+	}
+	return nil, fmt.Errorf("%.80q is not supported: use keys, texts, numbers, lists, len(KEY) and + - * / %% **", node.String())
+}
+
+func arithmetic() map[string]func(a, b float64) float64 {
+	return map[string]func(a, b float64) float64{
+		"+":  func(a, b float64) float64 { return a + b },
+		"-":  func(a, b float64) float64 { return a - b },
+		"*":  func(a, b float64) float64 { return a * b },
+		"/":  func(a, b float64) float64 { return a / b },
+		"%":  math.Mod,
+		"**": math.Pow,
+	}
+}
+
+// numberOf returns the value of a field if it is one number, and NaN otherwise.
+func (e expression) numberOf(f *field, h *Host) float64 {
+	if values := e.distinctOf(f.values, h, nil); len(values) == 1 {
+		if n, ok := number(values[0]); ok {
+			return n
+		}
+	}
+	return math.NaN()
+}
+
+// literals returns the values of a literal or a list of literals, and nil for other nodes.
+func (e expression) literals(node ast.Node) (values []selector.Value) {
+	switch n := node.(type) {
+	case *ast.StringNode:
+		return []selector.Value{{Text: n.Value}}
+	case *ast.IntegerNode, *ast.BoolNode:
+		return []selector.Value{{Text: n.String()}}
+	case *ast.FloatNode: // as written, since the version 3.10 is not 3.1
+		return []selector.Value{{Text: string(e.source[n.Location().From:n.Location().To])}}
+	case *ast.UnaryNode:
+		if inner := e.literals(n.Node); n.Operator == "-" && len(inner) == 1 {
+			return []selector.Value{{Text: "-" + inner[0].Text}}
+		}
+	case *ast.ArrayNode:
+		for _, element := range n.Nodes {
+			more := e.literals(element)
+			if more == nil {
+				return nil
+			}
+			values = append(values, more...)
+		}
+	}
+	return values
+}
+
+// keyOf returns the key that a node names, as in fact.os or package["libc-bin"], or "".
+func keyOf(node ast.Node) string {
+	switch n := node.(type) {
+	case *ast.IdentifierNode:
+		return n.Value
+	case *ast.MemberNode:
+		owner := keyOf(n.Node)
+		if owner == "" {
+			return ""
+		}
+		switch property := n.Property.(type) {
+		case *ast.StringNode:
+			return owner + "." + property.Value
+		case *ast.IntegerNode:
+			return owner + "." + property.String()
+		}
+	}
+	return ""
+}

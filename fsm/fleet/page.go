@@ -1,0 +1,139 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// PageRequest asks for a part of a sorted list.
+type PageRequest struct {
+	Sort   string // a key; with a minus before it, the order is descending
+	After  string // the position that the previous page returned
+	Offset int    // items to skip after that
+	Limit  int
+}
+
+// placed is an item with its position in a list: by value, then by name, which is unique.
+type placed[T any] struct {
+	value, name string
+	item        T
+}
+
+// page sorts items and returns the requested ones. If more follow, next is the position of the last. A position holds values rather than
+// a number, so items that come and go do not shift the others between pages.
+func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
+	sign := 1
+	if strings.HasPrefix(req.Sort, "-") {
+		sign = -1
+	}
+	compare := func(a, b placed[T]) int {
+		if order := strings.Compare(a.value, b.value); order != 0 {
+			return sign * order
+		}
+		return strings.Compare(a.name, b.name)
+	}
+	if value, name, ok := strings.Cut(req.After, "\x00"); ok {
+		all = slices.DeleteFunc(all, func(p placed[T]) bool { return compare(p, placed[T]{value: value, name: name}) <= 0 })
+	}
+	slices.SortFunc(all, compare)
+	if all = all[min(req.Offset, len(all)):]; len(all) > req.Limit {
+		all = all[:req.Limit]
+		next = all[req.Limit-1].value + "\x00" + all[req.Limit-1].name
+	}
+	items = make([]T, len(all))
+	for i := range all {
+		items[i] = all[i].item
+	}
+	return items, next
+}
+
+// Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and environment.
+// Error: Invalid.
+func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
+	value, err := s.sortValue(cmp.Or(strings.TrimPrefix(req.Sort, "-"), keyState))
+	if err != nil {
+		return nil, "", model.Errorf(model.Invalid, "sort: %v", err)
+	}
+	all := make([]placed[*Host], len(s.Hosts))
+	for i, h := range s.Hosts {
+		all[i] = placed[*Host]{value(h), h.Summary.Name + "\x00" + h.Summary.Environment, h}
+	}
+	hosts, next = page(all, req)
+	return hosts, next, s.query.checkWork()
+}
+
+// SortByName sorts the hosts by name and environment.
+func (s *Selection) SortByName() {
+	slices.SortFunc(s.Hosts, func(a, b *Host) int {
+		if a.Summary.Name == b.Summary.Name {
+			return strings.Compare(a.Summary.Environment, b.Summary.Environment)
+		}
+		return strings.Compare(a.Summary.Name, b.Summary.Name)
+	})
+}
+
+// sortValue returns the function that gives the text by which a host is sorted.
+func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
+	switch canonicalKey(key) {
+	case keyName:
+		return func(h *Host) string { return h.Summary.Name }, nil
+	case keyState:
+		rank := memoize(func(status model.HostStatus) string { return sortableNumber(float64(urgency(status))) })
+		return func(h *Host) string { return rank(h.Summary.Status) }, nil
+	case keyDrift:
+		count := memoize(sortableNumber)
+		return func(h *Host) string { return count(float64(h.Summary.Drift)) }, nil
+	case keyAddress:
+		return func(h *Host) string { return sortableText(h.Summary.Address) }, nil
+	case "since":
+		return func(h *Host) string { return h.Summary.Since }, nil
+	case "lastchange", "last-change":
+		return func(h *Host) string {
+			if h.Summary.LastChange == nil {
+				return ""
+			}
+			return h.Summary.LastChange.Time
+		}, nil
+	}
+	f, err := s.query.field(key)
+	var values []string
+	return func(h *Host) string {
+		if values = s.query.distinctOf(f.values, h, values); len(values) == 0 {
+			return ""
+		}
+		if n, ok := number(values[0]); ok && !f.versions {
+			return sortableNumber(n)
+		}
+		return sortableText(shorten(values[0]))
+	}, err
+}
+
+// sortableNumber returns a text that sorts like the number.
+func sortableNumber(n float64) string {
+	if n < 0 {
+		return fmt.Sprintf("%017x", ^math.Float64bits(n))
+	}
+	return fmt.Sprintf("%017x", math.Float64bits(n)|1<<63)
+}
+
+// sortableText puts the length before each run of digits, so that 10.0.0.9 sorts before 10.0.0.10. The result has no NUL bytes.
+func sortableText(text string) string {
+	out, length := make([]byte, 0, 64), -1 // length is the index of that of the current run
+	for _, c := range []byte(strings.ToLower(text)) {
+		switch {
+		case c < '0' || c > '9':
+			length = -1
+		case length < 0:
+			length, out = len(out), append(out, '1')
+		case out[length] < math.MaxUint8:
+			out[length]++
+		}
+		out = append(out, max(c, 1))
+	}
+	return string(out)
+}

@@ -1,0 +1,83 @@
+package model
+
+// Facet is the number of hosts with one value of a key.
+type Facet struct {
+	Value string `json:"value"`
+	Count int    `json:"count"`
+	Query string `json:"q"` // the term that selects them
+}
+
+// HostCount describes the hosts with one value of a key.
+type HostCount struct {
+	Facet
+	States       StatusCounts `json:"states"`
+	Environments []string     `json:"environments"`
+	Hosts        []string     `json:"hosts"`           // the first names
+	Since        string       `json:"since,omitempty"` // the earliest of the hosts
+}
+
+// HostCounts are the numbers of hosts at one time.
+type HostCounts struct {
+	Time   string       `json:"time"`
+	States StatusCounts `json:"states"`
+}
+
+// DriftList is a page of the compliance errors of many hosts, in groups.
+type DriftList struct {
+	Count     int                `json:"count"`
+	Items     []DriftGroup       `json:"items"`
+	Cursor    string             `json:"cursor,omitempty"`
+	Total     int                `json:"total"` // groups on all pages
+	Hosts     int                `json:"hosts"` // that have errors
+	Errors    int                `json:"errors"`
+	All       int                `json:"all"`                 // hosts that the selector matches
+	LastDrift string             `json:"lastDrift,omitempty"` // without errors: when there last was one
+	Facets    map[string][]Facet `json:"facets"`
+	Warnings  []string           `json:"warnings,omitempty"`
+}
+
+// DriftGroup is the compliance errors of one resource, host or environment, or a single one.
+type DriftGroup struct {
+	ID           string             `json:"id"`
+	Name         string             `json:"name"`
+	Application  string             `json:"application,omitempty"`
+	Type         string             `json:"type,omitempty"`
+	Environment  string             `json:"environment,omitempty"`
+	Host         string             `json:"host,omitempty"`
+	Message      string             `json:"message"`
+	Hosts        int                `json:"hosts"`
+	Errors       int                `json:"errors"`
+	Environments []string           `json:"environments"`
+	Since        string             `json:"since"`
+	Query        string             `json:"q"`           // selects the hosts among those of the list
+	Differences  []*DriftDifference `json:"differences"` // the most frequent ones
+}
+
+// DriftDifference is a compliance error that is identical on some hosts.
+type DriftDifference struct {
+	Resource string     `json:"resource"`
+	Message  string     `json:"message"`
+	Sync     Sync       `json:"sync"`
+	Count    int        `json:"count"`
+	Hosts    []HostName `json:"hosts"` // the first ones
+}
+
+// HostName names a host in its organization.
+type HostName struct {
+	Environment string `json:"environment"`
+	Name        string `json:"name"`
+}
+
+// SearchResult is an object that a search found.
+type SearchResult struct {
+	Type   string `json:"type"`
+	Name   string `json:"name"`
+	Path   string `json:"path"`             // below the root of the API
+	Detail string `json:"detail,omitempty"` // the name of its owner
+}
+
+// Suggestion is a replacement for the last term of a selector.
+type Suggestion struct {
+	Value string `json:"value"`
+	Count int    `json:"count,omitempty"` // of hosts
+}
