@@ -116,7 +116,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 		return nil, paced.timeoutError(bodyError(err, c.srv.cfg.MaxBody))
 	}
 	log := plan.PlainText(string(body))
-	if len(body) >= plan.MaxMasked || len(log) > plan.MaxMasked { // the first line may begin within a secret
+	if len(body) >= plan.MaxMasked { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
 	log = plan.MaskMachineOutput(r, i.HostID, log)

@@ -165,3 +165,7 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 		{"POST", inAcme + "/distributions/?flavor=debian&default=false", `{"name": "bare"}`, 201, `"files":[]`},
 	})
 }
+
+func TestTimelineNamesTheLinesThatInstallTheOldAgent(t *testing.T) {
+	newInstallation(t, "", "%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")
+}

@@ -17,7 +17,14 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("compress answers: %w", err)
 	}
-	return wrap(h), nil
+	compressed := wrap(h)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if wantsWebSocket(r) { // the wrapper would hold back the status 101
+			h.ServeHTTP(w, r)
+			return
+		}
+		compressed.ServeHTTP(w, r)
+	}), nil
 }
 
 // compressible reports whether an answer may be compressed. If an answer held a secret and text that an attacker chose, its compressed

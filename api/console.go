@@ -38,7 +38,7 @@ func consoleEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.instance.console.show": {need: auth.Operate, secrets: noSecrets, ownWait: true, run: showOutput},
 		"host.instance.screen.show":  {need: auth.Operate, secrets: marksSecrets, run: showScreen},
-		"host.instance.vnc.ws.show":  {need: auth.Operate, secrets: marksSecrets, run: relayVNC},
+		"host.instance.vnc.ws.show":  {need: auth.Operate, secrets: marksSecrets, webSocket: true, run: relayVNC},
 	}
 }
 
@@ -108,8 +108,8 @@ func showScreen(c *call, view *state.View, at scope) (any, error) {
 }
 
 // wantsWebSocket reports whether the client asks to switch to the WebSocket protocol.
-func (r *request) wantsWebSocket() bool {
-	return strings.EqualFold(r.req.Header.Get("Upgrade"), "websocket")
+func wantsWebSocket(r *http.Request) bool {
+	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 }
 
 // checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
@@ -147,7 +147,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	defer machine.Close()
-	if !c.wantsWebSocket() { // last, since browsers do not show a page why a WebSocket was refused
+	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
 		c.header.Set("Upgrade", "websocket")
 		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of noVNC")}
 	}

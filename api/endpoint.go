@@ -32,6 +32,7 @@ type endpoint struct {
 	local        bool // uses this node's state, so it works without a leader
 	outlivesHost bool // also answers for a deleted host that has a timeline; the scope has no host then
 	takesCode    bool // accepts a one-time code with the password
+	webSocket    bool // stays open, so it counts as a waiting request
 	ownWait      bool // handles the parameter wait itself
 	answersLater bool // after makes the answer, so none is stored for the idempotency key
 	creates      bool // the path is a list; the audit log names the object added to it

@@ -32,7 +32,7 @@ func newShares(l limits.Limits) shares {
 
 // begin counts the request among those of its caller.
 func (c *call) begin() error {
-	if c.isRead() && (c.wait > 0 || c.wantsStream() || c.wantsWebSocket()) {
+	if c.isRead() && (c.wait > 0 || c.wantsStream() || c.endpoint.webSocket) {
 		return c.take(c.srv.shares.watches, c.caller.party(), "requests with these credentials that wait for changes")
 	}
 	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")

@@ -28,7 +28,7 @@ type names map[string]string
 
 // commonNames returns the names that are the same in every organization.
 func commonNames() names {
-	return names{"group": "admin", "type": "files", "coll": "hosts", "sensor": "cpu", "flavor": "debian", "K": "applications"}
+	return names{"group": "admin", "type": "files", "coll": "hosts", "sensor": "cpu", "flavor": "debian", "link": "links", "status": "done", "K": "applications"}
 }
 
 // testCaller is a caller with its credentials.
@@ -50,7 +50,7 @@ type twoOrganizations struct {
 
 func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	t.Helper()
-	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
+	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",

@@ -139,7 +139,7 @@ func knows(p testCaller, r spec.Route) string {
 		return "users, the cluster and the names of organizations are the site's"
 	case p.org == "acme" && (r.Name == "applications.show" || r.Name == "environments.show" && p.blind == "host"):
 		return "passers-by see applications, and the way to their host"
-	case r.Name == "flavors.show":
+	case r.Name == "flavors.show", r.Name == "flavors.list":
 		return "flavors are everybody's"
 	}
 	return ""
@@ -288,7 +288,7 @@ func (w *twoOrganizations) exists(t *testing.T) {
 		if r.Name == "host.instance.files.show" {
 			path += "?path=/etc/motd"
 		}
-		if a := w.ask(admin, r.Method, path, ""); a.Code != http.StatusOK {
+		if a := w.ask(admin, r.Method, path, ""); a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
 			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations", r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)
 		}
 	}

@@ -320,6 +320,10 @@ func (s *schemas) success(r Route) (int, jsonObject) {
 		return r.Status, object(jsonObject{"items": jsonObject{"type": "array"}}, "items")
 	case s.types[word] != nil:
 		return r.Status, jsonObject{"application/json": jsonObject{"schema": s.ref(word)}}
+	case strings.HasPrefix(words, "a PNG"):
+		return r.Status, jsonObject{"image/png": jsonObject{}}
+	case strings.HasPrefix(words, "101"):
+		return 101, nil
 	case strings.HasPrefix(words, "a page"):
 		return r.Status, jsonObject{"text/html": jsonObject{}}
 	case strings.HasPrefix(words, "a script"):

@@ -43,8 +43,8 @@ func own() []Section {
 			{GET, "/boot/{link}/token", "boot.token.show", 200, "", "", "raw text; needs no credentials, works until the machine's agent enrols"},
 			{POST, "/boot/{link}/report/{status}", "boot.report", 200, "", "the installer's log, as bytes", "raw text; needs no credentials; status is started, done or failed"},
 			{GET, "{H}/instance/console", "host.instance.console.show", 200, "after, wait", "", "ConsoleOutput"},
-			{GET, "{H}/instance/screen", "host.instance.screen.show", 200, "", "", "a PNG picture, as bytes"},
-			{GET, "{H}/instance/vnc/ws", "host.instance.vnc.ws.show", 200, "", "", "101 and a WebSocket that carries VNC, as bytes"},
+			{GET, "{H}/instance/screen", "host.instance.screen.show", 200, "", "", "a PNG picture"},
+			{GET, "{H}/instance/vnc/ws", "host.instance.vnc.ws.show", 200, "", "", "101 and a WebSocket that carries VNC"},
 		}},
 		{Own, "Organizations as files", []Row{
 			{POST, "{O}/_export", "organizations.export", 200, "", "ExportRequest", "an organization's file, as bytes"},
