@@ -1,0 +1,32 @@
+// What a user and an administrator both see of an account.
+import { html } from "../vendor/preact.js";
+import { useData } from "../live.js";
+import { textField } from "../schema.js";
+import { buttonColumn, TableCard, textColumn, timeColumn } from "./admin.js";
+import { deletion } from "./admin-form.js";
+
+/** newPassword returns the schema of a password that is being chosen. */
+export const newPassword = (label) => textField(label, { secret: true, required: true, minLength: 8 });
+
+/** Sessions lists the sessions below the path of an account. end returns the action that ends one of them. */
+export function Sessions({ path, end, actions }) {
+  const client = (session) => html`${session.current && html`<span class="tag on">This session</span>`} ${session.description}`;
+  const columns = [
+    { title: "Client", cell: client },
+    textColumn("Address", "address", { class: "mono nowrap" }),
+    timeColumn("Began", "created"),
+    timeColumn("Last use", "lastUsed"),
+    timeColumn("Expires", "expires"),
+    end && buttonColumn((session) => [end(session)]),
+  ];
+  const source = useData(`${path}/sessions/`, { on: [] });
+  return html`<${TableCard} title="Sessions" source=${source} columns=${columns} actions=${actions} empty="Not signed in anywhere." />`;
+}
+
+/** Identities lists the linked logins below the path of an account. unlink returns the command that removes one by its id. */
+export function Identities({ path, unlink, actions }) {
+  const remove = ({ uuid, subject }) => [deletion({ verb: "Unlink", what: subject, path: `${path}/identities/${uuid}`, command: unlink(uuid) })];
+  const columns = [textColumn("Provider", "issuer"), textColumn("Subject", "subject"), timeColumn("Linked", "created"), buttonColumn(remove)];
+  const source = useData(`${path}/identities/`, { on: [] });
+  return html`<${TableCard} title="Identities" source=${source} columns=${columns} actions=${actions} empty="No identity provider is linked." />`;
+}

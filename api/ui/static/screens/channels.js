@@ -1,0 +1,60 @@
+import { html } from "../vendor/preact.js";
+import { formOf, MASK, textField } from "../schema.js";
+import { OrganizationPage } from "../parts/admin.js";
+import { Collection } from "../parts/collection.js";
+import { Deliveries, pausedColumn } from "../parts/deliveries.js";
+
+const topics = {
+  compError: "Drift",
+  compOk: "Repaired drift",
+  NOTIFY_ERROR: "Failures",
+  provisioned: "New machines",
+  execute: "Work on machines",
+  triggerCustomAction: "Handlers",
+  AGENT_MESSAGE: "Agents that come or go",
+};
+
+/** valueOf returns the field value of a channel. The API treats it as one secret; without a new destination, the mask keeps it. */
+function valueOf(mail, url) {
+  if (url) return JSON.stringify({ webHookUrl: url });
+  return mail?.length ? JSON.stringify({ to: mail }) : MASK;
+}
+
+const switches = Object.fromEntries(Object.entries(topics).map(([type, pretty]) => [type, { type: "boolean", pretty }]));
+
+const form = {
+  fields: {
+    name: textField("Name", { required: true }),
+    mail: { type: "array", pretty: "Mail addresses", items: { type: "string" } },
+    url: textField("Or the URL of a chat", { secret: true, description: "When you edit a channel, leave both empty to keep its destination." }),
+    notices: { ...formOf(switches), pretty: "Notices about" },
+    paused: { type: "boolean", pretty: "Paused" },
+  },
+  initial: { notices: { compError: true, NOTIFY_ERROR: true } },
+  toForm: (doc) => ({ ...doc, notices: Object.fromEntries(doc.notifiableViews.map((view) => [view.actionType, view.active])) }),
+  toDocument: ({ name, channel, mail, url, notices, paused }) => ({
+    name,
+    channel: channel ?? name,
+    value: valueOf(mail, url),
+    notifiableViews: Object.entries(notices).map(([actionType, active]) => ({ actionType, active })),
+    paused,
+  }),
+};
+
+const activeTopics = (doc) => doc.notifiableViews.filter((view) => view.active).map((view) => topics[view.actionType] ?? view.actionType);
+
+const kind = {
+  noun: "channel",
+  type: "notification",
+  purpose: "A channel tells people of drift and failures, by mail or in a chat.",
+  form,
+  run: { label: "Send test", word: "test", text: "The channel gets a test message within seconds." },
+  columns: [pausedColumn, { title: "Notices", value: activeTopics, facet: true }],
+  Header: OrganizationPage,
+  Details: Deliveries,
+};
+
+/** Channels shows who is notified of what. */
+export default function Channels(props) {
+  return html`<${Collection} kind=${kind} ...${props} />`;
+}

@@ -1,0 +1,124 @@
+import { html } from "../vendor/preact.js";
+import { apiPath } from "../api.js";
+import { useData } from "../live.js";
+import { bytes, command, count, number, sentence } from "../text.js";
+import { menuColumn, Option, TableCard, textColumn, timeColumn, Usage } from "../parts/admin.js";
+import { deletion, download, openDirectForm, showOnce } from "../parts/admin-form.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Card, Facts, Page } from "../parts/page.js";
+import { Status } from "../parts/status.js";
+import { Time } from "../parts/time.js";
+import { Tokens } from "../parts/tokens.js";
+import { confirmWrite } from "../parts/write.js";
+
+const refreshMs = 3000; // the cluster has no events
+
+function actionsOf(cluster, { name, voter, healthy }) {
+  const transfer = () =>
+    confirmWrite({
+      title: `Make ${name} the leader`,
+      text: `${cluster.leader} hands over to ${name}. Requests wait for a moment, and running changes go on.`,
+      verb: "Transfer leadership",
+      request: { method: "POST", path: "/cluster/leader", body: { to: name } },
+      command: command("cluster", "transfer-leadership", name),
+    });
+  const voters = cluster.voters - Number(voter);
+  const remove = deletion({
+    verb: "Remove",
+    what: `node ${name}`,
+    text: `The cluster will have ${count(voters, "voter")}, of which ${Math.floor((voters - 1) / 2)} may fail.`,
+    path: apiPath("cluster", "members", name),
+    command: command("cluster", "remove", name),
+  });
+  return [voter && healthy && name !== cluster.leader && { label: "Transfer leadership", run: transfer }, voters > 0 && remove];
+}
+
+function Nodes({ cluster }) {
+  const state = (node) => html`
+    <${Status} kind=${node.healthy ? "ok" : "error"}>${sentence(node.state)}<//> ${!node.voter && html`<span class="tag">No vote</span>`}
+    ${node.problem && html`<p class="muted small">${sentence(node.problem)}</p>`}
+  `;
+  const disk = ({ diskTotal, diskFree = 0 }) => diskTotal && html`<${Usage} used=${diskTotal - diskFree} limit=${diskTotal} format=${bytes} />`;
+  const columns = [
+    textColumn("Node", "name", { class: "name" }),
+    { title: "State", cell: state },
+    textColumn("Address", "address", { class: "mono nowrap" }),
+    textColumn("Version", "version"),
+    { title: "Entries behind", value: (node) => number(node.lag), class: "num" },
+    { title: "Disk", cell: disk },
+    timeColumn("Certificate expires", "certificateExpires"),
+    textColumn("Bus", "bus", { class: "muted" }),
+    menuColumn((node) => actionsOf(cluster, node)),
+  ];
+  return html`<${TableCard} title="Nodes" rows=${cluster.members ?? []} columns=${columns} empty="This node is in no cluster yet." />`;
+}
+
+function JoinTokens({ cluster }) {
+  const join = cluster.members?.find((node) => node.name === cluster.node)?.address;
+  const line = command("server", { join, "token-file": "token" });
+  const show = ({ data }) => showOnce("Join token", { "On the new node, save this in the file token": data.token, "Then run": line });
+  return html`
+    <${Tokens} title="Join tokens" verb="Add node" path="/cluster/tokens" expires="1h" empty="A new node needs a token to join." onCreated=${show}
+      create=${(flags) => command("cluster", "token", "create", flags)} revoke=${(id) => command("cluster", "token", "revoke", id)} />
+  `;
+}
+
+function saveSnapshot() {
+  openDirectForm({
+    title: "Save a snapshot",
+    verb: "Save snapshot",
+    children: html`<p>The file has the whole state. To restore its secrets, you also need the file of <code>muster cluster key export</code>.</p>`,
+    command: command("snapshot", "save", "muster.snapshot"),
+    submit: () => download({ path: "/cluster/snapshot" }, "muster.snapshot"),
+  });
+}
+
+function rotateKey() {
+  confirmWrite({
+    title: "Rotate the cluster key",
+    text: "The keys of all organizations are encrypted with a new key. Export the cluster's keys again afterwards: new snapshots need it.",
+    verb: "Rotate key",
+    request: { method: "POST", path: "/cluster/key" },
+    command: command("cluster", "key", "rotate"),
+  });
+}
+
+function Backup({ cluster: { backup, key } }) {
+  const last = backup?.time && html`Last scheduled snapshot: <${Time} value=${backup.time} />, ${bytes(backup.bytes ?? 0)}`;
+  return html`
+    <${Card} title="Backup">
+      <${Option} title="Snapshot" action=${{ label: "Save snapshot", run: saveSnapshot }}>
+        ${last || "This node has saved no scheduled snapshot."}<${ErrorMessage} error=${backup?.error} />
+      <//>
+      <${Option} title="Cluster key" action=${!key.rotating && { label: "Rotate key", run: rotateKey }}>
+        <code>${key.id}</code> ${key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`}
+      <//>
+    <//>
+  `;
+}
+
+function Details({ cluster }) {
+  const facts = {
+    Leader: cluster.leader || "None",
+    "May fail": `${cluster.failureTolerance} of ${count(cluster.voters, "voter")}`,
+    Term: cluster.term,
+    "Elections in 15 min": cluster.elections,
+    Bus: cluster.bus,
+    "Answered by": cluster.node,
+  };
+  return html`
+    <${Facts} items=${Object.entries(facts)} />
+    ${cluster.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
+    <div class="stack"><${Nodes} cluster=${cluster} /><${JoinTokens} cluster=${cluster} /><${Backup} cluster=${cluster} /></div>
+  `;
+}
+
+/** Cluster shows the nodes of the site. */
+export default function Cluster() {
+  const { data: cluster, error } = useData("/cluster", { on: [], every: refreshMs });
+  const health = cluster && html`<${Status} kind=${cluster.healthy ? "ok" : "error"}>${cluster.healthy ? "Healthy" : "Needs attention"}<//>`;
+  return html`
+    <${Page} title="Cluster" note=${health} command=${command("cluster", "status")} />
+    <${ErrorMessage} error=${error} />${cluster && html`<${Details} cluster=${cluster} />`}
+  `;
+}

@@ -1,0 +1,105 @@
+import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { useData } from "../live.js";
+import { textField } from "../schema.js";
+import { account, may } from "../session.js";
+import { command, count } from "../text.js";
+import { button, Option, OrganizationPage } from "../parts/admin.js";
+import { deletion, download, editDocument, openDirectForm } from "../parts/admin-form.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Card } from "../parts/page.js";
+import { editQuota, limits, usageOf } from "../parts/quota.js";
+import { Time } from "../parts/time.js";
+import { confirmWrite } from "../parts/write.js";
+import { importOrganization } from "./organizations.js";
+
+function edit(org) {
+  editDocument({
+    title: `Edit ${org}`,
+    path: orgPath(org),
+    fields: {
+      description: textField("Description"),
+      batch: textField("Batch", { description: "How many hosts a change reaches at a time: 5 or 10%. Empty for all at once." }),
+      maxFailures: { type: "integer", minimum: 0, pretty: "Stop after failures" },
+    },
+    toForm: ({ description, waves }) => ({ description, ...waves }),
+    toDocument: ({ description, ...waves }) => ({ description, waves }),
+    command: () => command("organization", "edit", org),
+  });
+}
+
+function exportOrganization(org) {
+  const file = `${org}.muster`;
+  const description = "It encrypts the secrets in the file. Without one they are left out.";
+  openDirectForm({
+    title: `Export ${org}`,
+    verb: "Export",
+    fields: { passphrase: textField("Passphrase", { secret: true, minLength: 12, description }) },
+    command: command("organization", "export", org, { file }),
+    submit: (body) => download({ method: "POST", path: orgPath(org, "_export"), body }, file),
+  });
+}
+
+function EncryptionKey({ org }) {
+  const path = orgPath(org, "key");
+  const { data: key, error } = useData(path);
+  const run = () =>
+    confirmWrite({
+      title: "Rotate the encryption key",
+      text: "All secrets of the organization are encrypted again with a new key, in the background.",
+      verb: "Rotate key",
+      request: { method: "POST", path },
+      command: command("organization", "key", "rotate", org),
+    });
+  const state = key?.id ? html`<code>${key.id}</code>, created <${Time} value=${key.created} />` : "It is created with the first secret.";
+  return html`
+    <${Option} title="Encryption key" action=${key?.id && !key.rotating && { label: "Rotate key", run }}>
+      <${ErrorMessage} error=${error} />${key && state} ${key?.rotating && html`<span class="tag on">Rotating</span>`}
+    <//>
+  `;
+}
+
+function Data({ org }) {
+  const remove = deletion({
+    what: `organization ${org}`,
+    path: orgPath(org),
+    typeName: org,
+    command: command("organization", "delete", org),
+    onDone: () => location.assign("/"),
+  });
+  const importing = { label: "Import", run: importOrganization };
+  return html`
+    <${Card} title="Data">
+      <${EncryptionKey} org=${org} />
+      <${Option} title="Export" action=${{ label: "Export", run: () => exportOrganization(org) }}>The whole configuration as one file.<//>
+      ${account.value.admin && html`<${Option} title="Import" action=${importing}>A new organization from such a file.<//>`}
+      <${Option} title="Deletion" action=${remove}>Deletes the organization and everything in it.<//>
+    <//>
+  `;
+}
+
+function rolloutText(waves) {
+  const batches = waves?.batch ? `In batches of ${waves.batch}` : "All hosts at once";
+  return waves?.maxFailures ? `${batches}, until ${count(waves.maxFailures, "failure")}` : batches;
+}
+
+/** Organization shows the defaults, the quota and the data of an organization. */
+export default function Organization({ org }) {
+  const { data: doc, error } = useData(orgPath(org), { on: ["organization"] });
+  const { data: use, error: quotaError } = useData(orgPath(org, "quota"));
+  const manages = may("manage", org);
+  return html`
+    <${OrganizationPage} org=${org} tab="quota" title="Organization" command=${command("quota", "mine", { org })} />
+    <${ErrorMessage} error=${error ?? quotaError} />
+    <div class="stack">
+      <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>
+        <${Option} title="Description">${doc && (doc.description || "None")}<//>
+        <${Option} title="Rollout by default">${doc && rolloutText(doc.waves)}<//>
+      <//>
+      <${Card} title="Quota" note=${use?.default && "the site's default"} actions=${button(use && account.value.admin && editQuota(use), "s")}>
+        ${Object.entries(limits).map(([field, title]) => html`<${Option} title=${title}>${use && usageOf(use, field)}<//>`)}
+      <//>
+      ${manages && html`<${Data} org=${org} />`}
+    </div>
+  `;
+}

@@ -1,0 +1,95 @@
+import { html } from "../vendor/preact.js";
+import { apiPath } from "../api.js";
+import { useData } from "../live.js";
+import { navigate } from "../router.js";
+import { textField } from "../schema.js";
+import { account } from "../session.js";
+import { command } from "../text.js";
+import { button, Option, textColumn } from "../parts/admin.js";
+import { deletion, editDocument, openForm } from "../parts/admin-form.js";
+import { Identities, newPassword, Sessions } from "../parts/credentials.js";
+import { ErrorMessage } from "../parts/error.js";
+import { List } from "../parts/list.js";
+import { Card, Facts, Page } from "../parts/page.js";
+import { SiteTabs } from "../parts/quota.js";
+
+const profile = { fullname: textField("Full name"), email: textField("Mail address") };
+const role = (user) => (user.admin ? "Administrator" : "User");
+const admin = { type: "boolean", pretty: "Administrator of the site", description: "Manages users, organizations and the cluster." };
+
+function addUser() {
+  openForm({
+    title: "Add user",
+    verb: "Add user",
+    fields: { username: textField("User name", { required: true }), password: newPassword("Password"), ...profile, admin },
+    request: (body) => ({ method: "POST", path: "/users/", body }),
+    command: (user) => command("user", "create", user.username, { email: user.email, admin: user.admin }),
+  });
+}
+
+function actionsOf(name) {
+  const path = apiPath("users", name);
+  const line = (verb, flags = {}) => command("user", verb, name, flags);
+  const setPassword = () =>
+    openForm({
+      title: `Set the password of ${name}`,
+      fields: { password: newPassword("New password") },
+      request: (body) => ({ method: "PUT", path: `${path}/password`, body }),
+      command: () => line("password"),
+    });
+  const link = () =>
+    openForm({
+      title: `Link an identity to ${name}`,
+      fields: { issuer: textField("Provider's address", { required: true }), subject: textField("Subject", { required: true }) },
+      request: (body) => ({ method: "POST", path: `${path}/identities/`, body }),
+      command: (identity) => line("link", identity),
+    });
+  return {
+    edit: { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }) },
+    password: { label: "Set password", run: name === account.value.username ? () => navigate("/account") : setPassword },
+    link: { label: "Link identity", run: link },
+    codes: deletion({ verb: "Turn off", what: `the one-time codes of ${name}`, path: `${path}/totp`, command: line("reset-codes") }),
+    signOut: deletion({ verb: "End all", what: `sessions of ${name}`, path: `${path}/sessions/`, command: line("logout") }),
+    remove: deletion({ what: `user ${name}`, path, command: line("delete"), onDone: () => navigate("/users") }),
+  };
+}
+
+function User({ name }) {
+  const path = apiPath("users", name);
+  const { data: user, error } = useData(path, { on: [] });
+  const actions = actionsOf(name);
+  const details = () => html`
+    <${Facts} items=${Object.entries({ Name: user.fullname, Mail: user.email, Role: role(user) })} />
+    <div class="stack">
+      <${Card} title="Sign-in">
+        <${Option} title="Password" action=${actions.password}>For a user who has forgotten it.<//>
+        <${Option} title="One-time codes" action=${actions.codes}>For a user who has lost the authenticator.<//>
+      <//>
+      <${Sessions} path=${path} actions=${button(actions.signOut, "s")} />
+      <${Identities} path=${path} unlink=${(id) => command("user", "unlink", name, id)} actions=${button(actions.link, "s")} />
+    </div>
+  `;
+  return html`
+    <${Page} title=${name} command=${command("user", "show", name)}>${user && [button(actions.remove), button(actions.edit, "primary")]}<//>
+    <${ErrorMessage} error=${error} />${user && details()}
+  `;
+}
+
+function AllUsers() {
+  const columns = [
+    textColumn("User", "username", { href: (user) => apiPath("users", user.username) }),
+    textColumn("Name", "fullname"),
+    textColumn("Mail", "email"),
+    { title: "Role", value: role, facet: true },
+  ];
+  return html`
+    <${Page} title="Users" command=${command("user", "list")}>${button({ label: "Add user", run: addUser }, "primary")}<//>
+    <${SiteTabs} current="users" />
+    <${List} source=${useData("/users/", { on: [] })} noun="user" columns=${columns} />
+  `;
+}
+
+/** Users shows the accounts of the site, or one of them. */
+export default function Users({ name }) {
+  return name ? html`<${User} name=${name} />` : html`<${AllUsers} />`;
+}
