@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/jobs"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -48,7 +49,29 @@ func jobEndpoints() map[string]endpoint {
 		remove: jobs.Delete,
 	}.endpoints()
 	all["jobs.run"] = endpoint{need: auth.Operate, secrets: noSecrets, ownWait: true, write: runJob, after: awaitJob}
+	all["schedule.show"] = endpoint{need: auth.Read, secrets: noSecrets, run: showSchedule}
 	return all
+}
+
+// showSchedule returns the next runs of a job with the cron expression and the date of the query.
+func showSchedule(c *call, v *state.View, _ scope) (any, error) {
+	query := c.req.URL.Query()
+	job := model.JobRow{Document: model.Job{Enabled: []byte("true"), Cron: query.Get("cron"), Date: query.Get("date")}}
+	_, err := model.ParseTime("date", job.Document.Date)
+	if err == nil && job.Document.Cron != "" {
+		_, err = model.ParseCron(job.Document.Cron)
+	}
+	if err != nil {
+		return nil, err
+	}
+	runs := []string{}
+	for job.LastRun = v.Now(); len(runs) < 5; {
+		if job.LastRun = job.NextRun(job.LastRun); job.LastRun.IsZero() {
+			break
+		}
+		runs = append(runs, model.FormatTime(job.LastRun))
+	}
+	return spec.Schedule{Runs: runs}, nil
 }
 
 func runJob(c *call, tx *state.Tx, at scope) (any, error) {

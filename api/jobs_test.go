@@ -132,3 +132,12 @@ func waited(t *testing.T, ws *state.WatchSet) <-chan struct{} {
 	go func() { _ = ws.Wait(t.Context()); close(ch) }()
 	return ch
 }
+
+func TestScheduleListsNextRuns(t *testing.T) {
+	newSite(t).seed().play([]exchange{
+		{"GET", inAcme + "/_schedule?cron=0+3+1+*+*&date=2099-01-01T00:00:00Z", "", 200, `"2099-05-01T03:00:00.000+0000"]`},
+		{"GET", inAcme + "/_schedule?date=2099-01-01T00:00:00Z", "", 200, `["2099-01-01T00:00:00.000+0000"]`},
+		{"GET", inAcme + "/_schedule?date=1990-01-01T00:00:00Z", "", 200, `[]`},
+		{"GET", inAcme + "/_schedule?cron=61+*+*+*+*", "", 400, "minute"},
+	})
+}

@@ -133,7 +133,7 @@ type Server struct {
 	cross     *http.CrossOriginProtection
 
 	origins origins
-	docs    func() (*documentation, error)
+	docs    func() ([]byte, error)
 	rates   *rates
 	shares  shares
 	handler http.Handler
@@ -163,7 +163,7 @@ func New(cfg Config) (*Server, error) {
 			return nil, fmt.Errorf("api: endpoint %s %s", r.Name, fault)
 		}
 	}
-	s.docs = sync.OnceValues(func() (*documentation, error) { return newDocumentation(cfg.Root) })
+	s.docs = sync.OnceValues(func() ([]byte, error) { return newDocumentation(cfg.Root) })
 	var err error
 	if s.origins, err = parseOrigins(cfg.Origins, s.cross); err != nil {
 		return nil, err

@@ -90,6 +90,9 @@ func own() []Section {
 // ownSiteRoutes returns the routes that are not in the contract, for the site.
 func ownSiteRoutes() []Section {
 	return []Section{
+		{Own, "Schedules of jobs", []Row{
+			{GET, "{O}/_schedule", "schedule.show", 200, "cron, date", "", "Schedule"},
+		}},
 		{Own, "Quotas", []Row{
 			{GET, "{O}/quota", "quota.show", 200, "", "", "QuotaUse"},
 			{GET, "/quotas/", "quotas.list", 200, "", "", "list of QuotaUse"},
@@ -99,9 +102,6 @@ func ownSiteRoutes() []Section {
 		}},
 		{Own, "Documentation", []Row{
 			{GET, "/openapi.json", "openapi.show", 200, "", "", "the route table as OpenAPI 3.1; needs no credentials"},
-			{GET, "/docs", "docs.show", 200, "", "", "a page for people; needs no credentials"},
-			{GET, "/docs/page.js", "docs.script.show", 200, "", "", "a script of the page; needs no credentials"},
-			{GET, "/docs/page.css", "docs.style.show", 200, "", "", "a style sheet of the page; needs no credentials"},
 		}},
 		{Own, "Cluster", []Row{
 			{GET, "/cluster", "cluster.show", 200, "", "", "ClusterStatus"},

@@ -23,7 +23,7 @@ func wireTypes() map[string]reflect.Type {
 		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.PlanProgress{}, model.Quota{}, model.QuotaUse{},
 		ConsoleOutput{},
 		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
-		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
+		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Schedule{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
 	} {
 		t := reflect.TypeOf(v)
 		all[t.Name()] = t

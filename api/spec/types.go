@@ -172,3 +172,8 @@ type JoinRequest struct {
 	Address string `json:"address"`
 	Token   string `json:"token"`
 }
+
+// Schedule has the next times at which a job would run.
+type Schedule struct {
+	Runs []string `json:"runs"` // at most five
+}

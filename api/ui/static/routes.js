@@ -31,6 +31,9 @@ const routes = [
   ["/account/:tab?", "account"],
   ["/cluster", "cluster", "Cluster"],
   ["/users/:name?", "users", "Users"],
+  ["/organizations", "organizations", "Users"],
+  ["/audit", "audit", "Users"],
+  ["/api/docs", "documentation"],
   ["/register", "register"],
   ["/confirm", "register"],
 ];
@@ -39,7 +42,7 @@ const routes = [
 export const route = computed(() => {
   for (const [pattern, screen, section] of routes) {
     const params = match(pattern, pathname.value);
-    if (params) return { screen, section, params, isPublic: screen === "register" };
+    if (params) return { screen, section, params, isPublic: ["register", "documentation"].includes(screen) };
   }
   return { params: {} };
 });

@@ -26,7 +26,11 @@ export function timeColumn(title, field, absent = "") {
 
 /** menuColumn offers the items that a function returns for each row. field names the row. */
 export function menuColumn(items, field = "name") {
-  return { title: "", width: 56, cell: (row) => html`<${Menu} class="btn quiet s" name="Actions for ${row[field]}" items=${items(row)} />` };
+  return {
+    title: "",
+    width: 56,
+    cell: (row) => html`<${Menu} class="btn quiet s" name="Actions for ${row[field]}" items=${items(row)} />`,
+  };
 }
 
 /** button returns a button for an item of a menu, and nothing for a false item. */

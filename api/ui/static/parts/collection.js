@@ -42,7 +42,10 @@ function actionsOf(org, { noun, type, form, run }, name) {
   const { name: _, ...fields } = form.fields;
   const request = { method: "PUT", path: `${path}/_run` };
   return [
-    { label: run.label, run: () => confirmWrite({ ...run, title: `${run.label}: ${name}`, verb: run.label, request, command: line(run.word) }) },
+    {
+      label: run.label,
+      run: () => confirmWrite({ ...run, title: `${run.label}: ${name}`, verb: run.label, request, command: line(run.word) }),
+    },
     { label: "Edit", run: () => editDocument({ ...form, fields, title: `Edit ${name}`, path, command: () => line("edit") }) },
     deletion({ what: `${noun} ${name}`, path, command: line("delete"), onDone: () => navigate(orgURL(org, `${noun}s`)) }),
   ];

@@ -25,8 +25,15 @@ export function Sessions({ path, end, actions }) {
 
 /** Identities lists the linked logins below the path of an account. unlink returns the command that removes one by its id. */
 export function Identities({ path, unlink, actions }) {
-  const remove = ({ uuid, subject }) => [deletion({ verb: "Unlink", what: subject, path: `${path}/identities/${uuid}`, command: unlink(uuid) })];
-  const columns = [textColumn("Provider", "issuer"), textColumn("Subject", "subject"), timeColumn("Linked", "created"), buttonColumn(remove)];
+  const remove = ({ uuid, subject }) => [
+    deletion({ verb: "Unlink", what: subject, path: `${path}/identities/${uuid}`, command: unlink(uuid) }),
+  ];
+  const columns = [
+    textColumn("Provider", "issuer"),
+    textColumn("Subject", "subject"),
+    timeColumn("Linked", "created"),
+    buttonColumn(remove),
+  ];
   const source = useData(`${path}/identities/`, { on: [] });
   return html`<${TableCard} title="Identities" source=${source} columns=${columns} actions=${actions} empty="No identity provider is linked." />`;
 }

@@ -24,7 +24,10 @@ export function usageOf({ quota, used }, field) {
 
 /** editQuota returns the item of a menu that changes the quota of an organization. */
 export function editQuota({ organization, quota }) {
-  const field = ([key, label]) => [key, { type: "integer", minimum: 0, required: true, pretty: key.startsWith("bytes") ? `${label} (bytes)` : label }];
+  const field = ([key, label]) => [
+    key,
+    { type: "integer", minimum: 0, required: true, pretty: key.startsWith("bytes") ? `${label} (bytes)` : label },
+  ];
   const run = () =>
     openForm({
       title: `Quota of ${organization}`,

@@ -11,7 +11,13 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
       title: verb,
       verb: "Create token",
       fields: {
-        uses: { type: "integer", minimum: 0, required: true, pretty: "Uses", description: "How many machines may use it. 0 is any number." },
+        uses: {
+          type: "integer",
+          minimum: 0,
+          required: true,
+          pretty: "Uses",
+          description: "How many machines may use it. 0 is any number.",
+        },
         expires: textField("Valid for", { required: true, description: "For example 30m or 24h." }),
       },
       initial: { uses: 1, expires },
@@ -19,7 +25,9 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
       command: create,
       onDone: onCreated,
     });
-  const revocation = ({ id }) => [deletion({ verb: "Revoke", what: `token ${id}`, path: path.replace(/\/?$/, `/${id}`), command: revoke(id) })];
+  const revocation = ({ id }) => [
+    deletion({ verb: "Revoke", what: `token ${id}`, path: path.replace(/\/?$/, `/${id}`), command: revoke(id) }),
+  ];
   const columns = [
     textColumn("Token", "id", { class: "mono" }),
     { title: "Used", value: (token) => `${token.used} of ${token.uses || "any number"}` },

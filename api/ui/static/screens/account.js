@@ -61,7 +61,12 @@ async function linkIdentity() {
 
 function endSession({ uuid, current }) {
   if (current) return { label: "Sign out", run: () => signOut().catch(showFailure) };
-  return deletion({ verb: "End", what: "session", path: apiPath("account", "sessions", uuid), command: command("account", "revoke", uuid) });
+  return deletion({
+    verb: "End",
+    what: "session",
+    path: apiPath("account", "sessions", uuid),
+    command: command("account", "revoke", uuid),
+  });
 }
 
 function answers({ organization, accepted }) {

@@ -54,7 +54,13 @@ const ChangedObject = ({ action, object, fields, cut }) => html`
 function Record({ record }) {
   const [open, setOpen] = useState(false);
   const { object, address, request, queued, more } = record;
-  const facts = { Object: object, From: address, Request: request, Caused: queued && count(queued, "change"), "Not shown": more && count(more, "object") };
+  const facts = {
+    Object: object,
+    From: address,
+    Request: request,
+    Caused: queued && count(queued, "change"),
+    "Not shown": more && count(more, "object"),
+  };
   return html`
     <details class="record" ontoggle=${(event) => setOpen(event.target.open)}>
       <summary>${sentence(record.message)} ${record.read && html`<span class="tag drift">Secrets read</span>`}</summary>
@@ -86,7 +92,7 @@ export default function Audit({ org }) {
     <//>
   `;
   return html`
-    <${Page} title="Audit" command=${command("audit", { org, site: !org, ...flags, secrets: read === "true" })}>${button(exporting)}<//>
+    <${Page} title="Audit" command=${command("audit", { org, ...flags, secrets: read === "true" })}>${button(exporting)}<//>
     ${!org && html`<${SiteTabs} current="audit" />`}
     <div class="toolbar">
       <${QueryField} label="Filter records" placeholder="Filter by text, actor:NAME, kind:setting or since:24h" value=${param("q")}

@@ -26,7 +26,10 @@ const form = {
   fields: {
     name: textField("Name", { required: true }),
     mail: { type: "array", pretty: "Mail addresses", items: { type: "string" } },
-    url: textField("Or the URL of a chat", { secret: true, description: "When you edit a channel, leave both empty to keep its destination." }),
+    url: textField("Or the URL of a chat", {
+      secret: true,
+      description: "When you edit a channel, leave both empty to keep its destination.",
+    }),
     notices: { ...formOf(switches), pretty: "Notices about" },
     paused: { type: "boolean", pretty: "Paused" },
   },

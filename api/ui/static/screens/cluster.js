@@ -38,7 +38,8 @@ function Nodes({ cluster }) {
     <${Status} kind=${node.healthy ? "ok" : "error"}>${sentence(node.state)}<//> ${!node.voter && html`<span class="tag">No vote</span>`}
     ${node.problem && html`<p class="muted small">${sentence(node.problem)}</p>`}
   `;
-  const disk = ({ diskTotal, diskFree = 0 }) => diskTotal && html`<${Usage} used=${diskTotal - diskFree} limit=${diskTotal} format=${bytes} />`;
+  const disk = ({ diskTotal, diskFree = 0 }) =>
+    diskTotal && html`<${Usage} used=${diskTotal - diskFree} limit=${diskTotal} format=${bytes} />`;
   const columns = [
     textColumn("Node", "name", { class: "name" }),
     { title: "State", cell: state },
@@ -116,7 +117,8 @@ function Details({ cluster }) {
 /** Cluster shows the nodes of the site. */
 export default function Cluster() {
   const { data: cluster, error } = useData("/cluster", { on: [], every: refreshMs });
-  const health = cluster && html`<${Status} kind=${cluster.healthy ? "ok" : "error"}>${cluster.healthy ? "Healthy" : "Needs attention"}<//>`;
+  const health =
+    cluster && html`<${Status} kind=${cluster.healthy ? "ok" : "error"}>${cluster.healthy ? "Healthy" : "Needs attention"}<//>`;
   return html`
     <${Page} title="Cluster" note=${health} command=${command("cluster", "status")} />
     <${ErrorMessage} error=${error} />${cluster && html`<${Details} cluster=${cluster} />`}

@@ -12,10 +12,20 @@ import { Table } from "../parts/table.js";
 
 const maxDepth = 5;
 const methodClasses = { GET: "", DELETE: "error" };
-const parameterColumns = [textColumn("Parameter", "name", { class: "mono nowrap" }), textColumn("In", "in"), textColumn("Meaning", "description")];
+const parameterColumns = [
+  textColumn("Parameter", "name", { class: "mono nowrap" }),
+  textColumn("In", "in"),
+  textColumn("Meaning", "description"),
+];
 
 /** resolve follows a reference within the OpenAPI document. */
-const resolve = (doc, value) => (value?.$ref ? value.$ref.split("/").slice(1).reduce((at, key) => at?.[key], doc) : value);
+const resolve = (doc, value) =>
+  value?.$ref
+    ? value.$ref
+        .split("/")
+        .slice(1)
+        .reduce((at, key) => at?.[key], doc)
+    : value;
 
 /** example returns a value that has the form of a schema. */
 function example(doc, reference, depth = 0) {
@@ -59,7 +69,13 @@ function Operation({ doc, method, path, name, operation }) {
 }
 
 function operationsOf(doc) {
-  const row = (path, method, operation) => ({ path, method: method.toUpperCase(), name: operation.operationId, topic: operation.tags[0], operation });
+  const row = (path, method, operation) => ({
+    path,
+    method: method.toUpperCase(),
+    name: operation.operationId,
+    topic: operation.tags[0],
+    operation,
+  });
   return Object.entries(doc.paths).flatMap(([path, methods]) => Object.entries(methods).map((entry) => row(path, ...entry)));
 }
 

@@ -25,7 +25,10 @@ const isEnabled = (job) => String(job.enabled).toLowerCase() === "true";
 
 /** targetOf returns the names in the path that a job acts on. */
 function targetOf(job) {
-  const names = job.input.split("/").filter(Boolean).filter((_, i) => i % 2 === 1);
+  const names = job.input
+    .split("/")
+    .filter(Boolean)
+    .filter((_, i) => i % 2 === 1);
   const [, env = "", host = "", application, handler] = names;
   return { env, host, application, handler };
 }
@@ -33,12 +36,12 @@ function targetOf(job) {
 /** NextRuns asks the server, so that the page needs no second implementation of cron. */
 function NextRuns({ org, cron, date }) {
   const { data } = useData((cron || date) && withQuery(orgPath(org, "_schedule"), { cron, date }), { on: ["job"] });
-  const inWords = (timeZone) => (run) => new Date(run.time).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
+  const inWords = (timeZone) => (run) => new Date(run).toLocaleString("en-GB", { dateStyle: "full", timeStyle: "short", timeZone });
   const columns = [
     { title: "UTC", value: inWords("UTC") },
     { title: "Your time", value: inWords(undefined) },
   ];
-  return data && html`<${TableCard} title="Next runs" rows=${data.items} columns=${columns} empty="It does not run again." />`;
+  return data && html`<${TableCard} title="Next runs" rows=${data.runs} columns=${columns} empty="It does not run again." />`;
 }
 
 const formOfJob = (org) => ({

@@ -18,7 +18,8 @@ const editable = {
   expirationDate: textField("Expires", { description: "A time like 2030-01-31T00:00:00Z. Empty for never." }),
 };
 
-const showKey = ({ data }) => showOnce(`Key ${data.name}`, { Token: data.token, "Access key": data.accessKey, "Secret key": data.secretKey });
+const showKey = ({ data }) =>
+  showOnce(`Key ${data.name}`, { Token: data.token, "Access key": data.accessKey, "Secret key": data.secretKey });
 
 function addKey(org) {
   openForm({
@@ -50,7 +51,8 @@ function actionsOf(org, { name }) {
 }
 
 function EnrolTokens({ org, env }) {
-  const show = ({ data }) => showOnce("Enrolment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
+  const show = ({ data }) =>
+    showOnce("Enrolment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
   return html`
     <${Tokens} title="Enrolment tokens of ${env}" path=${orgPath(org, "environments", env, "enroltokens", "")} expires="24h" onCreated=${show}
       empty="With a token, an existing machine becomes a host of this environment."

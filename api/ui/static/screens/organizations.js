@@ -26,7 +26,13 @@ function addOrganization() {
 async function upload({ name, passphrase }, form) {
   const headers = { "Content-Type": "application/octet-stream" };
   if (passphrase) headers["X-Muster-Unseal"] = btoa(String.fromCharCode(...new TextEncoder().encode(passphrase)));
-  const { data } = await send({ method: "POST", path: "/organizations/_import", query: { name }, body: form.elements.file.files[0], headers });
+  const { data } = await send({
+    method: "POST",
+    path: "/organizations/_import",
+    query: { name },
+    body: form.elements.file.files[0],
+    headers,
+  });
   await loadAccount();
   const objects = Object.values(data.imported).reduce((sum, n) => sum + n, 0);
   const remarks = { "Set these again": data.leftOut?.join("\n"), "Paused, since this is a copy": data.paused?.join("\n") };
@@ -58,7 +64,9 @@ function actionsOf(use) {
 export default function Organizations() {
   const usage = (field) => ({ title: limits[field], value: (use) => use.used[field], cell: (use) => usageOf(use, field) });
   const columns = [
-    textColumn("Organization", "organization", { href: (use) => organizations.value.includes(use.organization) && orgURL(use.organization) }),
+    textColumn("Organization", "organization", {
+      href: (use) => organizations.value.includes(use.organization) && orgURL(use.organization),
+    }),
     ...["hosts", "applications", "bytes", "changesInFlight"].map(usage),
     { title: "Quota", value: (use) => (use.default ? "Default" : "Own") },
     menuColumn(actionsOf, "organization"),

@@ -98,7 +98,12 @@ function Invitations({ org }) {
         request: { method: "PUT", path: `${path}/_confirm` },
         command: command("invitation", "confirm", uuid, { org }),
       });
-    const withdraw = { verb: "Withdraw", what: `the invitation of ${username}`, path, command: command("invitation", "delete", uuid, { org }) };
+    const withdraw = {
+      verb: "Withdraw",
+      what: `the invitation of ${username}`,
+      path,
+      command: command("invitation", "delete", uuid, { org }),
+    };
     return [accepted && { label: "Confirm", run }, deletion(withdraw)];
   }
   const columns = [

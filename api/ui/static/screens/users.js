@@ -45,7 +45,10 @@ function actionsOf(name) {
       command: (identity) => line("link", identity),
     });
   return {
-    edit: { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }) },
+    edit: {
+      label: "Edit",
+      run: () => editDocument({ title: `Edit ${name}`, path, fields: { ...profile, admin }, command: () => line("edit") }),
+    },
     password: { label: "Set password", run: name === account.value.username ? () => navigate("/account") : setPassword },
     link: { label: "Link identity", run: link },
     codes: deletion({ verb: "Turn off", what: `the one-time codes of ${name}`, path: `${path}/totp`, command: line("reset-codes") }),

@@ -11,7 +11,12 @@ import { notify } from "../parts/notification.js";
 // Any value may be a credential, so none is kept in a draft.
 function pairs(pretty) {
   const pair = { name: textField("Name", { required: true, index: true }), value: textField("Value", { secret: true }) };
-  return { type: "array", pretty: `${pretty}s`, advanced: true, items: { ...formOf({ ...pair, secret: { type: "boolean", pretty: "Secret" } }), pretty } };
+  return {
+    type: "array",
+    pretty: `${pretty}s`,
+    advanced: true,
+    items: { ...formOf({ ...pair, secret: { type: "boolean", pretty: "Secret" } }), pretty },
+  };
 }
 
 const form = {
@@ -37,7 +42,8 @@ const form = {
 
 function Details({ org, path, doc }) {
   const text = "The receiver verifies events with it, as Standard Webhooks describes. The audit log records that you read it.";
-  const run = () => send({ path, reveal: true }).then(({ data }) => showOnce(doc.name, { "Signing secret": data.signingSecret }, text), showFailure);
+  const run = () =>
+    send({ path, reveal: true }).then(({ data }) => showOnce(doc.name, { "Signing secret": data.signingSecret }, text), showFailure);
   const reveal = doc.signingSecret && may("secrets", org) && { label: "Reveal signing secret", run };
   return html`<${Deliveries} path=${path} actions=${button(reveal, "s")} />`;
 }

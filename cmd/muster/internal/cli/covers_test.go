@@ -36,10 +36,8 @@ func uncovered() map[string]string {
 		"host.compliance.services.show":     "muster compliance show asks for it as host.compliance.show",
 		"host.compliance.files.show":        "muster compliance show asks for it as host.compliance.show",
 		"host.compliance.packages.show":     "muster compliance show asks for it as host.compliance.show",
+		"schedule.show":                     "for forms; muster job list shows the next run",
 		"openapi.show":                      "for programs and browsers",
-		"docs.show":                         "for browsers",
-		"docs.script.show":                  "for browsers",
-		"docs.style.show":                   "for browsers",
 		"organizations.import":              "needs a file that can be read: the test of muster organization import",
 		"cluster.snapshot.restore":          "needs a snapshot that can be read: TestSnapshotCommands",
 	}

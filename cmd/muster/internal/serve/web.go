@@ -18,7 +18,8 @@ func withWeb(rest http.Handler, dir string) http.Handler {
 		first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 		isClient := !strings.Contains(r.Header.Get("Accept"), "text/html") && first != "ui" && hasCredentials(r)
-		if !reads || isClient || slices.Contains([]string{"api", "debug", "livez", "readyz", "leaderz"}, first) {
+		forRest := isClient || slices.Contains([]string{"api", "debug", "livez", "readyz", "leaderz"}, first)
+		if !reads || forRest && r.URL.Path != "/api/docs" {
 			rest.ServeHTTP(w, r)
 			return
 		}
