@@ -35,7 +35,7 @@ func inspect(p *Page, name string) {
 func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 	s := lab.Organization(t, "People")
 	guest := lab.Organization(t, "Guests").NewUser("guest", "{O}/groups/users")
-	p := s.NewUser("manager", "{O}/groups/admin").Open("{O}/people")
+	p := s.Open("{O}/people")
 	p.Click("Add person")
 	p.Fill("User name", "guest")
 	p.Fill("Environment", "Production")
@@ -228,7 +228,7 @@ func deliverTests(p *Page) {
 
 // copyOrganization imports the file that the page has exported.
 func copyOrganization(p *Page) {
-	p.Eval(`(URL.createObjectURL = (blob) => ((window.saved = blob), "#"), HTMLAnchorElement.prototype.click = () => {})`)
+	p.Eval(`(URL.createObjectURL = (blob) => ((window.saved = blob), "#"), HTMLAnchorElement.prototype.click = () => {}, true)`)
 	p.Visit("{O}/quota")
 	p.Click("Export")
 	submit(p)
