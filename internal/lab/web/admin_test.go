@@ -35,6 +35,7 @@ func inspect(p *Page, name string) {
 func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 	s := lab.Organization(t, "People")
 	guest := lab.Organization(t, "Guests").NewUser("guest", "{O}/groups/users")
+	s = s.NewUser("manager", "{O}/groups/admin") // administrators of the site add people without an invitation
 	p := s.Open("{O}/people")
 	p.Click("Add person")
 	p.Fill("User name", "guest")
@@ -164,6 +165,7 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	submit(p)
 	p.See("muster server --join")
 	p.Click("Done")
+	p.Allow("was loaded over an insecure connection") // said of each download without TLS
 	p.Click("Save snapshot")
 	submit(p)
 	inspect(p, "cluster")
