@@ -54,6 +54,7 @@ export function match(pattern, path) {
 
 /** startRouter handles Back, and clicks on links to screens. */
 export function startRouter() {
+  history.scrollRestoration = "manual"; // the rows come later than the browser would scroll
   addEventListener("popstate", () => (url.value = here()));
   addEventListener("click", (event) => {
     const link = /** @type {Element} */ (event.target).closest?.("a");

@@ -58,7 +58,7 @@ function facetOf(column, rows, columns, query) {
 }
 
 /** useSteadyOrder keeps the order of rows while the pointer is over them; new rows go to the end. Another view has a new order. */
-function useSteadyOrder(rows, rowKey, view) {
+export function useSteadyOrder(rows, rowKey, view) {
   const [hover, setHover] = useState(false);
   const held = useRef(undefined);
   if (!hover || held.current.view !== view) held.current = { view, places: new Map(rows.map((row, i) => [rowKey(row), i])) };

@@ -13,7 +13,7 @@ export function usePage({ title, crumbs, siblings, command }) {
   useLayoutEffect(() => {
     page.value = { title, crumbs, siblings, command };
     document.title = `${title} · Muster`;
-  }, [title, command, JSON.stringify(crumbs)]);
+  }, [title, command, crumbs?.map((crumb) => crumb.label).join()]);
   useLayoutEffect(() => heading.current?.focus({ preventScroll: true }), []);
   return heading;
 }

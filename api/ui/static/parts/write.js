@@ -45,7 +45,9 @@ export function WriteForm({ request, title, verb = "Save", command, danger, type
     setSaving(true);
     setFailure(undefined);
     try {
-      const answer = await write({ ...request, query: { ...request.query, ...waves, ...query } }, title);
+      // An action runs on the hosts that its plan has shown, also if its query matches others by now.
+      const body = plan.selected ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
+      const answer = await write({ ...request, body, query: { ...request.query, ...waves, ...query } }, title);
       await onDone?.(answer);
     } catch (refusal) {
       setFailure(refusal);

@@ -1,0 +1,72 @@
+import { html, useState } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { useData } from "../live.js";
+import { orgURL } from "../router.js";
+import { may } from "../session.js";
+import { command, count, sentence } from "../text.js";
+import { CommandLine } from "../parts/copy.js";
+import { Dialog } from "../parts/dialog.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Field } from "../parts/field.js";
+import { Status } from "../parts/status.js";
+import { Time } from "../parts/time.js";
+import { WriteForm } from "../parts/write.js";
+import { useFleet } from "../fleet.js";
+
+function InstallLine({ org, token, before }) {
+  const added = useFleet(org).total - before;
+  return html`
+    <div class="form">
+      <p>Paste this line into a terminal on each machine. It is shown only now; keep it secret. Expires: <${Time} value=${token.expires} />.</p>
+      <${CommandLine} text=${token.line ?? token.token} />
+      ${token.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
+      <p role="status">
+        <${Status} kind=${added > 0 ? "ok" : "running"}>${added > 0 ? `${count(added, "host")} added` : "Waiting for an agent to connect"}<//>
+      </p>
+    </div>
+  `;
+}
+
+function FirstEnvironment({ org }) {
+  const [name, setName] = useState("Production");
+  const request = name ? { method: "POST", path: orgPath(org, "environments", ""), body: { name } } : null;
+  return html`
+    <${WriteForm} request=${request} verb="Create environment" command=${command("environment", "create", name, { org })}>
+      <${Field} label="Environment" help="Each host belongs to an environment. There is none yet." value=${name} onInput=${setName} />
+    <//>
+  `;
+}
+
+/** Enrol makes the command that turns existing machines into hosts. */
+export function Enrol({ org }) {
+  const { data, error } = useData(orgPath(org), { on: ["environment"] });
+  const { total } = useFleet(org);
+  const [chosen, setChosen] = useState("");
+  const [created, setCreated] = useState(undefined);
+  if (created) return html`<${InstallLine} org=${org} ...${created} />`;
+  if (!data) return html`<${ErrorMessage} error=${error} />`;
+  if (data.environments.length === 0 && may("operate", org)) return html`<${FirstEnvironment} org=${org} />`;
+  const environments = data.environments.filter((name) => may("manage", org, name));
+  const env = chosen || environments[0];
+  if (!env) return html`<p class="padded muted">To enrol an existing machine, ask an administrator of the environment for the command.</p>`;
+  const request = { method: "POST", path: orgPath(org, "environments", env, "enroltokens", ""), body: { uses: 0, expires: "24h" } };
+  return html`
+    <${WriteForm} request=${request} verb="Create command" command=${command("enrol-token", "create", { org, env })}
+      onDone=${(answer) => setCreated({ token: answer.data, before: total })}>
+      <${Field} label="Environment" help="One command installs the agent, and makes each machine a host of this environment."
+        options=${environments} value=${env} onInput=${setChosen} />
+    <//>
+  `;
+}
+
+/** AddHosts enrols existing machines, or leads to provisioning. */
+export default function AddHosts({ org, onClose }) {
+  return html`
+    <${Dialog} title="Add hosts" onClose=${onClose}>
+      <p class="padded divided">
+        Enrol existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>provision new ones on a platform</a>.
+      </p>
+      <${Enrol} org=${org} />
+    <//>
+  `;
+}

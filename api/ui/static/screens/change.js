@@ -1,0 +1,185 @@
+import { html, useState } from "../vendor/preact.js";
+import { hostPath, orgPath, withQuery } from "../api.js";
+import { changeKind, finished, hostsURL, onChanges } from "../fleet.js";
+import { useData } from "../live.js";
+import { hostURL, navigate, orgURL, param, setParams, urlWith } from "../router.js";
+import { may } from "../session.js";
+import { clock, command, count, number, sentence } from "../text.js";
+import { ErrorMessage } from "../parts/error.js";
+import { HostGrid, worstFirst } from "../parts/host-grid.js";
+import { useProgressAnnouncement } from "../parts/notification.js";
+import { Card, Page } from "../parts/page.js";
+import { StatusTag } from "../parts/status.js";
+import { Steps, took } from "../parts/steps.js";
+import { Table } from "../parts/table.js";
+import { Time } from "../parts/time.js";
+import { confirmWrite } from "../parts/write.js";
+
+const hostKey = (row) => `${row.environment}/${row.host}`;
+
+/** describeActions returns the button and the explanation of each action on a change. */
+function describeActions({ counts }) {
+  return {
+    retry: {
+      verb: `Retry ${count(counts.failed, "failed host")}`,
+      text: "Runs the steps that failed or were skipped. No other host is affected.",
+    },
+    pause: { verb: "Pause", text: "No further host begins until you resume. Running hosts finish." },
+    resume: { verb: "Resume", text: `Goes on with ${count(counts.pending, "pending host")}.` },
+    revert: {
+      verb: "Revert",
+      text: "Restores the configuration from before this change, and applies it to the hosts that got the change.",
+    },
+    cancel: {
+      verb: "Cancel remaining hosts",
+      text: `${count(counts.pending, "pending host")} will not get this change. Running steps finish first.`,
+      danger: true,
+    },
+  };
+}
+
+function confirmAction(org, change, action, host = "") {
+  const description = describeActions(change)[action];
+  const verb = host ? `Retry ${host.split("/")[1]}` : description.verb;
+  confirmWrite({
+    ...description,
+    verb,
+    title: `${verb}: ${sentence(change.description)}`,
+    request: { method: "PUT", path: orgPath(org, "plans", change.id, `_${action}`), query: { host } },
+    command: command("rollout", action, change.id, { host, org }),
+    noWaves: action !== "revert",
+    onDone: ({ data }) => data.id && data.id !== change.id && navigate(orgURL(org, "changes", data.id)),
+  });
+}
+
+function Origin({ org, change }) {
+  const { environment, query, waves } = change;
+  const other = (id, text) => id && html`<a class="link" href=${orgURL(org, "changes", id)}>${text}</a>`;
+  const audit = withQuery(orgURL(org, "audit"), { q: change.request });
+  return html`
+    <div class="meta">
+      ${environment && html`<span>in <b>${environment}</b></span>`}
+      ${query?.length < 80 && html`<span>on <a href=${hostsURL(org, query)}><b>${query}</b></a></span>`}
+      ${change.actor && html`<span>by <b>${change.actor}</b></span>`}
+      <span>started <b>${clock(change.created)}</b>, <${Time} value=${change.created} /></span>
+      ${change.ended && html`<span>took <b>${took({ started: change.created, ended: change.ended })}</b></span>`}
+      ${waves?.canary && html`<span>canary <b>${waves.canary}</b></span>`}
+      ${waves?.batch && html`<span>batches of <b>${waves.batch}</b></span>`}
+      ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
+      ${other(change.reverts, "View reverted change")}${other(change.replacedBy, "View later change")}
+      ${change.request && may("read", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
+    </div>
+  `;
+}
+
+function Progress({ change, hosts }) {
+  const states = ["succeeded", "failed", "running", "pending", "cancelled", "skipped"].filter((state) => change.counts[state]);
+  const text = (state) => `${number(change.counts[state])} ${state}`;
+  return html`
+    <section class="card progress" aria-label="Progress">
+      <div class="keys">
+        <strong class="big">${number(finished(change))} of ${number(change.hosts)}</strong>
+        ${states.map((state) => html`<a key=${state} class="status ${changeKind(state)}" href=${urlWith({ state })}>${text(state)}</a>`)}
+        ${change.planning && html`<span class="muted">More hosts are being added</span>`}
+      </div>
+      <${HostGrid} hosts=${hosts} label="${count(change.hosts, "host")}: ${states.map(text).join(", ")}"
+        onChoose=${(row) => setParams({ host: hostKey(row) })} />
+    </section>
+  `;
+}
+
+/** HostTable lists the first hosts of a group. With retry, each has a button that calls it. */
+function HostTable({ title, rows, current, retry }) {
+  const [limit, setLimit] = useState(param("state") ? 100 : 6);
+  const button = (row) => retry && html`<button class="link" aria-label="Retry ${row.host}" onClick=${() => retry(row)}>Retry</button>`;
+  const step = (row) =>
+    row.state === "running" ? html`<span class="status running">${row.step}</span>` : sentence(row.reason ?? row.step);
+  const columns = [
+    { title, class: "truncate", width: 200, value: (row) => row.host, href: (row) => urlWith({ host: hostKey(row) }) },
+    { title: "Step", class: "muted truncate", cell: step },
+    { title: "Duration", class: "num muted", width: 76, value: took },
+    { title: "", class: "num", width: 64, cell: button },
+  ];
+  return html`
+    <${Table} label=${title} rows=${rows.slice(0, limit)} columns=${columns} isCurrent=${(row) => row === current} />
+    ${
+      rows.length > limit &&
+      html`<button class="more" onClick=${() => setLimit(limit + 200)}>Show ${count(Math.min(rows.length - limit, 200), "more host")}</button>`
+    }
+  `;
+}
+
+/** Failures groups failed hosts by the text of their error, the most frequent first. */
+function Failures({ rows, ...table }) {
+  const [limit, setLimit] = useState(10);
+  const groups = [...Map.groupBy(rows, (row) => row.error)].sort(([, a], [, b]) => b.length - a.length);
+  const group = ([error, same]) => html`
+    <div key=${error}>
+      <p class="err">${error}</p>
+      <${HostTable} title="${count(same.length, "host")} with this error" rows=${same} ...${table} />
+    </div>
+  `;
+  return html`
+    ${groups.slice(0, limit).map(group)}
+    ${groups.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 50)}>Show more errors</button>`}
+  `;
+}
+
+function Hosts({ org, change, hosts }) {
+  const byState = Object.groupBy(hosts, (row) => row.state);
+  const filter = param("state");
+  const states = worstFirst.filter((state) => byState[state] || state === filter);
+  const shown = states.filter((state) => byState[state] && (!filter || state === filter));
+  const current = hosts.find((row) => hostKey(row) === param("host")) ?? byState[shown[0]]?.[0];
+  const retry = change.actions?.includes("retry") && ((row) => confirmAction(org, change, "retry", hostKey(row)));
+  const tag = (state) => html`
+    <a key=${state} class="tag ${state === filter ? "on" : state === "failed" ? "error" : ""}" aria-current=${state === filter || undefined}
+      href=${urlWith({ state: state === filter ? "" : state })}>${sentence(state)} ${number(byState[state]?.length)}</a>
+  `;
+  const group = (state) => {
+    const rows = byState[state];
+    if (state === "failed") return html`<${Failures} key=${state + filter} rows=${rows} current=${current} retry=${retry} />`;
+    return html`<div key=${state + filter}><${HostTable} title="${count(rows.length, "host")} ${state}" rows=${rows} current=${current} /></div>`;
+  };
+  return html`
+    <div class="cols aside with-steps">
+      <${Card} class="host-groups" title="Hosts" actions=${states.map(tag)}>
+        ${shown.map(group)}
+        ${filter && shown.length === 0 && html`<p class="padded muted">No matches. <a class="link" href=${urlWith({ state: "" })}>Clear</a></p>`}
+      <//>
+      ${current && html`<${HostSteps} org=${org} row=${current} />`}
+    </div>
+  `;
+}
+
+function HostSteps({ org, row }) {
+  const { environment, host } = row;
+  const paths = (row.changes ?? []).map((n) => hostPath(org, environment, host, "changes", n));
+  return html`
+    <${Card} class="sticky" title=${host} actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}>
+      ${paths.map((path) => html`<${Steps} key=${path} path=${path} />`)}
+      ${paths.length === 0 && html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`}
+    <//>
+  `;
+}
+
+/** Change follows one change on all of its hosts. */
+export default function Change({ org, plan }) {
+  const { data: change, error } = useData(orgPath(org, "plans", plan), onChanges);
+  const hosts = useData(orgPath(org, "plans", plan, "hosts", ""), onChanges).data?.items ?? [];
+  useProgressAnnouncement(change);
+  const offered = change ? Object.entries(describeActions(change)).filter(([action]) => change.actions?.includes(action)) : [];
+  const button = ([action, { verb, danger }]) => html`
+    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, change, action)}>${verb}</button>
+  `;
+  const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;
+  return html`
+    <${Page} title=${sentence(change?.description) || "Change"} note=${note} command=${command("rollout", "show", plan, { org })}>
+      ${offered.map(button)}
+    <//>
+    ${change && html`<${Origin} org=${org} change=${change} />`}
+    <${ErrorMessage} error=${error} />
+    ${change?.reason && change.state !== "running" && html`<p class="notice drift" role="status">${sentence(change.reason)}</p>`}
+    ${change && html`<div class="stack"><${Progress} change=${change} hosts=${hosts} /><${Hosts} org=${org} change=${change} hosts=${hosts} /></div>`}
+  `;
+}

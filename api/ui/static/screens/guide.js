@@ -1,0 +1,156 @@
+// The first-run guide. Each step completes itself when the server reports its result.
+import { html, useEffect, useState } from "../vendor/preact.js";
+import { hostPath, orgPath, send } from "../api.js";
+import { onHosts, useFleet } from "../fleet.js";
+import { useData } from "../live.js";
+import { setPreference } from "../preferences.js";
+import { hostURL, orgURL } from "../router.js";
+import { command, sentence } from "../text.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Icon } from "../parts/icon.js";
+import { Page } from "../parts/page.js";
+import { FileDiff } from "../parts/resource.js";
+import { HostStatus, Status } from "../parts/status.js";
+import { confirmWrite, WriteForm } from "../parts/write.js";
+import { Enrol } from "./add-hosts.js";
+
+const greeting = "/etc/muster-example/greeting";
+const example = {
+  name: "example",
+  description: "A greeting, and a script that edits it to show drift",
+  parameters: [{ name: "Greeting", key: "greeting", value: "Hello", schema: { type: "string" } }],
+  files: [
+    { name: "greeting", path: greeting, mode: "644", template: { name: "greeting" } },
+    { name: "edit", path: "/etc/muster-example/edit", mode: "755", template: { name: "edit" } },
+  ],
+  handlers: [{ name: "edit", on: ["edit"], do: [{ action: "execute", resource: "file://edit" }] }],
+};
+const templates = {
+  greeting: "${greeting} from ${_host.name}.\nMuster keeps this file as it is.\n",
+  edit: '#!/bin/sh\necho "Somebody added this line." >> "$(dirname "$0")/greeting"\n',
+};
+
+function Step({ position, title, done, active, result, children }) {
+  return html`
+    <li class="card" aria-current=${active ? "step" : undefined}>
+      <header>
+        <span class="step-mark ${done ? "done" : ""}" role="img" aria-label=${done ? "Done" : `Step ${position}`}>
+          ${done ? html`<${Icon} name="check" />` : position}
+        </span>
+        <h2>${title}</h2>
+        <div class="r" role="status">${done && result}</div>
+      </header>
+      ${active && children}
+    </li>
+  `;
+}
+
+/** useTemplates uploads those templates of the example that are still empty, and returns {ready, error}. */
+function useTemplates(org, exists) {
+  const [state, setState] = useState({});
+  async function upload() {
+    for (const [name, template] of Object.entries(templates)) {
+      const path = orgPath(org, "applications", example.name, "files", name, "content");
+      const body = new FormData();
+      body.append("file", new Blob([template]), name);
+      if ((await send({ path, as: "text" })).data === "") await send({ method: "POST", path, body });
+    }
+    setState({ ready: true });
+  }
+  useEffect(() => void (exists && upload().catch((error) => setState({ error }))), [exists]);
+  return state;
+}
+
+function Configure({ org, host }) {
+  const applications = useData(orgPath(org, "applications", ""), { on: ["application"] }).data?.items;
+  const exists = applications?.some((app) => app.name === example.name);
+  const { ready, error } = useTemplates(org, exists);
+  if (host.applications.includes(example.name)) {
+    return html`<p class="padded"><${HostStatus} status=${host.status} /> ${sentence(host.reason)}</p>`;
+  }
+  if (applications && !exists) {
+    return html`
+      <${WriteForm} key="create" verb="Create example" request=${{ method: "POST", path: orgPath(org, "applications", ""), body: example }}>
+        <p>An application says what belongs on a machine. The example has two small files in <code>/etc/muster-example</code>.</p>
+      <//>
+    `;
+  }
+  const request = {
+    method: "POST",
+    path: hostPath(org, host.environment, host.name, "applications", ""),
+    body: { application: example.name },
+  };
+  return html`
+    <${ErrorMessage} error=${error} />
+    <${WriteForm} key="install" verb="Install example" request=${ready ? request : null}
+      command=${command("host", "install", host.name, example.name, { org, env: host.environment })}>
+      <p>Every write shows its plan first. This one puts the example on ${host.name}.</p>
+    <//>
+  `;
+}
+
+function CauseDrift({ org, host }) {
+  const { environment: env, name } = host;
+  const edit = () =>
+    confirmWrite({
+      title: "Edit the file with a script",
+      verb: "Run script",
+      request: { method: "PUT", path: hostPath(org, env, name, "applications", example.name, "handler", "edit", "_run") },
+      command: command("host", "run", name, example.name, "edit", { org, env }),
+    });
+  return html`
+    <p class="padded">Edit <code>${greeting}</code> on ${name} by hand, or let the example's script add a line to it.</p>
+    <div class="form-footer">
+      <button class="btn primary" onClick=${edit}>Edit it for me</button>
+      <${Status} kind="running">The agent is watching the file<//>
+    </div>
+  `;
+}
+
+function Repair({ org, host }) {
+  const { environment: env, name } = host;
+  const request = { method: "PUT", path: hostPath(org, env, name, "compliance", "_fix") };
+  const reapply = () => confirmWrite({ title: `Reapply on ${name}`, verb: "Reapply", request });
+  return html`
+    <div class="detail">
+      <p><${HostStatus} status="drifted" /> The agent has noticed the edit.</p>
+      <${FileDiff} org=${org} env=${env} host=${name} resource="applications/example/files/greeting" version=${host.since} />
+    </div>
+    <div class="form-footer"><button class="btn primary" onClick=${reapply}>Reapply</button></div>
+  `;
+}
+
+/** Guide leads from an empty organization to a repaired drift. */
+export default function Guide({ org }) {
+  const host = useFleet(org).first;
+  const [seenDrift, setSeenDrift] = useState(false);
+  const lastDrift = useData(orgPath(org, "compliance", ""), onHosts).data?.lastDrift;
+  const connected = Boolean(host) && host.agent !== "none";
+  const installing = host?.lastChange?.result !== "succeeded" && /install/i.test(host?.lastChange?.description);
+  const configured = connected && host.applications.includes(example.name) && !installing;
+  const drifted = configured && host.drift > 0;
+  const repaired = configured && !drifted && (seenDrift || Boolean(lastDrift));
+  useEffect(() => setPreference("guide", org), []);
+  useEffect(() => void (drifted && setSeenDrift(true)), [drifted]);
+
+  const leave = () => setPreference("guide", "");
+  const hostLink = host && html`<a class="link" href=${hostURL(org, host.environment, host.name)}>${host.name} is connected</a>`;
+  return html`
+    <div class="guide">
+      <${Page} title="Get started" note="Three steps, about two minutes" command=${command("enrol-token", "create", { org })}>
+        ${host && html`<button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>${repaired ? "Go to the overview" : "Skip the guide"}</button>`}
+      <//>
+      <ol class="stack">
+        <${Step} position="1" title="Add a machine" done=${connected} active=${!connected} result=${hostLink}><${Enrol} org=${org} /><//>
+        <${Step} position="2" title="Configure it" done=${configured} active=${connected && !configured}
+          result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}>
+          <${Configure} org=${org} host=${host} />
+        <//>
+        <${Step} position="3" title="See drift, and repair it" done=${repaired} active=${configured && !repaired} result="The file is as expected again">
+          <${drifted ? Repair : CauseDrift} org=${org} host=${host} />
+        <//>
+      </ol>
+      ${!host && html`<p class="muted">No machine at hand? <a class="link" href=${orgURL(org, "hosts", "new")}>Provision one on a platform</a>.</p>`}
+    </div>
+  `;
+}

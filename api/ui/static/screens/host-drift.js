@@ -1,0 +1,141 @@
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { orgURL, param, urlWith } from "../router.js";
+import { may } from "../session.js";
+import { count, sentence } from "../text.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Icon } from "../parts/icon.js";
+import { Card, EmptyState } from "../parts/page.js";
+import { FileDiff, parseResource } from "../parts/resource.js";
+import { Time } from "../parts/time.js";
+
+const icons = { services: "changes", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
+const unlisted = ["path", "name", "creationTime", "modificationTime", "sha256", "content", "size"];
+
+/** describe joins a resource that is not in sync with its compliance error, if it has one. */
+function describe(resource, errors) {
+  const parts = parseResource(resource.id);
+  const same = (e) => e.application === parts.application && e.name === parts.name && e.type.startsWith(parts.type.slice(0, 4));
+  const notApplied = resource.sync === "NOT_APPLIED";
+  const found = notApplied ? undefined : errors.find(same);
+  const path = found?.expectedState?.path;
+  return {
+    ...resource,
+    ...parts,
+    found,
+    notApplied,
+    key: `${resource.id ?? "other"}${notApplied ? " not applied" : ""}`,
+    title: path || parts.name || "Other resources",
+    short: found?.differences?.join(", ") || resource.message,
+  };
+}
+
+function Attributes({ expected, actual }) {
+  const text = (value) => (typeof value === "object" ? JSON.stringify(value) : String(value ?? "–"));
+  const differs = (name) => text(expected[name]) !== text(actual[name]);
+  const matters = (name) => !unlisted.includes(name) && name in actual && expected[name] !== "" && (name !== "present" || differs(name));
+  const names = Object.keys(expected).filter(matters);
+  const line = (name) => html`
+    <tr>
+      <td>${name}</td>
+      <td class="mono">${text(expected[name])}</td>
+      <td class="mono ${differs(name) ? "differs" : ""}">${text(actual[name])}</td>
+    </tr>
+  `;
+  if (names.length === 0) return null;
+  return html`
+    <div class="attributes">
+      <table class="fixed">
+        <thead><tr><th>Attribute</th><th>Expected</th><th>Actual</th></tr></thead>
+        <tbody>${names.map(line)}</tbody>
+      </table>
+    </div>
+  `;
+}
+
+function Detail({ org, env, host, summary, act, item }) {
+  const { id, found, notApplied, application, name } = item;
+  const everywhere = useData(found && withQuery(orgPath(org, "compliance", ""), { resource: id }), { on: ["compliance"] });
+  const others = everywhere.data?.items[0]?.hosts - 1;
+  const isFile = item.type === "files";
+  const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
+  const online = summary.agent === "online";
+  const repair = () => (found ? act("fix", { resource: id }) : act("reapply"));
+  return html`
+    <div class="split-detail">
+      <div class="detail">
+        <div class="row wrap">
+          <h3 class="mono">${item.title}</h3>
+          ${found && html`<span class="muted">drifted since <${Time} value=${found.since} form="clock" /></span>`}
+          ${notApplied && html`<span class="tag drift">Not applied</span>`}
+          <span class="links end">
+            ${id && may("read", org) && html`<a class="link" href=${definition}>View ${isFile ? `template ${name}` : `application ${application}`}</a>`}
+            ${
+              others > 0 &&
+              html`<a class="link" href=${withQuery(orgURL(org, "drift"), { open: id })}>Same drift on ${count(others, "more host")}</a>`
+            }
+          </span>
+        </div>
+        ${(item.sync !== "DRIFTED" || !found) && html`<p>${sentence(item.message)}</p>`}
+        ${found && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
+        ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
+        ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
+      </div>
+      ${
+        act &&
+        html`
+        <div class="footer-actions">
+          <button class="btn primary" onClick=${repair}>${found ? "Reapply" : "Apply configuration"}</button>
+          ${isFile && may("design", org) && html`<a class="btn" href=${definition}>Edit template</a>`}
+          <span class="muted">${online ? "You see the plan first." : "It will wait for the agent."}</span>
+        </div>
+      `
+      }
+    </div>
+  `;
+}
+
+function NoDrift({ summary }) {
+  const texts = {
+    online: "The agent watches every resource, and reports a difference as soon as it appears.",
+    offline: "Nothing had drifted when the agent was last connected.",
+    none: "This host has no machine with an agent yet.",
+  };
+  return html`<${Card}><${EmptyState} title="No drift" text=${texts[summary.agent]} /><//>`;
+}
+
+/** HostDrift lists the resources that are not in sync, with their expected and actual state. */
+export default function HostDrift(props) {
+  const { path, summary, act } = props;
+  const sync = useData(`${path}/sync`);
+  const errors = useData(`${path}/compliance/`, { on: ["compliance", "host", "application"] });
+  const failure = html`<${ErrorMessage} error=${sync.error ?? errors.error} />`;
+  if (!sync.data || !errors.data) return failure;
+  const items = sync.data.resources.map((resource) => describe(resource, errors.data.items));
+  if (items.length === 0) return html`${failure}<${NoDrift} summary=${summary} />`;
+
+  const current = items.find((item) => item.key === param("resource")) ?? items[0];
+  const drifted = items.filter((item) => item.found).length;
+  const all =
+    act && drifted > 1 && html`<button class="btn s" onClick=${() => act("fix")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
+  const entry = (item) => html`
+    <li key=${item.key} data-row tabindex="-1">
+      <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>
+        <${Icon} name=${icons[item.type] ?? "file"} /><b class="truncate">${item.title.split("/").at(-1)}</b>
+        <span class="muted"><${Time} value=${item.found?.since} form="age" /></span>
+        <small>${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
+      </a>
+    </li>
+  `;
+  const source = summary.agent === "online" ? "reported live by the agent" : "as last reported by the agent";
+  return html`
+    ${failure}
+    <${Card} title=${drifted ? "Drifted resources" : "Resources that are not in sync"} note=${drifted > 0 && source} actions=${all}>
+      <div class="split drifted">
+        <ul>${items.map(entry)}</ul>
+        <${Detail} key=${current.key} ...${props} item=${current} />
+      </div>
+    <//>
+  `;
+}

@@ -1,0 +1,37 @@
+import { html } from "../vendor/preact.js";
+import { withQuery } from "../api.js";
+import { changeKind } from "../fleet.js";
+import { useData } from "../live.js";
+import { hostURL, orgURL, param, urlWith } from "../router.js";
+import { sentence } from "../text.js";
+import { List } from "../parts/list.js";
+import { EmptyState } from "../parts/page.js";
+import { Status } from "../parts/status.js";
+import { Time } from "../parts/time.js";
+
+const limit = 500;
+
+function Result({ result }) {
+  const state = result === "done" ? "succeeded" : result;
+  return state && html`<${Status} kind=${changeKind(state)}>${sentence(state)}<//>`;
+}
+
+/** HostLog shows the timeline of a host: provisioning, edits, changes, drift and notices, newest first. */
+export default function HostLog({ org, env, host, path }) {
+  const source = useData(withQuery(`${path}/timeline`, { limit, until: param("until") }), { keep: true });
+  const rows = source.data?.items.map((entry, id) => ({ ...entry, id })).reverse();
+  const href = ({ change, plan }) =>
+    change === undefined ? plan && orgURL(org, "changes", plan) : withQuery(hostURL(org, env, host, "changes"), { change });
+  const columns = [
+    { title: "Time", class: "muted", width: 76, value: (row) => row.time, cell: (row) => html`<${Time} value=${row.time} form="clock" />` },
+    { title: "Kind", class: "muted", width: 108, facet: true, value: (row) => sentence(row.kind) },
+    { title: "What happened", key: "text", class: "prose-cell", value: (row) => sentence(row.message), href },
+    { title: "Result", width: 116, value: (row) => row.result, cell: Result },
+    { title: "By", class: "muted truncate", width: 120, facet: true, value: (row) => row.actor },
+  ];
+  return html`
+    <${List} source=${source} rows=${rows} columns=${columns} noun="event" empty=${html`<${EmptyState} text="Nothing has happened yet." />`}>
+      ${rows?.length === limit && html`<a class="more" href=${urlWith({ until: new Date(rows.at(-1).time).toISOString() })}>Go to older events</a>`}
+    <//>
+  `;
+}

@@ -1,0 +1,155 @@
+import { html, useLayoutEffect } from "../vendor/preact.js";
+import { hostPath } from "../api.js";
+import { fleetPath, hostStates, hostsURL, onHosts, useFleet } from "../fleet.js";
+import { useData } from "../live.js";
+import { term } from "../query.js";
+import { hostURL, navigate, orgURL } from "../router.js";
+import { may } from "../session.js";
+import { command, sentence } from "../text.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Icon } from "../parts/icon.js";
+import { Menu, MenuItems } from "../parts/menu.js";
+import { Facts, Page, Tabs } from "../parts/page.js";
+import { openScreenDialog, Screen } from "../parts/screen.js";
+import { Status, StatusTag } from "../parts/status.js";
+import { Time } from "../parts/time.js";
+
+/** tabCommands has the tabs in their order, each with the words of its command. */
+const tabCommands = {
+  drift: (host) => ["compliance", "list", { host, diff: true }],
+  applications: (host) => ["host", "applications", host],
+  settings: (host) => ["setting", "list", { host }],
+  changes: (host) => ["change", "list", { host, all: true }],
+  facts: (host) => ["fact", "show", host],
+  files: (host) => ["host", "fetch", host, "PATH"],
+  machine: (host) => ["instance", "show", host],
+  log: (host) => ["host", "timeline", host],
+};
+
+function OtherEnvironments({ org, env }) {
+  const items = useFleet(org).environments.map(({ value, q }) => ({ label: value, href: hostsURL(org, q), current: value === env }));
+  return html`<${MenuItems} items=${items} />`;
+}
+
+function OtherHosts({ org, env, host }) {
+  const q = term("environment", env);
+  const rows = useData(fleetPath(org, { q, limit: 15 }), onHosts).data?.items ?? [];
+  const items = rows.map(({ name }) => ({ label: name, href: hostURL(org, env, name), current: name === host }));
+  return html`<${MenuItems} items=${[{ label: `All hosts of ${env}`, href: hostsURL(org, q) }, ...items]} />`;
+}
+
+function Actions({ org, doc, summary, act }) {
+  const hasMachine = doc.state !== "DEFINED";
+  const locked = summary.locked && "The machine is locked. Unlock it first.";
+  const item = (label, action, more = {}) => ({ label, run: () => act(action), ...more });
+  const power = (label, verb, refused) => doc.platform && { label, run: () => act("power", { verb }), refused };
+  const running = summary.power === "RUNNING";
+  const machine = [
+    doc.pause ? item("Resume changes", "resume") : item("Pause changes", "pause"),
+    item("Upgrade agent", "upgrade"),
+    !running && power("Start", summary.power === "PAUSED" ? "resume" : "start"),
+    running && power("Reboot", "reboot", locked),
+    running && power("Shut down", "stop", locked),
+    running && power("Power off", "off", locked),
+    locked ? item("Unlock", "unlock") : item("Lock", "lock"),
+    item("Forget machine", "forget", { danger: true, refused: locked }),
+    doc.platform && item("Delete machine", "destroy", { danger: true, refused: locked }),
+  ];
+  const leave = () => navigate(hostsURL(org), { replace: true });
+  const items = [
+    item("Label", "label"),
+    { label: "Move", run: () => act("move", {}, leave) },
+    ...(hasMachine ? machine : []),
+    {
+      label: "Delete host",
+      danger: true,
+      run: () => act("delete", {}, leave),
+      refused: hasMachine && "Delete or forget its machine first.",
+    },
+  ];
+  return html`
+    <button class="btn" onClick=${() => act("install")}>Install application</button>
+    ${hasMachine && html`<button class="btn" onClick=${() => act("reapply")}>Apply configuration</button>`}
+    <${Menu} items=${items} />
+  `;
+}
+
+function Summary({ org, summary }) {
+  const link = (type, name) => name && (may("read", org) ? html`<a href=${orgURL(org, type, name)}>${name}</a>` : name);
+  const labels = Object.entries(summary.labels ?? {}).map(
+    ([key, value]) => html`<a class="tag" href=${hostsURL(org, term(`label.${key}`, value))}>${key}: ${value}</a>`,
+  );
+  const agent = { online: "ok", offline: "offline" }[summary.agent] ?? "none";
+  const items = [
+    ["Agent", html`<${Status} kind=${agent}>${sentence(summary.agent)}<//>`],
+    ["Address", summary.address && html`<code>${summary.address}</code>`],
+    ["Operating system", sentence(summary.os)],
+    ["Platform", link("platforms", summary.platform)],
+    summary.applications?.length > 0 && [
+      "Applications",
+      summary.applications.map((name, i) => [i > 0 && ", ", link("applications", name)]),
+    ],
+    labels.length > 0 && ["Labels", html`<div class="row wrap">${labels}</div>`],
+    ["Description", summary.description],
+  ];
+  return html`<${Facts} items=${items} />`;
+}
+
+/** Notices say why a host is not in sync, or why its data is old. */
+function Notices({ doc, summary, tab, tabURL }) {
+  const details = doc.failedChanges?.length ? "changes" : "machine";
+  const explains = summary.status === "failed" && tab !== details;
+  return html`
+    ${
+      summary.agent === "offline" &&
+      html`
+      <p class="notice drift">
+        Offline since <${Time} value=${summary.offlineSince} form="clock" />. The data below is from that time. Changes wait for the agent.
+      </p>
+    `
+    }
+    ${
+      doc.pause &&
+      html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
+    }
+    ${explains && html`<p class="notice error">${sentence(summary.reason)}. <a href=${tabURL(details)}>View details</a></p>`}
+  `;
+}
+
+/** Host shows one host. Its tabs also get its row of the host list as summary, and act(action, preset) if the user may change it. */
+export default function Host({ org, env, host, tab }) {
+  const path = hostPath(org, env, host);
+  const { data: doc, error } = useData(path);
+  const q = `${term("environment", env)} ${term("name", host)}`;
+  const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find((row) => row.name === host && row.environment === env);
+  const tabURL = (id) => hostURL(org, env, host, id);
+  const known = Object.hasOwn(tabCommands, tab);
+  useLayoutEffect(() => {
+    if (known || !summary) return;
+    navigate(tabURL(summary.drift > 0 || summary.status === "not-applied" ? "drift" : "applications"), { replace: true });
+  }, [known, summary]);
+
+  const open = (action, preset, onDone) => openScreenDialog("host-action", { org, action, preset, onDone, q: term("id", doc.uuid) });
+  const act = may("operate", org, env, host) && open;
+  const loaded = doc && summary;
+  const state = hostStates[summary?.status];
+  const note = html`
+    ${state && html`<span class="row" role="status"><${StatusTag} kind=${state.kind}>${state.word}<//></span>`}
+    ${summary?.locked && html`<span class="tag"><${Icon} name="lock" />Locked</span>`}
+    ${summary?.status === "updating" && html`<span class="muted truncate grow">${sentence(summary.reason)}</span>`}
+  `;
+  const badge = summary?.drift > 0 && html`<span class="tag drift">${summary.drift}</span>`;
+  const tabs = Object.keys(tabCommands).map((id) => ({ id, label: sentence(id), href: tabURL(id), badge: id === "drift" && badge }));
+  const words = known ? tabCommands[tab](host) : ["host", "show", host];
+  return html`
+    <${Page} title=${host} note=${note} command=${command(...words, { org, env })}
+      crumbs=${[{ label: env, siblings: html`<${OtherEnvironments} org=${org} env=${env} />` }]}
+      siblings=${html`<${OtherHosts} org=${org} env=${env} host=${host} />`}>
+      ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} />`}
+    <//>
+    <${ErrorMessage} error=${error} />
+    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} /><${Tabs} tabs=${tabs} current=${tab} />`}
+    ${loaded && html`<${Notices} doc=${doc} summary=${summary} tab=${tab} tabURL=${tabURL} />`}
+    ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act }} />`}
+  `;
+}

@@ -1,0 +1,188 @@
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { finished, fleetPath, hostStates, hostsURL, onHosts, useFleet, useOpenChanges } from "../fleet.js";
+import { useData } from "../live.js";
+import { preferences } from "../preferences.js";
+import { hostURL, orgURL } from "../router.js";
+import { may } from "../session.js";
+import { command, count, number, sentence } from "../text.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Card, usePage } from "../parts/page.js";
+import { parseResource } from "../parts/resource.js";
+import { Screen } from "../parts/screen.js";
+import { HostStatus, ProgressBar } from "../parts/status.js";
+import { Table } from "../parts/table.js";
+import { Time } from "../parts/time.js";
+import { TrendChart } from "../parts/trend-chart.js";
+
+const maxCauses = 8;
+const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "not-provisioned"];
+
+const link = (href, text) => html`<a class="link" href=${href}>${text}</a>`;
+
+function headline(total, inSync = 0) {
+  if (total === undefined) return "Overview";
+  if (total === 0) return "No hosts yet";
+  if (total === 1) return inSync ? "Your host is in sync" : "Your host is not in sync";
+  return inSync === total ? `All ${number(total)} hosts are in sync` : `${number(inSync)} of ${number(total)} hosts are in sync`;
+}
+
+function Summary({ org, fleet: { total, states } }) {
+  const heading = usePage({ title: "Overview", command: command("host", "count", { by: "environment", org }) });
+  const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["compliance"] }).data?.items ?? [];
+  const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
+  const key = (state) => html`
+    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, `state:${state}`)}>
+      <strong>${number(states[state])}</strong> ${hostStates[state].word.toLowerCase()}
+    </a>
+  `;
+  const present = exceptions.filter((state) => states[state]);
+  return html`
+    <section class="card summary" aria-label="Fleet">
+      <div>
+        <h1 class="big" tabindex="-1" ref=${heading}>${headline(total, states["in-sync"])}</h1>
+        <div class="keys">${(present.length || !total ? present : ["in-sync"]).map(key)}</div>
+      </div>
+      <${TrendChart} points=${points} current=${states.drifted ?? 0} />
+    </section>
+  `;
+}
+
+/** useCauses returns why hosts need attention: each drifted resource once, and each other reason once. Failures come first. */
+function useCauses(org) {
+  const others = "state:failed,offline,not-applied";
+  const drift = useData(withQuery(orgPath(org, "compliance", ""), { limit: maxCauses }), onHosts).data;
+  const rest = useData(fleetPath(org, { q: others, group: "reason", limit: 1 }), onHosts).data;
+  if (!drift || !rest) return {};
+  const drifted = drift.items.map((item) => ({
+    ...item,
+    status: "drifted",
+    cause: item.type === "files" ? `${item.name} differs from its template` : sentence(item.differences[0].message),
+    origin: `${parseResource(item.id).noun}, ${item.application}`,
+    firstHost: item.differences[0].hosts[0].name,
+    review: withQuery(orgURL(org, "drift"), { open: item.id }),
+  }));
+  const reasons = (rest.groups ?? []).map((group) => {
+    const status = Object.keys(hostStates).find((state) => group.states[state]);
+    const q = `state:${Object.keys(group.states)} ${group.q}`;
+    const review =
+      group.count === 1 ? hostURL(org, group.environments[0], group.hosts[0], status === "failed" && "changes") : hostsURL(org, q);
+    return { ...group, id: group.value, status, q, review, cause: sentence(group.value), hosts: group.count, firstHost: group.hosts[0] };
+  });
+  const rank = (cause) => Object.keys(hostStates).indexOf(cause.status);
+  return { causes: [...reasons, ...drifted].sort((a, b) => rank(a) - rank(b) || b.hosts - a.hosts), total: reasons.length + drift.total };
+}
+
+function Attention({ org, states }) {
+  const { causes, total } = useCauses(org);
+  const needy = ["failed", "drifted", "offline", "not-applied"];
+  const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), 0);
+  const hostsLink = (row) => html`<a href=${hostsURL(org, row.q)}>${row.hosts === 1 ? row.firstHost : count(row.hosts, "host")}</a>`;
+  const cause = (row) =>
+    html`<a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>`;
+  const columns = [
+    { title: "State", width: 92, cell: HostStatus },
+    { title: "Cause", class: "cause truncate", cell: cause },
+    { title: "Hosts", class: "truncate optional", width: 128, cell: hostsLink },
+    {
+      title: "Environment",
+      class: "muted truncate optional",
+      width: 104,
+      value: (row) => (row.environments[1] ? "Multiple" : row.environments),
+    },
+    { title: "Age", class: "num muted optional", width: 68, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
+    { title: "", class: "num optional", width: 76, cell: (row) => link(row.review, "Review") },
+  ];
+  return html`
+    <${Card} title="Needs attention" note=${total > 0 && `${count(total, "cause")} on ${count(hosts, "host")}`}
+      actions=${link(orgURL(org, "drift"), "All drift")}>
+      ${total > 0 && html`<${Table} label="Causes" rows=${causes.slice(0, maxCauses)} columns=${columns} />`}
+      ${total > maxCauses && html`<a class="more" href=${hostsURL(org, `state:${needy}`)}>View all ${count(hosts, "host")}</a>`}
+      ${total === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
+    <//>
+  `;
+}
+
+function Share({ count: total, states }) {
+  const part = (state) => states[state] > 0 && html`<i class=${hostStates[state].kind} style=${{ flexGrow: states[state] }}></i>`;
+  const percent = Math.floor((1000 * (states["in-sync"] ?? 0)) / total) / 10;
+  return html`
+    <div class="row">
+      <div class="share grow" aria-hidden="true">${["in-sync", ...exceptions].map(part)}</div>
+      <span class="num muted percent">${percent.toFixed(1)}%</span>
+    </div>
+  `;
+}
+
+function Environments({ org, environments }) {
+  const hosts = (q, n) => (n ? html`<a href=${hostsURL(org, q)}>${number(n)}</a>` : html`<span class="muted">0</span>`);
+  const stateColumn = (state) => ({
+    title: hostStates[state].word,
+    class: "num optional",
+    width: 72,
+    cell: (row) => hosts(`${row.q} state:${state}`, row.states[state]),
+  });
+  const columns = [
+    { title: "Name", class: "truncate", width: 132, value: (row) => row.value, href: (row) => hostsURL(org, row.q) },
+    { title: "Hosts", class: "num", width: 64, cell: (row) => hosts(row.q, row.count) },
+    { title: "In sync", cell: Share },
+    ...exceptions.slice(0, 4).map(stateColumn),
+  ];
+  return html`<${Card} title="Environments"><${Table} label="Environments" rows=${environments} columns=${columns} rowKey=${(row) => row.value} /><//>`;
+}
+
+function RunningChanges({ org }) {
+  const changes = useOpenChanges(org).data?.items;
+  const entry = (change) => html`
+    <a key=${change.id} class="change" href=${orgURL(org, "changes", change.id)}>
+      <div class="row">
+        <b class="truncate grow">${sentence(change.description)}</b>
+        <span class="num muted">${number(finished(change))} of ${number(change.hosts)}</span>
+      </div>
+      <${ProgressBar} change=${change} />
+      <div class="row small muted">
+        ${change.state !== "running" && html`<span class="differs">${sentence(change.state)}</span>`}
+        <span class="truncate grow">${change.environment} ${change.actor && `by ${change.actor}`}</span>
+        ${change.counts.failed > 0 && html`<span class="removed">${number(change.counts.failed)} failed</span>`}
+      </div>
+    </a>
+  `;
+  return html`
+    <${Card} title="Running changes" actions=${link(orgURL(org, "changes"), "All changes")}>
+      ${changes?.slice(0, 5).map(entry)}${changes?.length === 0 && html`<p class="padded muted">No change is running.</p>`}
+    <//>
+  `;
+}
+
+function Activity({ org }) {
+  const records = useData(withQuery(orgPath(org, "audit", ""), { order: "newest", read: false, limit: 8 })).data?.items;
+  const entry = (record) => html`
+    <li key=${record.cursor}>
+      <${Time} value=${record.timestamp} form="clock" />
+      <span><b>${record.username}</b> ${record.message}</span>
+    </li>
+  `;
+  return html`
+    <${Card} title="Recent activity" actions=${link(orgURL(org, "audit"), "Audit log")}><ol class="activity">${records?.map(entry)}</ol><//>
+  `;
+}
+
+/** Overview answers: is anything wrong, what is running, and what happened? Without hosts it is the guide, until the user leaves that. */
+export default function Overview({ org }) {
+  const fleet = useFleet(org);
+  const guided = fleet.total === 0 || (fleet.total <= 3 && preferences.value.guide === org);
+  if (guided && may("operate", org)) return html`<${Screen} file="guide" props=${{ org }} />`;
+  return html`
+    <${ErrorMessage} error=${fleet.error} />
+    <div class="stack overview">
+      <${Summary} org=${org} fleet=${fleet} />
+      <div class="cols aside">
+        <div class="stack">
+          <${Attention} org=${org} states=${fleet.states} />
+          <${Environments} org=${org} environments=${fleet.environments} />
+        </div>
+        <div class="stack"><${RunningChanges} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
+      </div>
+    </div>
+  `;
+}

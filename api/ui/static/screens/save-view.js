@@ -1,0 +1,21 @@
+import { html, useState } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { term } from "../query.js";
+import { setParams } from "../router.js";
+import { command } from "../text.js";
+import { Field } from "../parts/field.js";
+import { WriteDialog } from "../parts/write.js";
+
+/** SaveView saves a query under a name, for everybody in the organization. */
+export default function SaveView({ org, q, onClose }) {
+  const [name, setName] = useState("");
+  const request = name ? { method: "POST", path: orgPath(org, "selectors", ""), body: { name, q } } : null;
+  const group = term("group", name || "NAME");
+  return html`
+    <${WriteDialog} title="Save view" request=${request} command=${command("selector", "create", name, { q, org })} onClose=${onClose}
+      onDone=${() => setParams({ q: group })}>
+      <${Field} label="Name" help="Everybody in the organization can then use ${group} in queries." value=${name} onInput=${setName} />
+      <code>${q}</code>
+    <//>
+  `;
+}
