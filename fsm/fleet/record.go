@@ -154,6 +154,8 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	}
 	if rec.base.AgentVersion = presence.Version; presence.Up {
 		rec.base.Agent = agentOnline
+	} else {
+		rec.base.OfflineSince = model.FormatTime(presence.Since)
 	}
 	return presence.Since
 }

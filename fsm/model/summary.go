@@ -41,6 +41,7 @@ type HostSummary struct {
 	Since        string        `json:"since,omitempty"`  // when the cause began
 	Agent        string        `json:"agent"`            // online, offline or none
 	AgentVersion string        `json:"agentVersion,omitempty"`
+	OfflineSince string        `json:"offlineSince,omitempty"`
 	Address      string        `json:"address,omitempty"`
 	OS           string        `json:"os,omitempty"` // name and version
 	Platform     string        `json:"platform,omitempty"`
