@@ -246,6 +246,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		c.Name, c.Data, c.Advertise = name, filepath.Join(d.dir, name), host
 		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
 		c.SnapshotEvery, c.Drain, c.AgentPackages, c.UIDir = 0, 0, d.packages, d.uiDir
+		c.scratch = d.dir
 		c.PlatformAllow = "local"
 		if i == 0 {
 			c.HTTP = httpAddr

@@ -63,6 +63,11 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 		address = net.JoinHostPort(in.ownHost(in.api), portOf(in.api))
 	}
 	installer := in.installer(r, address)
+	if in.cfg.scratch != "" && !installer.HasPackages() {
+		return scratchLine(in.cfg.scratch, installer.Bus, token), []string{
+			"muster dev has no agent packages, so the line runs an agent on this machine until Ctrl-C. Its files are below " + in.cfg.scratch + "/agent-*/root",
+		}
+	}
 	line, err := installer.Line(token)
 	if err != nil {
 		return "", []string{"there is no line to paste, since " + err.Error() + ": set --public-url and --public-bus-url on the nodes"}
@@ -74,6 +79,15 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 		warnings = append(warnings, "the line works only on the node's own machine: let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
 	}
 	return line, warnings
+}
+
+// scratchLine returns the shell command that runs an agent on a new folder below dir. It needs no root and installs nothing.
+func scratchLine(dir string, bus []string, token string) string {
+	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && echo ` + quoted(token) + ` > "$d/token" && exec ` + quoted(agentProgram()) + " run"
+	for _, address := range bus {
+		line += " --bus " + quoted(address)
+	}
+	return line + ` --token-file "$d/token" --state "$d/state" --root "$d/root" --name "${d##*/}")`
 }
 
 // addresses returns the URLs of node and bus for machines that drivers create.
