@@ -14,8 +14,8 @@ import { confirmWrite, WriteDialog } from "./write.js";
 export const showFailure = (error) => notify(error.message);
 
 function PlannedDialog({ fields, initial = {}, request, command, note, onClose, ...form }) {
-  const schema = formOf(fields);
-  const [value, setValue, discard] = useDraft(`${location.pathname} ${form.title}`, initial, schema);
+  const [value, setValue, discard] = useDraft(`${location.pathname} ${form.title}`, initial, formOf(fields));
+  const schema = formOf(Object.fromEntries(Object.entries(fields).filter(([, field]) => field.when?.(value) ?? true)));
   const [newerTag, setNewerTag] = useState("");
   const built = validate(schema, value).length ? null : request(value);
   const close = () => {
@@ -32,7 +32,7 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
   `;
 }
 
-/** openForm asks for fields, which are JSON Schemas by name. request, command and note are functions of their values. */
+/** openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values. */
 export const openForm = (props) => openDialog(PlannedDialog, props);
 
 /** editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between both forms. */
@@ -41,7 +41,8 @@ export function editDocument({ path, toForm = (doc) => doc, toDocument = (value)
     const initial = toForm(data);
     const before = toDocument(initial);
     const edits = (value) => Object.entries(toDocument(value)).filter(([key, part]) => !same(part, before[key]));
-    openForm({ ...form, initial, request: (value) => ({ method: "PUT", path, etag, body: Object.fromEntries(edits(value)) }) });
+    const request = (value) => ({ method: "PUT", path, etag, query: { obfuscate: true }, body: Object.fromEntries(edits(value)) });
+    openForm({ ...form, initial, request });
   }, showFailure);
 }
 

@@ -64,7 +64,7 @@ export function Usage({ used, limit, format }) {
   const share = Math.min(used / limit, 1);
   return html`
     <div class="usage">
-      <div class="meter"><i class=${share >= 0.9 ? "error" : ""} style=${{ width: `${share * 100}%` }}></i></div>
+      <div class="meter"><i hidden=${!used} class=${share >= 0.9 ? "error" : ""} style=${{ width: `${share * 100}%` }}></i></div>
       ${format(used)} of ${format(limit)}
     </div>
   `;

@@ -21,6 +21,7 @@ const actions = {
   DELETE_HOST: "Delete host",
 };
 
+const runsHandler = (job) => job.action === "RUN_HANDLER";
 const isEnabled = (job) => String(job.enabled).toLowerCase() === "true";
 
 /** targetOf returns the names in the path that a job acts on. */
@@ -50,8 +51,8 @@ const formOfJob = (org) => ({
     action: textField("Action", { enum: Object.keys(actions), enumNames: Object.values(actions) }),
     env: textField("Environment", { required: true }),
     host: textField("Host", { required: true }),
-    application: textField("Application", { description: "Only to run a handler." }),
-    handler: textField("Handler"),
+    application: textField("Application", { required: true, when: runsHandler }),
+    handler: textField("Handler", { required: true, when: runsHandler }),
     cron: textField("Cron expression", { code: true, description: "Minute, hour, day, month and weekday, in UTC: 0 3 * * mon-fri." }),
     date: textField("Date", { description: "Once at this time, or by the cron expression from then on: 2030-01-31T22:00:00Z." }),
     enabled: { type: "boolean", pretty: "Enabled" },
@@ -61,7 +62,7 @@ const formOfJob = (org) => ({
   note: ({ cron, date }) => html`<${NextRuns} org=${org} cron=${cron} date=${date} />`,
   toForm: (job) => ({ ...job, ...targetOf(job), enabled: isEnabled(job) }),
   toDocument({ env, host, application = "", handler = "", ...job }) {
-    const rest = job.action === "RUN_HANDLER" ? `/applications/${application}/handlers/${handler}` : "";
+    const rest = runsHandler(job) ? `/applications/${application}/handlers/${handler}` : "";
     return { ...job, input: `organizations/${org}/environments/${env}/hosts/${host}${rest}` };
   },
 });
