@@ -67,6 +67,11 @@ bench: build ## what Muster promises about speed, against etcd and bare Raft (12
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin $(if $(ONLY),-only $(ONLY))
 
+.PHONY: bench-fleet
+bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 minutes, on a machine that does nothing else)
+	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@exec .cache/bench -bin bin -only fleet -out bench/fleet.json
+
 bench-agent: build ## the agent against Puppet and CFEngine, which it installs as root (4 minutes, on a machine that does nothing else)
 	@scripts/setup-bench-agent
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench

@@ -139,7 +139,7 @@ func TestExportImportExport(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042", "/applications/web", "/platforms/cloud", "/distributions/os",
-		"/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/orchestrations/roll/handlers/",
+		"/selectors/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/orchestrations/roll/handlers/",
 		"/settings/", "/tree/settings/", "/applications/web/files/site.conf/content", "/applications/web/parameters/Key",
 		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users"} {
 		a, b := from.raw("GET", inAcme+path, ""), to.raw("GET", inAcme+path, "")
@@ -167,6 +167,7 @@ func inFile() map[string]string {
 		"instance": machine, "compliance": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine,
 		"applied": work, "notapplied": work,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
+		"selector": "", "hoststate": work, "hostcounts": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "eventmark": work, "filelink": work,
 		"document": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
 		"enroltoken": own, "applicationkey": own, "orgkey": own, "lastuse": own,

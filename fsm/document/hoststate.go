@@ -19,24 +19,45 @@ func HostState(r state.Reader, hostID string) model.HostState {
 	return doc.State
 }
 
-// State returns a document that has only the state of a host, whether it is in sync, the reason and the failed changes.
-func State(r state.Reader, hostID string) (doc model.Host) {
-	setState(r, &doc, hostID)
-	return doc
-}
-
 // setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes that failed.
 func setState(r state.Reader, doc *model.Host, hostID string) {
+	if idle := SetOwnState(r, doc, hostID); idle {
+		instance, _ := state.Get[model.InstanceRow](r, hostID)
+		Awaited{Changes: len(UpcomingChanges(r, instance.OrgID, hostID)) > 0, Comparison: awaitsComparison(r, instance)}.AddTo(doc)
+	}
+}
+
+// Awaited is what a host is still to get from writes that concern many hosts.
+type Awaited struct{ Changes, Comparison bool }
+
+// AddTo changes the state of an idle host.
+func (a Awaited) AddTo(doc *model.Host) {
+	drifted := doc.Sync == model.SyncDrifted || doc.Sync == model.SyncUnchecked
+	switch {
+	case a.Changes:
+		doc.State, doc.Reason, doc.Failed = model.HostUpdating, upcomingWaits, nil
+	case a.Comparison && !drifted:
+		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied", "; ")
+	default:
+		return
+	}
+	if !drifted {
+		doc.Sync = model.SyncPending
+	}
+}
+
+// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine and no open change.
+func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
 		doc.State = model.HostDefined
-		return
+		return false
 	}
 	drift, found := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
 	if instance.Gone {
 		doc.State, doc.Reason, doc.Sync = model.HostError, instance.Error, model.SyncUnknown
-		return
+		return false
 	}
 	if instance.Provisioning {
 		doc.State, doc.Reason = model.HostProvisioning, cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
@@ -44,12 +65,12 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 			doc.State, doc.Reason = model.HostError, "its machine could not be made: "+instance.Error
 			doc.Sync = model.SyncUnknown
 		}
-		return
+		return false
 	}
 	if why := agents.Problem(r, hostID); why != "" {
 		doc.State, doc.Reason = model.HostError, why
 		doc.Sync = cmp.Or(drift, model.SyncUnknown)
-		return
+		return false
 	}
 	if first := agents.FirstOpen(r, hostID); first != nil {
 		doc.State = model.HostUpdating
@@ -57,11 +78,7 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 			doc.State = model.HostProvisioning
 		}
 		doc.Reason = fmt.Sprintf("change %d: %s", first.OrderNum, agents.ChangeWaits(r, nil, first))
-		return
-	}
-	if len(UpcomingChanges(r, instance.OrgID, hostID)) > 0 {
-		doc.State, doc.Reason = model.HostUpdating, upcomingWaits
-		return
+		return false
 	}
 	var reasons []string
 	failed, actions := failedChanges(r, instance)
@@ -85,8 +102,6 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 	}
 	switch {
 	case drift != "":
-	case awaitsComparison(r, instance):
-		reasons = append(reasons, "its description changed, and is being compared with what was applied")
 	case isBehind || actions:
 		doc.Sync = model.SyncNotApplied
 	case waits != "":
@@ -95,6 +110,7 @@ func setState(r state.Reader, doc *model.Host, hostID string) {
 		doc.Sync = model.InSync
 	}
 	doc.Reason = strings.Join(reasons, "; ")
+	return true
 }
 
 // upcomingWaits is why a host waits for the changes of a write that concerns many hosts.

@@ -18,6 +18,9 @@ import (
 // maxText is the number of bytes after which descriptions and reasons are cut.
 const maxText = 300
 
+// deletedChanges is how many numbers are tried for the last change of a host, since the newest may have been deleted.
+const deletedChanges = 5
+
 // The values of HostSummary.Agent.
 const (
 	agentOnline  = "online"
@@ -39,6 +42,8 @@ type record struct {
 	facts     inventory.Facts
 	addresses []string // the main one first
 	profile   profile
+	idle      bool   // see document.SetOwnState
+	planned   uint64 // sequence of the last deferred plan whose changes it has
 }
 
 // profile has the ids of the shared objects that a host refers to. Many hosts have the same.
@@ -123,8 +128,12 @@ func (rec *record) readLastChange(r state.Reader) {
 	if !ok {
 		return
 	}
-	c, ok := state.Find[model.Change](r, model.ChangeNumbered(rec.Row.ID, counter.Next-1))
-	if !ok {
+	rec.planned = counter.Planned
+	var c *model.Change
+	for num := counter.Next - 1; c == nil && num >= max(0, counter.Next-deletedChanges); num-- {
+		c, _ = state.Find[model.Change](r, model.ChangeNumbered(rec.Row.ID, num))
+	}
+	if c == nil {
 		return
 	}
 	last := &model.LastChange{OrderNum: c.OrderNum, Description: shorten(c.Description), Time: model.FormatTime(c.Created), Actor: c.Actor}
@@ -161,7 +170,8 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 }
 
 func (rec *record) readStatus(r state.Reader) {
-	s, host := &rec.base, document.State(r, rec.Row.ID)
+	s, host := &rec.base, model.Host{}
+	rec.idle = document.SetOwnState(r, &host, s.UUID)
 	s.State, s.Sync, s.Reason, s.Drift = host.State, host.Sync, host.Reason, len(rec.drift)
 	agentSince := rec.readAgent(r)
 	var since time.Time
@@ -178,7 +188,7 @@ func (rec *record) readStatus(r state.Reader) {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(s.UUID, slices.Max(host.Failed))); ok {
 			s.Reason, since = failedStep(r, c)+" failed", c.Created
 		}
-	case host.State == model.HostError && (len(rec.drift) == 0 || agents.Problem(r, s.UUID) != ""):
+	case host.State == model.HostError && !rec.idle:
 		s.Status = model.StatusFailed
 	case len(rec.drift) > 0:
 		s.Status = model.StatusDrifted
@@ -194,8 +204,6 @@ func (rec *record) readStatus(r state.Reader) {
 		s.Status = model.StatusOffline
 	case host.Sync == model.SyncNotApplied:
 		s.Status = model.StatusNotApplied
-	case host.Sync == model.SyncPending:
-		s.Status = model.StatusUpdating
 	default:
 		s.Status = model.StatusInSync
 	}

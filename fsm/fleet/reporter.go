@@ -17,9 +17,9 @@ const (
 	gatherFor   = 30 * time.Millisecond // before a step, so that it covers a burst of writes
 	restFactor  = 4                     // the pause after a step, in multiples of the time that it computed
 	maxRest     = time.Second
-	sweepEvery  = time.Minute // all organizations are checked, for changes that caused no event
-	reportBytes = 160 << 10   // of one commit
-	rowBytes    = 512         // of a report in a commit, without its note
+	sweepEvery  = 15 * time.Second // all organizations are checked, for changes that caused no event
+	reportBytes = 160 << 10        // of one commit
+	rowBytes    = 512              // of a report in a commit, without its note
 )
 
 // Store is the leader's store.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -19,6 +20,7 @@ type Host struct {
 	RuleLabels model.Labels // those of Summary.Labels that come from rules
 
 	names        *names
+	awaited      document.Awaited
 	rulesSkipped bool // the rules took too much work
 }
 
@@ -35,6 +37,7 @@ type summarizer struct {
 	names     func(profile) *names
 	sameNames func([2]*names) bool
 	rules     *rules
+	deferred  []deferred
 }
 
 // newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared.
@@ -43,6 +46,7 @@ func newSummarizer(own, shared state.Reader, orgID string) *summarizer {
 		names:     memoize(func(p profile) *names { return readNames(shared, orgID, p) }),
 		sameNames: memoize(func(pair [2]*names) bool { return reflect.DeepEqual(pair[0], pair[1]) }),
 		rules:     readRules(own, shared, orgID),
+		deferred:  readDeferred(shared, orgID),
 	}
 }
 
@@ -53,11 +57,13 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	if n == nil {
 		return nil
 	}
-	same := old != nil && s.sameNames([2]*names{old.names, n})
+	awaits := awaited(rec, s.deferred)
+	same := old != nil && old.awaited == awaits && s.sameNames([2]*names{old.names, n})
 	if same && old.RuleLabels == nil && len(s.rules.list) == 0 {
 		return old
 	}
-	h := &Host{record: rec, Summary: rec.base, names: n}
+	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
+	h.addAwaited()
 	h.Summary.Environment, h.Summary.Applications = n.environment, n.applications
 	h.Summary.Platform, h.Summary.Distribution = n.platform, n.distribution
 	h.RuleLabels, h.rulesSkipped = s.rules.labels(h)

@@ -78,6 +78,15 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	return out
 }
 
+// OwnerIDs returns the ids of the owners of the written settings, and of those that link to them.
+func (s *Scope) OwnerIDs() map[string]bool {
+	ids := map[string]bool{}
+	for _, p := range s.places {
+		ids[p.owner.ID] = true
+	}
+	return ids
+}
+
 // eachUser calls f for each owner of a place, with each application that may use one of its keys.
 func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
 	if len(s.places) == 0 {

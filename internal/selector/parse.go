@@ -145,6 +145,8 @@ func (p *parser) operand() (Node, error) {
 			err = errors.New("a ( is not closed")
 		}
 		return node, err
+	case p.keyword("or"), p.keyword("and"):
+		return nil, errors.New(`"or" and "and" stand between two terms: put them in double quotes to search for them`)
 	case p.take("{"):
 		return p.expression()
 	case p.rest == "" || p.rest[0] == ')':

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Split returns the parts of [EPOCH:]UPSTREAM[-RELEASE].
-func Split(version string) (epoch, upstream, release string) {
+// split returns the parts of [EPOCH:]UPSTREAM[-RELEASE].
+func split(version string) (epoch, upstream, release string) {
 	if digits, rest := span(version, isDigit); digits != "" && strings.HasPrefix(rest, ":") {
 		epoch, version = digits, rest[1:]
 	}
@@ -19,10 +19,11 @@ func Split(version string) (epoch, upstream, release string) {
 }
 
 // Debian compares two versions as deb-version(7) describes.
-func Debian(a, b string) int { return compare(a, b, debianPart) }
-
-// RPM compares two versions as rpm-version(7) describes.
-func RPM(a, b string) int { return compare(a, b, rpmPart) }
+func Debian(a, b string) int {
+	epochA, upstreamA, releaseA := split(a)
+	epochB, upstreamB, releaseB := split(b)
+	return cmp.Or(compareDigits(epochA, epochB), debianPart(upstreamA, upstreamB), debianPart(releaseA, releaseB))
+}
 
 // Installed compares an installed version with one that a person gave, by the rules of a family of operating systems. Epoch and
 // release count only if given has them: 1:9.2-3 is equal to 9.2.
@@ -32,15 +33,9 @@ func Installed(family, installed, given string) int {
 	case "redhat", "rhel", "fedora", "suse":
 		part = rpmPart
 	}
-	epoch, upstream, release := Split(installed)
-	givenEpoch, givenUpstream, givenRelease := Split(given)
+	epoch, upstream, release := split(installed)
+	givenEpoch, givenUpstream, givenRelease := split(given)
 	return cmp.Or(compareDigits(epoch, cmp.Or(givenEpoch, epoch)), part(upstream, givenUpstream), part(release, cmp.Or(givenRelease, release)))
-}
-
-func compare(a, b string, part func(a, b string) int) int {
-	epochA, upstreamA, releaseA := Split(a)
-	epochB, upstreamB, releaseB := Split(b)
-	return cmp.Or(compareDigits(epochA, epochB), part(upstreamA, upstreamB), part(releaseA, releaseB))
 }
 
 func debianPart(a, b string) int {
@@ -84,6 +79,7 @@ const (
 	digits
 )
 
+// rpmPart compares as rpm-version(7) describes.
 func rpmPart(a, b string) int {
 	for {
 		kindA, textA, restA := rpmSegment(a)

@@ -26,7 +26,7 @@ func main() {
 		os.Exit(childMain(os.Args[2:]))
 	}
 	var o options
-	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge")
+	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge and fleet")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "folder with the built programs")
@@ -74,7 +74,7 @@ func (o *options) choose(only string) error {
 // section is a part of the benchmark, in a file of its own.
 type section struct {
 	name      string
-	onRequest bool   // it runs only if it is named, since it needs other programs
+	onRequest bool   // it runs only if it is named, since it needs other programs or has a target of its own
 	baseline  string // column heading of the baseline
 	// rows are the results that the section has to add, in order. A missing result counts as one that misses
 	// its bar.
@@ -89,7 +89,7 @@ type expectedRow struct {
 }
 
 func sections() []section {
-	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection()}
+	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection()}
 }
 
 func find(name string) (section, bool) {

@@ -60,7 +60,7 @@ func listChanges(s *session, op client.Op) error {
 		at, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
 		return err == nil && at.Before(since)
 	})
-	for i := 0; i < len(items) && s.tabular() && err == nil; i++ {
+	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
 		var ch client.Change
 		if err = json.Unmarshal(items[i], &ch); err != nil {
 			return fmt.Errorf("reading a change: %w", err)

@@ -80,6 +80,9 @@ func commandLines(file string) map[string]string {
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "hostgroup", all)
+	nounLines(lines, "selectors", "selector", all)
+	lines["fleet.hosts.list"], lines["fleet.compliance.list"], lines["fleet.search"] = "host list app:x", "drift", "search x"
+	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
 	nounLines(lines, "webhooks", "webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)

@@ -96,6 +96,9 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 			commands = append(commands, r.Command)
 		}
 	}
+	if s.form == formCSV {
+		return s.writeCSV(rows)
+	}
 	if s.tabular() { // a sentence stays on one line, so that it can be searched for
 		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
 			return err

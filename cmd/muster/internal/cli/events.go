@@ -1,13 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/mattn/go-runewidth"
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
@@ -19,7 +20,7 @@ const followWait = 30 * time.Second
 
 func eventsCommand() command {
 	return command{use: "events", short: "What was created, updated and deleted, as the cluster remembers it", run: printEvents, in: []string{"org"},
-		long: `What was created, updated and deleted: who did it, when, and the id of the object. It shows one
+		long: `What was created, updated and deleted: who did it, when, and the path of the object. It shows one
 organization, or for administrators all, if none is given. The cluster keeps some ten thousands of events, and
 deletes the oldest first.
 
@@ -38,7 +39,7 @@ func printEvents(s *session) error {
 	if follow {
 		wait = followWait
 	}
-	if follow && (s.form == "yaml" || s.byPath()) {
+	if follow && (s.form == "yaml" || s.form == formCSV || s.byPath()) {
 		return usagef("--follow prints one line an event: give -o table, json or name")
 	}
 	var all []json.RawMessage
@@ -70,12 +71,9 @@ func printEvents(s *session) error {
 			if s.form == "json" {
 				line = string(doc)
 			} else if s.tabular() {
-				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s", readableTime(e.Time), e.Organization, e.Kind, e.Object, e.Actor, e.Waiting))
+				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s", readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
 			}
-			if s.form == formTable {
-				line = runewidth.Truncate(line, tableWidth, "…")
-			}
-			if s.tabular() && e.Message != "" {
+			if s.tabular() && noteLine(e.EventNote) != "" {
 				line += "\n" + noteLine(e.EventNote)
 			}
 			if _, err := fmt.Fprintln(s.w, line); err != nil {
@@ -90,12 +88,13 @@ func printEvents(s *session) error {
 	}
 }
 
-// printEventList prints events. In a table, the sentence of an event has a line of its own, so that it is never truncated.
+// printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never truncated.
 func (s *session) printEventList(all []json.RawMessage) error {
 	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind", "OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
 	if s.form != formTable {
-		return s.printList(all, cols)
+		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
 	}
+	cols = slices.DeleteFunc(cols, func(c model.Column) bool { return c.Field == "object" })
 	var table, out strings.Builder
 	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
 		return err
@@ -107,9 +106,8 @@ func (s *session) printEventList(all []json.RawMessage) error {
 			continue
 		}
 		if row >= 0 {
-			if note := model.ParseEventNote(string(all[row])); note.Message != "" {
-				out.WriteString(noteLine(note) + "\n")
-			}
+			path := "  " + oneLine(shortPath(field(parse(all[row]), "path")))
+			out.WriteString(cmp.Or(noteLine(model.ParseEventNote(string(all[row]))), path) + "\n")
 		}
 		row++
 	}
@@ -117,6 +115,21 @@ func (s *session) printEventList(all []json.RawMessage) error {
 	return err
 }
 
+// shortPath returns a path below its organization, if it has one.
+func shortPath(path string) string {
+	if parts := strings.SplitN(path, "/", 4); len(parts) == 4 && parts[1] == "organizations" {
+		return parts[3]
+	}
+	return path
+}
+
+// noteLine returns the sentence of an event, or "".
 func noteLine(n model.EventNote) string {
+	if h := n.Summary; h != nil {
+		return oneLine(strings.TrimSuffix(fmt.Sprintf("  %s/%s %s: %s", h.Environment, h.Name, h.Status, h.Reason), ": "))
+	}
+	if n.Message == "" {
+		return ""
+	}
 	return oneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
 }

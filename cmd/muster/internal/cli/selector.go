@@ -141,7 +141,7 @@ func ProtectSelectors(root *cobra.Command, args []string) []string {
 			flag = flags.Lookup(arg[2:])
 		case len(arg) == 2:
 			flag = flags.ShorthandLookup(arg[1:])
-		case flags.ShorthandLookup(arg[1:2]) == nil || arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
+		case flags.ShorthandLookup(arg[1:2]) == nil, arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
 			out[i] = " " + arg
 		}
 		if flag != nil && flag.NoOptDefVal == "" {

@@ -22,7 +22,7 @@ func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, col
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
-	if !s.tabular() {
+	if !s.tabular() && s.form != formCSV {
 		return s.printOne(whole, columns("ORGANIZATION", "organization"))
 	}
 	var tree T

@@ -1,0 +1,31 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestNegatedTermsAreNotFlags(t *testing.T) {
+	root := Root("test", func(string) string { return "" })
+	args := strings.Fields("host list -state:ready -os:debian -ojson --sort -name -q -app:web -Oacme -db*")
+	want := []string{"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-q", "-app:web", "-Oacme", " -db*"}
+	if got := ProtectSelectors(root, args); !slices.Equal(got, want) {
+		t.Errorf("the arguments are %q", got)
+	}
+}
+
+func TestEnvironmentNarrowsAllAlternatives(t *testing.T) {
+	if got := bothSelectors("a or b", "env:x"); got != "(a or b) env:x" {
+		t.Errorf("the selector is %s", got)
+	}
+}
+
+func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
+	var out strings.Builder
+	items := documentsOf([]map[string]any{{"a": "x,\"y\"\nz", "b": -1}, {"a": "=cmd()", "b": "e\x1b[2J"}})
+	err := printer{&out, formCSV}.printList(items, columns("A", "a", "B", "b"))
+	if want := "A,B\n\"x,\"\"y\"\"\nz\",-1\n'=cmd(),e [2J\n"; err != nil || out.String() != want {
+		t.Errorf("%q, %v", out.String(), err)
+	}
+}

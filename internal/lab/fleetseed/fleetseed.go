@@ -1,0 +1,148 @@
+// Package fleetseed fills an organization with many hosts for benchmarks and tests. It writes their rows directly, since
+// thousands of agents would take minutes to enrol.
+package fleetseed
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/inventory"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	hostsPerCommit  = 20
+	packagesPerHost = 400
+)
+
+const application = `{"services": [{"name": "nginx", "enabled": true}], "files": [{"name": "site.conf", "path": "/etc/site.conf", "mode": "644"}],
+	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}}],
+	"handlers": [{"name": "restart", "on": ["port"], "do": [{"action": "restart", "resource": "service://nginx"}]}]}`
+
+// Name returns the name of a host by its number, such as web-00042.fra.
+func Name(i int) string {
+	return fmt.Sprintf("%s-%05d.%s", role(i), i, []string{"fra", "ams", "lon"}[i%3])
+}
+
+// Environment returns the environment of a host: prod for four in five, else staging.
+func Environment(i int) string {
+	if i%5 == 4 {
+		return "staging"
+	}
+	return "prod"
+}
+
+func role(i int) string { return []string{"web", "web", "db", "cache"}[i%4] }
+
+// Seed adds the environments prod and staging, the applications web, db and cache, and hosts to an organization. Each host has
+// the application in its name, the label tier, a change, facts, packages and an agent. Of 100 hosts, 2 have failed, 5 have drifted and
+// 2 are offline. The agents do not run, so a leader soon finds all of them offline.
+func Seed(ctx context.Context, store state.Updater, organization string, hosts int) error {
+	s := &seeder{ids: map[string]string{}}
+	for patch := range 20 {
+		packages := map[string]string{"openssl": fmt.Sprintf("3.0.%d-1", patch)}
+		for n := range packagesPerHost - 1 {
+			packages["lib"+strconv.Itoa(n)] = "1.0-1"
+		}
+		s.packages = append(s.packages, model.ToJSON(packages))
+	}
+	err := store.Update(ctx, func(tx *state.Tx) error { return s.createShared(tx, organization) })
+	for first := 0; first < hosts && err == nil; first += hostsPerCommit {
+		err = store.Update(ctx, func(tx *state.Tx) error {
+			for i := first; i < min(first+hostsPerCommit, hosts); i++ {
+				if err := s.createHost(tx, i); err != nil {
+					return fmt.Errorf("create host %s: %w", Name(i), err)
+				}
+			}
+			return nil
+		})
+	}
+	return err
+}
+
+type seeder struct {
+	orgID    string
+	ids      map[string]string // of environments and applications, by name
+	packages [][]byte          // documents that hosts take turns to have
+	digests  []string          // of these
+}
+
+func (s *seeder) createShared(tx *state.Tx, organization string) error {
+	org, err := lookup.OrganizationByName(tx, organization)
+	if err != nil {
+		return err
+	}
+	s.orgID, s.digests = org.ID, make([]string, len(s.packages))
+	for i, content := range s.packages {
+		if s.digests[i], err = state.PutContent(tx, org.ID, content); err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{"prod", "staging"} {
+		env, err := orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: name})
+		if err != nil {
+			return err
+		}
+		s.ids[name] = env.ID
+	}
+	for _, name := range []string{"web", "db", "cache"} {
+		doc, err := model.Merge(model.Application{Name: name}, []byte(application))
+		if err != nil {
+			return err
+		}
+		app, err := orchestrate.CreateApplication(tx, org.ID, doc)
+		if err != nil {
+			return err
+		}
+		s.ids[name] = app.ID
+	}
+	return nil
+}
+
+func (s *seeder) createHost(tx *state.Tx, i int) error {
+	h := &model.HostRow{Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)), Labels: model.Labels{"tier": role(i)}}
+	agent := &model.Agent{ID: model.NewID(), OrgID: s.orgID, EnvID: h.EnvID(), HostID: h.ID, PublicKey: make([]byte, ed25519.PublicKeySize), Enrolled: tx.Now()}
+	facts := map[string]any{
+		"hostname": h.Name, "os": "debian", "osVersion": strconv.Itoa(12 + i%2), "cpus": 2 << (i % 3), "address": fmt.Sprintf("10.0.%d.%d", i/250, 1+i%250),
+	}
+	variant := i % len(s.packages)
+	packages := model.DocumentVersion{Execution: model.Execution{At: tx.Now()}, Version: 1, Format: "json", Digest: s.digests[variant], Size: len(s.packages[variant])}
+	err := errors.Join(
+		state.Put(tx, h),
+		state.Put(tx, &model.ContextRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, AppID: s.ids[role(i)], Version: 1}),
+		state.Put(tx, &model.InstanceRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, Version: 1, State: model.InstanceRunning, Created: tx.Now()}),
+		state.Put(tx, agent),
+		state.Put(tx, &model.Presence{AgentID: agent.ID, Up: i%50 != 3, Since: tx.Now(), Version: "1.10.0"}),
+		state.Put(tx, &model.DocumentRow{OrgID: s.orgID, HostID: h.ID, Command: model.DocumentPackages, Latest: packages, Checked: packages.Execution}),
+		inventory.Put(tx, h, model.DocumentFacts, model.ToJSON(facts)),
+		putChange(tx, h, i%50 == 2),
+	)
+	if err != nil || i%20 != 1 {
+		return err
+	}
+	file := model.Origin{Application: role(i), Type: model.TypeFiles, Name: "site.conf"}
+	return agents.PutCompliance(tx, h.ID, file, json.RawMessage(`{"mode":"0644"}`), json.RawMessage(`{"mode":"0600"}`))
+}
+
+// putChange gives a host a change that is done.
+func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
+	tasks := []model.Task{{Description: "Apply service nginx", Collection: model.TypeServices, Resource: "nginx", Verb: "apply"}}
+	digest, err := state.PutContent(tx, h.OrgID, model.ToJSON(tasks))
+	if tasks[0].Status = model.TaskOK; failed {
+		tasks[0].Status, tasks[0].Error = model.TaskError, "exit status 1"
+	}
+	change := &model.Change{
+		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Description: "Install application", Created: tx.Now(), Done: true,
+		Catalogs: []model.Catalog{{Digest: digest, Tasks: 1}}, Tasks: tasks,
+	}
+	change.StoreResults()
+	return errors.Join(err, state.Put(tx, change), state.Put(tx, &model.ChangeCounter{HostID: h.ID, Next: 1}))
+}
