@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -59,14 +60,17 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 
 // choose returns the choice that a text names. Case counts only between choices that differ in nothing else.
 func (q *query) choose(key, text string, choices []string) (string, error) {
-	if !q.spend(len(choices)*workPerValue) || slices.Contains(choices, text) {
+	if !q.spend(len(choices) * workPerValue) {
+		return "", errors.New("there are too many values: use a pattern")
+	}
+	if slices.Contains(choices, text) {
 		return text, nil
 	}
 	if i := slices.IndexFunc(choices, func(c string) bool { return strings.EqualFold(c, text) }); i >= 0 {
 		return choices[i], nil
 	}
-	if !q.typed() && !q.access.Complete { // its author may see more
-		return text, nil
+	if !q.typed() && !q.access.Complete { // the choices include hidden ones
+		choices = nil
 	}
 	return "", unknown(key, text, choices)
 }

@@ -197,7 +197,7 @@ func (q *query) objectField(key string) *field {
 				names = q.distinct(f.values)
 			}
 			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
-				if q.access.Read(env.ID, "") {
+				if q.access.Read(env.ID, "") || !q.typed() { // the author of a saved selector may see more
 					names = append(names, env.Name)
 				}
 			}

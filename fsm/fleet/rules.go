@@ -39,7 +39,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 		if len(row.Document.Labels) == 0 {
 			continue
 		}
-		all.query.terms = 0
+		all.query.terms, all.query.work = 0, maxWork
 		matches, err := all.query.saved(row)
 		if count += len(row.Document.Labels); count > maxRuleLabels {
 			err = errRuleLabels()
@@ -86,7 +86,7 @@ func (r *rules) labels(h *Host) (labels model.Labels, skipped bool) {
 // another one would no longer work.
 func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
 	compile := func(r state.Reader, row *model.SelectorRow) error {
-		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access}).saved(row)
+		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
 		return err
 	}
 	var broken error

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -13,7 +12,6 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
-	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -86,15 +84,9 @@ func TestCommitsSection(t *testing.T) {
 	}
 }
 
-func TestFilledSnapshotHasReadyHosts(t *testing.T) {
-	key, keys := seal.NewKey(), &seal.Keyring{}
-	keys.Add(key)
-	db := statetest.NewOptions(t, state.Options{Tables: statetest.Tables(t, orchestrate.Tables()...), Keys: keys})
-	err := db.Inject(func(tx *state.Tx) error { return state.PutClusterKeys(tx, state.ClusterKeys{Active: key.ID()}) })
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = db.Update(t.Context(), func(tx *state.Tx) error {
+func TestFilledStateHasReadyHosts(t *testing.T) {
+	db := statetest.New(t, orchestrate.Tables()...)
+	err := db.Update(t.Context(), func(tx *state.Tx) error {
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: fleetOrg}, "", false)
 		if err != nil {
 			return err
@@ -108,11 +100,9 @@ func TestFilledSnapshotHasReadyHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	filled, err := fill(bytes.NewBuffer(db.Save(t)), hostsAtOnce+5, keys)
-	if err != nil {
+	if err := fill(t.Context(), db, hostsAtOnce+5); err != nil {
 		t.Fatal(err)
 	}
-	db.Restore(t, filled)
 	hosts := 0
 	for _, o := range lookup.Organizations(db.Local()) {
 		for _, e := range lookup.All[model.EnvironmentRow](db.Local(), o.ID) {
