@@ -1,9 +1,10 @@
 // Input that is not saved yet. It survives a change of screen in memory, and a closed tab in localStorage, without secrets.
-import { useState } from "./vendor/preact.js";
-import { parseExact, withoutSecrets } from "./schema.js";
+import { useEffect, useState } from "./vendor/preact.js";
+import { formOf, parseExact, same, withoutSecrets } from "./schema.js";
+import { account } from "./session.js";
 
 const inMemory = new Map();
-const storageKey = (key) => `muster.draft:${key}`;
+const storageKey = (key) => `muster.draft:${account.peek()?.uuid}:${key}`;
 
 /** Returns the draft with a key, or undefined. @param {string} key */
 export function readDraft(key) {
@@ -41,4 +42,35 @@ export function useDraft(key, initial, schema) {
     render({});
   };
   return [readDraft(key) ?? initial, set, () => set(undefined)];
+}
+
+/**
+ * Edits a value that others may change meanwhile. The draft keeps the version that it began with, its base; `conflict` says that
+ * the server has another one now.
+ * @param {string} key as for useDraft
+ * @param {any} current the server's value; undefined until it is known
+ * @param {{schemaOf?: (value: any) => any, place?: string}} options a draft that is taken to another `place` has no conflict there
+ */
+export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}) {
+  const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) => formOf({ base: schemaOf(base ?? value), value: schemaOf(value) }));
+  const [confirmed, setConfirmed] = useState(undefined); // shown between a write and the next read
+  useEffect(() => setConfirmed(undefined), [key, JSON.stringify(current)]);
+  const theirs = confirmed ?? current;
+  const value = draft?.value ?? theirs;
+  const dirty = theirs !== undefined && !same(value, theirs);
+  const base = dirty && draft.place === place ? draft.base : theirs;
+  const change = (next, from) => (same(next, theirs) ? discard() : setDraft({ place, base: from, value: next }));
+  return {
+    value, base, theirs, dirty, discard,
+    conflict: !same(base, theirs),
+    set: (next) => change(next, base),
+    resolve: (next) => change(next, theirs),
+    /** saved ends the draft, and keeps what was typed while the write was under way. */
+    saved() {
+      const typed = readDraft(key)?.value ?? value;
+      setConfirmed(value);
+      if (same(typed, value)) discard();
+      else setDraft({ place, base: value, value: typed });
+    },
+  };
 }

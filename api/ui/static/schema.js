@@ -3,7 +3,8 @@
 /** What the API shows in place of a secret. Sent back, it keeps the secret. */
 export const MASK = "********";
 
-const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
+/** A number as JSON writes it. */
+export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
 
 /** Returns the number that JSON writes with exactly these digits, or the text if it is no number. @param {string} text */
 export function toNumber(text) {
@@ -56,6 +57,7 @@ export function fieldKind(schema, value) {
   if (type === "object" && schema.properties && is("object")) return "group";
   if (type !== "array" || !items || !is("array")) return "json";
   if (fieldKind(items) === "group") return "table";
+  if (Array.isArray(items.enum) && schema.uniqueItems && (value ?? []).every((item) => items.enum.includes(item))) return "checks";
   const fitsLine = (item) => item !== "" && item !== null && ["text", "number", "choice"].includes(fieldKind(items, item));
   return [undefined, ...(value ?? [])].every(fitsLine) ? "lines" : "json";
 }

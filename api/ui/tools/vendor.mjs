@@ -26,7 +26,8 @@ const bundles = {
     export { shell } from "@codemirror/legacy-modes/mode/shell";
     export { xml } from "@codemirror/legacy-modes/mode/xml";`,
   "static/vendor/novnc.js": `export { default as RFB } from "@novnc/novnc";`,
-  "static/vendor/yaml.js": `export { parseDocument, visit } from "yaml";`,
+  "static/vendor/yaml.js": `export { parse, stringify } from "yaml";`,
+  "static/vendor/diff3.js": `export { merge } from "node-diff3";`,
 };
 
 const copies = {

@@ -10,6 +10,9 @@ const THEME = {
   ".cm-cursor": { borderColor: "var(--text)" },
   ".cm-selectionBackground": { background: "color-mix(in srgb, var(--accent) 22%, transparent) !important" },
   ".cm-panels, .cm-tooltip, .cm-button, .cm-textfield": { background: "var(--raised)", color: "var(--text)" },
+  ".cm-collapsedLines": { background: "var(--sunken) !important", color: "var(--muted) !important" },
+  ".cm-deletedChunk": { background: "var(--error-soft)" },
+  ".cm-changedLine": { background: "var(--add-soft) !important" },
   ".cm-template, .cm-template *": { color: "var(--accent)", fontWeight: 600 },
   ".cm-line:has(.cm-lintRange-error, .cm-lintPoint-error)": { background: "var(--error-soft)" },
 };
@@ -48,10 +51,11 @@ function diagnostics(doc, error) {
 
 /**
  * Edits a text; without `onChange` it only shows it. An `error` that names a line marks that line.
+ * With `original` it marks the differences from that text.
  * CodeMirror runs in a shadow root, because only there it needs no style element, which the policy forbids.
- * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string}} props
+ * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string, original?: string}} props
  */
-export function Editor({ value, label, onChange, path = "", error }) {
+export function Editor({ value, label, onChange, path = "", error, original }) {
   const [cm, setLibrary] = useState(null);
   const element = useRef(null);
   const view = useRef(null);
@@ -72,6 +76,7 @@ export function Editor({ value, label, onChange, path = "", error }) {
     const extensions = [
       cm.basicSetup,
       colours(cm),
+      original === undefined ? [] : cm.unifiedMergeView({ original, mergeControls: false, gutter: false, collapseUnchanged: {} }),
       language(cm, path, value),
       crlf ? cm.EditorState.lineSeparator.of("\r\n") : [],
       cm.EditorState.readOnly.of(!onChange),
@@ -81,7 +86,7 @@ export function Editor({ value, label, onChange, path = "", error }) {
     ];
     view.current = new cm.EditorView({ doc: value, extensions, root, parent: root });
     return () => view.current.destroy();
-  }, [cm, path, label, crlf, !onChange]);
+  }, [cm, path, label, crlf, original, !onChange]);
 
   useLayoutEffect(() => {
     const state = view.current?.state;

@@ -67,6 +67,15 @@ function Choice({ schema, value, onChange, attributes, label }) {
   </div>`;
 }
 
+function Checks({ schema, value, onChange, label }) {
+  const chosen = value ?? [];
+  const toggle = (item) => onChange(chosen.includes(item) ? chosen.filter((other) => other !== item) : [...chosen, item]);
+  const box = (item) => html`
+    <label class="check"><input type="checkbox" checked=${chosen.includes(item)} onChange=${() => toggle(item)} />${toText(item)}</label>
+  `;
+  return html`<div class="checks" role="group" aria-label=${label}>${schema.items.enum.map(box)}</div>`;
+}
+
 /** A text area that keeps the text as it was typed, for as long as that means the value. */
 function Parsed({ schema, value, onChange, attributes, parse, text }) {
   const [typed, setTyped] = useState(text);
@@ -119,6 +128,7 @@ export const controls = {
   mask: Mask,
   switch: Switch,
   choice: Choice,
+  checks: Checks,
   lines: Lines,
   json: Json,
   multiline: Multiline,

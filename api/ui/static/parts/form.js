@@ -10,7 +10,7 @@ const HINTS = { lines: "One per line.", json: "As JSON." };
  * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
  */
 export function SchemaForm(props) {
-  return html`<div class="fields"><${Field} ...${props} /></div>`;
+  return html`<div class="entries"><${Field} ...${props} /></div>`;
 }
 
 function Field({ schema, value, onChange, label = "", errors = [], required = false }) {
@@ -23,7 +23,7 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
   if (kind === "group" || kind === "table") {
     const parts = html`<${kind === "group" ? Group : Items} schema=${schema} value=${value} onChange=${onChange} errors=${messages} />`;
     if (!label) return parts;
-    return html`<fieldset class="fields">
+    return html`<fieldset class="entries">
       <legend>${label}</legend>
       ${help && html`<small>${help}</small>`}${parts}
     </fieldset>`;
@@ -70,7 +70,7 @@ function Group({ schema, value, onChange, errors }) {
       advanced.length > 0 &&
       html`<details ref=${openIfWrong}>
         <summary>Advanced</summary>
-        <div class="fields">${advanced.map(field)}</div>
+        <div class="entries">${advanced.map(field)}</div>
       </details>`
     }
     <${Faults} messages=${errorsOf(undefined)} />`;

@@ -1,0 +1,24 @@
+// Writes of one item in a list of an application's document, such as a package or a handler.
+import { same } from "../schema.js";
+import { command } from "../text.js";
+import { openEdit } from "./edit-form.js";
+import { confirmWrite } from "./write.js";
+
+/** Returns the functions `edit(item)`, which adds one without an item, and `menu(item)` for the list `field`. */
+export function itemActions({ org, name, path, doc, source }, field, noun, schema) {
+  const line = command("application", "edit", name, { org });
+  const titleOf = (item) => `${noun} ${item.name || doc[field].indexOf(item) + 1}`;
+  const edit = (item) => {
+    const isIt = (other) => (item.name ? other.name === item.name : same(other, item));
+    const replaced = (list, value) => (item ? list.with(list.findIndex(isIt), value) : [...list, value]);
+    openEdit({ title: item ? `Edit ${titleOf(item)}` : `Add ${noun}`, verb: item ? "Save and apply" : "Add", path, schema, command: line,
+      pick: (current) => (item ? current[field]?.find(isIt) : {}),
+      toRequest: (value, current) => ({ body: { [field]: replaced(current[field] ?? [], value) } }),
+    });
+  };
+  const remove = (item) =>
+    confirmWrite({ title: `Remove ${titleOf(item)}`, verb: "Remove", danger: true, command: line,
+      request: { method: "PUT", path, etag: source.etag, body: { [field]: doc[field].filter((other) => other !== item) } } });
+  const menu = (item) => [{ label: "Edit", run: () => edit(item) }, { label: "Remove", run: () => remove(item), danger: true }];
+  return { edit, menu };
+}

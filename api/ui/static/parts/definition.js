@@ -1,0 +1,96 @@
+// The list and the page of a definition: an application, a platform or a distribution. All three have files and parameters.
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { term } from "../query.js";
+import { orgURL } from "../router.js";
+import { may } from "../session.js";
+import { command, number, sentence } from "../text.js";
+import { chooseUpload, useDocument } from "./edit-form.js";
+import { ErrorMessage } from "./error.js";
+import { List } from "./list.js";
+import { Menu } from "./menu.js";
+import { addNamed, namedActions } from "./named.js";
+import { EmptyState, Page, Tabs } from "./page.js";
+import { Screen } from "./screen.js";
+import { Thumbnail } from "./thumbnail.js";
+import { confirmWrite } from "./write.js";
+
+/** Returns the URL of the hosts that have an application, platform, environment or the like. */
+export const hostsURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
+
+/** Lists the definitions of a kind. `adding` overrides the form that adds one. */
+export function DefinitionList({ org, kind, purpose, columns, adding }) {
+  const source = useData(orgPath(org, `${kind}s`, ""), { on: [kind] });
+  const usage = useData(withQuery(orgPath(org, "hosts", ""), { group: kind, limit: 1 }), { on: ["host"] });
+  const hosts = (row) => usage.data?.groups?.find((group) => group.value === row.name)?.count ?? 0;
+  const urlOf = (name) => orgURL(org, `${kind}s`, name);
+  const nameCell = ({ name, locked }) => html`
+    <div class="row">
+      <${Thumbnail} name=${name} path=${kind !== "platform" && orgPath(org, `${kind}s`, name)} />
+      <a class="name truncate" href=${urlOf(name)}>${name}</a>
+      ${locked && html`<span class="tag">Locked</span>`}
+    </div>
+  `;
+  const all = [
+    { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
+    { title: "Description", value: (row) => row.description ?? "", class: "muted truncate" },
+    ...columns,
+    { title: "Hosts", value: hosts, cell: (row) => usage.data && number(hosts(row)), href: (row) => hostsURL(org, kind, row.name), class: "num", width: 88 },
+  ];
+  const add = may("design", org) && html`<button class="btn primary" onClick=${() => addNamed(org, kind, urlOf, adding)}>Add ${kind}</button>`;
+  const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
+  return html`
+    <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
+    <${List} source=${source} noun=${kind} columns=${all} empty=${empty} />
+  `;
+}
+
+function actionsOf({ org, kind, name, path, doc }) {
+  const refused = doc.locked ? "Unlock it first." : "";
+  const named = namedActions({ org, kind, name, refused, urlOf: (other) => orgURL(org, `${kind}s`, other) });
+  if (kind === "platform") return named;
+  const action = doc.locked ? "unlock" : "lock";
+  const lock = () =>
+    confirmWrite({ title: `${sentence(action)} ${name}`, text: `Nobody can change or delete a locked ${kind}.`, verb: sentence(action),
+      request: { method: "POST", path: `${path}/${action}` }, command: command(kind, action, name, { org }) });
+  const picture = () =>
+    chooseUpload({ title: `Picture of ${name}`, path: `${path}/thumb`, command: command(kind, "thumb", "upload", name, "picture.png", { org }) });
+  return named.toSpliced(-1, 0, { label: "Upload picture", run: picture, refused }, { label: sentence(action), run: lock });
+}
+
+/**
+ * The page of a definition. `tabs` maps each tab to its file in screens/, which gets org, kind, name, the API's path, the document as
+ * doc and source, the flags that name it on the command line, and whether it is writable.
+ */
+export function DefinitionPage({ org, kind, name, tab, tabs }) {
+  const path = orgPath(org, `${kind}s`, name);
+  const source = useDocument(path, { on: [kind, "setting"] });
+  const doc = source.data;
+  const current = Object.hasOwn(tabs, tab) ? tab : Object.keys(tabs)[0];
+  const props = { org, kind, name, path, doc, source, flags: { [kind]: name, org }, writable: may("design", org) && !doc?.locked };
+  const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: orgURL(org, `${kind}s`, name, id) }));
+  const noun = { files: "file", parameters: "parameter", settings: "setting" }[current];
+  const line = noun ? command(noun, "list", props.flags) : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
+  const note = html`
+    ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
+  `;
+  return html`
+    <${Page} title=${name} note=${note} crumbs=${[{ label: sentence(`${kind}s`), href: orgURL(org, `${kind}s`) }]}
+      command=${current === "hosts" ? command("host", "list", term(kind, name), { org }) : line}>
+      ${doc && may("design", org) && html`<${Menu} items=${actionsOf(props)} />`}
+    <//>
+    ${doc?.description && html`<p class="meta above-tabs">${doc.description}</p>`}
+    <${Tabs} tabs=${links} current=${current} />
+    <${ErrorMessage} error=${source.error} />
+    ${doc && html`<${Screen} key=${current} file=${tabs[current]} props=${props} />`}
+  `;
+}
+
+/** Returns the column with a menu for each row. */
+export const menuColumn = (itemsOf) => ({
+  title: "",
+  class: "num",
+  width: 56,
+  cell: (row) => html`<${Menu} class="btn quiet s" name="Actions for ${row.name ?? "this row"}" items=${itemsOf(row)} />`,
+});

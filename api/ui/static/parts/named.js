@@ -1,0 +1,46 @@
+// The actions that all named objects of an organization have: applications, platforms, distributions, environments and host groups.
+import { orgPath } from "../api.js";
+import { navigate } from "../router.js";
+import { formOf, textField } from "../schema.js";
+import { command } from "../text.js";
+import { confirmDelete, openEdit } from "./edit-form.js";
+
+/** The fields of every named object. */
+export const namedFields = { name: textField("Name", { required: true }), description: textField("Description") };
+
+const nounOf = (kind) => (kind === "hostgroup" ? "host group" : kind);
+
+/** Opens the form that adds an object. `urlOf(name)` is its screen; `more` overrides properties of the EditDialog. */
+export function addNamed(org, kind, urlOf, more = {}) {
+  openEdit({
+    title: `Add ${nounOf(kind)}`,
+    path: orgPath(org, `${kind}s`, ""),
+    schema: formOf(namedFields),
+    command: ({ name, description }) => command(kind, "create", name, { org, description }),
+    onDone: ({ name }) => navigate(urlOf(name)),
+    ...more,
+  });
+}
+
+/** Returns the menu items that rename, clone and delete an object. `urlOf("")` is the screen after a deletion. */
+export function namedActions({ org, kind, name, urlOf, refused = "", typeName = "", clones = true }) {
+  const path = orgPath(org, `${kind}s`, name);
+  const onDone = (value) => navigate(urlOf(value.name));
+  const rename = () =>
+    openEdit({ title: `Edit ${name}`, path, onDone, schema: formOf(namedFields),
+      pick: (doc) => ({ name: doc.name, description: doc.description }),
+      command: command(kind, "edit", name, { org }),
+    });
+  const clone = () =>
+    openEdit({ title: `Clone ${name}`, verb: "Clone", path: `${path}/_clone`, onDone, schema: formOf({ name: namedFields.name }),
+      toRequest: (query) => ({ method: "PUT", query, body: undefined }),
+      command: (value) => command(kind, "clone", name, value.name, { org }),
+    });
+  const remove = () =>
+    confirmDelete({ title: `Delete ${nounOf(kind)} ${name}`, path, typeName, command: command(kind, "delete", name, { org }), onDone: () => navigate(urlOf("")) });
+  return [
+    { label: "Edit name and description", run: rename, refused },
+    clones && { label: "Clone", run: clone },
+    { label: `Delete ${nounOf(kind)}`, run: remove, danger: true, refused },
+  ];
+}

@@ -1,0 +1,50 @@
+import { html, useState } from "../vendor/preact.js";
+import { apiPath, hostPath, orgPath, send, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { setParams } from "../router.js";
+import { brief, hasSecrets, parseExact, toText } from "../schema.js";
+import { may } from "../session.js";
+import { ErrorMessage } from "./error.js";
+import { SchemaForm } from "./form.js";
+import { Time } from "./time.js";
+
+/** The events that change settings or their schemas. */
+export const onSettings = { on: ["setting", "application"] };
+
+/** Returns the path of a setting in the API. */
+export const settingPath = (level, key) => level.path + apiPath("settings", key);
+
+/** Says who wrote a setting last, if the audit log still knows. */
+function Author({ level, name }) {
+  const { org, env, host } = level.flags;
+  const log = host ? hostPath(org, env, host) : env ? orgPath(org, "environments", env) : orgPath(org);
+  const object = decodeURIComponent(settingPath(level, name)).slice(1);
+  const { data } = useData(withQuery(`${log}/audit/`, { object, kind: "setting", order: "newest", limit: 1 }), onSettings);
+  const record = data?.items[0];
+  return record && html` by ${record.initiatorUsername}, <${Time} value=${record.timestamp} />`;
+}
+
+/** Says what a level has, and reveals a secret on request. */
+export function Origin({ level, setting, verb }) {
+  const [revealed, setRevealed] = useState({ data: undefined, error: undefined });
+  const { org, env, host } = level.flags;
+  const reveal = () => send({ path: settingPath(level, setting.key), reveal: true, as: parseExact }).catch((error) => ({ error })).then(setRevealed);
+  const mayReveal = hasSecrets(setting.schema) && may("secrets", org, env, host) && !revealed.data;
+  return html`
+    <p class="origin">
+      ${verb} ${setting.link || setting.property || brief(setting.value)}, set on${" "}
+      <a href=${withQuery(level.url, { key: setting.key })}>${level.label.split(" (")[0].toLowerCase()} ${level.name}</a>
+      <${Author} level=${level} name=${setting.key} />. ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`}
+    </p>
+    ${revealed.data && html`<pre class="code boxed">${toText(revealed.data.value)}</pre>`}
+    <${ErrorMessage} error=${revealed.error} />
+  `;
+}
+
+/** Chooses the level of a setting, in the URL. */
+export function LevelChoice({ levels, level }) {
+  const id = ({ kind, name }) => `${kind}:${name}`;
+  const schema = { enum: levels.map(id), enumNames: levels.map(({ kind, label, name }) => (kind === "hostgroup" ? `${label} ${name}` : label)) };
+  const choose = (chosen) => setParams({ level: chosen });
+  return levels.length > 1 && html`<${SchemaForm} label="Set at level" schema=${schema} value=${id(level)} onChange=${choose} />`;
+}

@@ -1,0 +1,86 @@
+// The tab Resources: what an application puts on a machine besides its files.
+import { html } from "../vendor/preact.js";
+import { apiPath } from "../api.js";
+import { formOf, textField, toText } from "../schema.js";
+import { command, sentence } from "../text.js";
+import { itemActions } from "../parts/application-items.js";
+import { menuColumn } from "../parts/definition.js";
+import { chooseUpload } from "../parts/edit-form.js";
+import { Menu } from "../parts/menu.js";
+import { Card, EmptyState } from "../parts/page.js";
+import { Table } from "../parts/table.js";
+
+const lines = (pretty, description) => ({ type: "array", items: { type: "string" }, pretty, description });
+const name = textField("Name", { required: true });
+const placed = {
+  name,
+  path: textField("Path", { required: true, code: true }),
+  owner: textField("Owner", { default: "root" }),
+  group: textField("Group", { default: "root" }),
+  mode: textField("Mode", { code: true }),
+};
+
+/** The lists of an application. Each field that is not advanced has a column. */
+const KINDS = [
+  { list: "packages", noun: "package", fields: { name } },
+  { list: "services", noun: "service", fields: { name, enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] } } },
+  { list: "directories", noun: "directory", fields: placed },
+  { list: "trees", noun: "tree", fields: { ...placed, templates: lines("Templates", "Patterns of the files to render, like *.conf.") } },
+  { list: "users", noun: "user", fields: {
+      name,
+      fullName: textField("Full name"),
+      groups: lines("Groups"),
+      home: textField("Home", { code: true }),
+      shell: textField("Shell", { code: true }),
+      uid: { type: "integer", pretty: "UID", advanced: true },
+      loginGroup: textField("Primary group", { advanced: true }),
+      password: textField("Password hash", { secret: true, advanced: true }),
+      system: { type: "boolean", pretty: "System user", advanced: true },
+  } },
+  { list: "groups", noun: "group", fields: { name, gid: { type: "integer", pretty: "GID" } } },
+  { list: "repositories", noun: "repository", fields: {
+      name,
+      location: textField("Location", { required: true, code: true, description: "A URL, or URL SUITE COMPONENT as in sources.list." }),
+      components: lines("Components"),
+  } },
+];
+
+function cellText(field, value = null) {
+  if (field.enum) return field.enumNames[field.enum.indexOf(value)];
+  return value === -1 ? "" : [value].flat().map(toText); // -1 is an id that the machine chooses
+}
+
+function Resources({ definition, kind }) {
+  const { doc, path, flags, writable } = definition;
+  const { edit, menu } = itemActions(definition, kind.list, kind.noun, formOf(kind.fields));
+  const shown = Object.entries(kind.fields).filter(([, field]) => !field.advanced);
+  const columns = shown.map(([key, field]) => ({
+    title: field.pretty,
+    value: (row) => cellText(field, row[key]),
+    class: field.code ? "mono truncate" : "truncate",
+    width: key === "name" && shown.length > 1 ? "22%" : undefined,
+  }));
+  const uploadTree = (tree) =>
+    chooseUpload({ title: `Replace tree ${tree.name}`, path: path + apiPath("trees", tree.name, "content"), command: command("tree", "upload", tree.name, "PATH", flags) });
+  const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
+  const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;
+  return html`
+    <${Card} title=${sentence(kind.list)} note=${doc[kind.list].length} actions=${add}>
+      <${Table} label=${kind.list} rows=${doc[kind.list]} columns=${[...columns, writable && actions]} />
+    <//>
+  `;
+}
+
+export default function ApplicationResources(definition) {
+  const used = KINDS.filter(({ list }) => definition.doc[list]?.length > 0);
+  const items = KINDS.map(({ list, noun, fields }) => ({ label: sentence(noun), run: itemActions(definition, list, noun, formOf(fields)).edit }));
+  const add = (style) => definition.writable && html`<${Menu} label="Add resource" class=${style} items=${items} />`;
+  if (used.length === 0) {
+    const text = "Resources are the packages, services, directories, users, groups and repositories that a host gets with this application.";
+    return html`<${Card}><${EmptyState} title="No resources yet" text=${text}>${add("btn primary")}<//><//>`;
+  }
+  return html`
+    <div class="tab-actions">${add("btn")}</div>
+    <div class="stack">${used.map((kind) => html`<${Resources} key=${kind.list} definition=${definition} kind=${kind} />`)}</div>
+  `;
+}

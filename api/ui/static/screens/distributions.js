@@ -1,0 +1,36 @@
+// All distributions of an organization.
+import { html } from "../vendor/preact.js";
+import { useData } from "../live.js";
+import { formOf, textField } from "../schema.js";
+import { command, sentence } from "../text.js";
+import { DefinitionList } from "../parts/definition.js";
+import { ErrorMessage } from "../parts/error.js";
+import { namedFields } from "../parts/named.js";
+
+/** @param {import("../../types.js").Flavor[]} flavors */
+function schemaOf(flavors, { flavor }) {
+  const names = flavors.map(({ name }) => name);
+  const about = sentence(flavors.find(({ name }) => name === flavor)?.description).replace(/\.$/, "");
+  const description = about ? `${about}. Its settings and templates are filled in for you.` : "You add settings and templates yourself.";
+  const image = textField("Image", { code: true, description: "The URL of a cloud image, or the name of an image on the platform." });
+  return formOf({
+    ...namedFields,
+    flavor: { pretty: "Flavor", enum: [...names, ""], enumNames: [...names, "None"], description },
+    ...(flavor === "cloud-init" && { image }),
+  });
+}
+
+function toRequest({ name, description, flavor, image }) {
+  const settings = image && flavor === "cloud-init" ? [{ key: "image", value: image }] : [];
+  return { query: flavor ? { flavor, default: true } : {}, body: { name, description, settings } };
+}
+
+export default function Distributions({ org }) {
+  const { data, error } = useData("/flavors/", { on: [] });
+  if (!data) return html`<${ErrorMessage} error=${error} />`;
+  const adding = { toRequest, initial: { flavor: "debian" }, schema: (value) => schemaOf(data.items, value),
+    command: ({ name, description, flavor }) => command("distribution", "create", name, { description, flavor, default: Boolean(flavor), org }) };
+  const columns = [{ title: "Files", value: (row) => row.files.map((file) => file.name), class: "muted truncate", width: "24%" }];
+  const purpose = "A distribution says how a new machine gets its operating system: from an image, or by an installer.";
+  return html`<${DefinitionList} org=${org} kind="distribution" purpose=${purpose} columns=${columns} adding=${adding} />`;
+}

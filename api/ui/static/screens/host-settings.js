@@ -1,0 +1,134 @@
+// The tab Settings of a host: which value is effective, and where it was set.
+import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { levelAt, levelOf } from "../levels.js";
+import { useData } from "../live.js";
+import { orgURL, param, urlWith } from "../router.js";
+import { brief } from "../schema.js";
+import { may } from "../session.js";
+import { useDocument } from "../parts/edit-form.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
+import { Card, EmptyState } from "../parts/page.js";
+import { closed, SettingForm } from "../parts/setting-form.js";
+
+const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "instance"] };
+const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
+const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
+
+/** Returns the tables of a host: one for each application, its platform and its distribution, and one for what all of them see. */
+function sectionsOf(org, env, host, doc) {
+  const at = (...parts) => levelAt(org, "environments", env, "hosts", host, ...parts);
+  const context = (noun, name, ...parts) => ({ id: parts.join(":"), noun, name, owner: [`${noun.toLowerCase()}s`, name], level: at(...parts) });
+  return [
+    ...doc.applications.map((app) => context("Application", app, "applications", app)),
+    doc.platform && context("Platform", doc.platform, "platform"),
+    doc.distribution && context("Distribution", doc.distribution, "distribution"),
+    { id: "", level: at() },
+  ].filter(Boolean);
+}
+
+/** Returns the kinds of levels and their headings, from the default to the most specific. */
+function columnsOf({ noun, level }) {
+  const ofMachine = noun && noun !== "Application";
+  return Object.entries({
+    default: noun && "Default",
+    definition: ofMachine && noun,
+    organization: "Organization",
+    environment: "Environment",
+    hostgroup: !ofMachine && "Host group",
+    host: "Host",
+    context: noun && level.label,
+  }).filter(([, label]) => label);
+}
+
+function Row({ section, explanation }) {
+  const { key, candidates } = explanation;
+  const effective = winner(explanation);
+  const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
+  const cell = ([kind]) => {
+    const candidate = [effective, ...candidates].find((other) => other && levelOf(other).kind === kind);
+    if (!candidate) return html`<td></td>`;
+    const level = levelOf(candidate);
+    const text = candidate.hidden ? "hidden" : (candidate.counts && brief(explanation.value)) || settingText(candidate) || "null";
+    const final = candidate.counts && candidate.final && kind !== "default";
+    const role = candidate.counts ? `effective${final ? " and final" : ""}` : "overridden";
+    return html`
+      <td class=${final ? "final" : ""}>
+        <a class=${candidate.counts ? "effective" : "overridden"} href=${select(level)} tabindex="-1" title="${text} (${level.name})"
+          aria-label="${text}, ${role}">${text}</a>
+      </td>
+    `;
+  };
+  const selected = param("key") === key && param("of") === section.id;
+  return html`
+    <tr data-row tabindex="-1" class=${selected ? "selected" : ""}>
+      <td class="truncate" title=${key}>
+        <a class="name" href=${select()} aria-current=${selected || undefined}>${key}</a>
+        <${Marks} secret=${explanation.secret} linked=${effective?.link || effective?.property} />
+      </td>
+      ${columnsOf(section).map(cell)}
+    </tr>
+  `;
+}
+
+function Section({ org, section, first }) {
+  const { data, error } = useExplanations(section);
+  const { noun, name, owner } = section;
+  const link = owner && may("read", org) ? html`<a href=${orgURL(org, ...owner, "parameters")}>${name}</a>` : name;
+  const title = noun ? html`${noun} ${link}` : "For all templates of this host";
+  if (error && !data) return html`<${ErrorMessage} error=${error} />`;
+  if (!data || (data.items.length === 0 && noun)) return null;
+  if (data.items.length === 0) return html`<${Card} title=${title}><${EmptyState} text="Nothing is set on this host or on a level above it." /><//>`;
+  return html`
+    <${Card} title=${title} actions=${first && "the rightmost value is effective"}>
+      <div class="scrolls" tabindex="0">
+        <table class="levels">
+          <thead><tr><th>Key</th>${columnsOf(section).map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
+          <tbody>${data.items.map((explanation) => html`<${Row} key=${explanation.key} section=${section} explanation=${explanation} />`)}</tbody>
+        </table>
+      </div>
+    <//>
+  `;
+}
+
+function Form({ org, env, host, section, name }) {
+  const explanations = useExplanations(section);
+  const ofMachine = section.noun && section.noun !== "Application";
+  const owners = useDocument((!ofMachine || may("read", org)) && orgPath(org, ...(section.owner ?? ["applications", ""])), onValues);
+  const groups = useData(!ofMachine && may("read", org) && orgPath(org, "hostgroups", ""), { on: ["hostgroup"] });
+  if (!explanations.data || owners.loading || groups.loading) return null;
+  const parameters = (owners.data?.items ?? [owners.data]).flatMap((owner) => owner?.parameters ?? []);
+  const isMember = (group) => group.hosts.some((member) => member.environment === env && member.host === host);
+  const levels = [
+    ofMachine && levelAt(org, ...section.owner),
+    levelAt(org),
+    levelAt(org, "environments", env),
+    ...(groups.data?.items ?? []).filter(isMember).map((group) => levelAt(org, "hostgroups", group.name)),
+    levelAt(org, "environments", env, "hosts", host),
+    section.noun && section.level,
+  ].filter((level) => level && may("read", org, level.flags.env, level.flags.host));
+  const effective = explanations.data.items.find(({ key }) => key === name);
+  const origin = winner(effective) && levelOf(winner(effective));
+  const preferred = levels.find(({ path }) => path === origin?.path) ?? levels.find(({ kind }) => kind === "host");
+  return html`
+    <${SettingForm} name=${name} levels=${levels} preferred=${preferred} parameters=${parameters} effective=${effective}>
+      ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
+      ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
+    <//>
+  `;
+}
+
+export default function HostSettings({ org, env, host, doc }) {
+  if (!doc) return null;
+  const sections = sectionsOf(org, env, host, doc);
+  const name = param("key");
+  const selected = (name || param("add")) && sections.find(({ id }) => id === param("of"));
+  return html`
+    <div class="tab-actions"><${SettingButtons} level=${sections.at(-1).level} /></div>
+    <div class=${selected ? "cols aside" : ""}>
+      <div class="stack">${sections.map((section, i) => html`<${Section} key=${section.id} org=${org} section=${section} first=${i === 0} />`)}</div>
+      ${selected && html`<${Form} key="${selected.id}/${name}" org=${org} env=${env} host=${host} section=${selected} name=${name} />`}
+    </div>
+  `;
+}

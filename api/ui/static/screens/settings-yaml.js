@@ -1,0 +1,46 @@
+// The dialog that edits all settings of a level at once.
+import { html } from "../vendor/preact.js";
+import { useEdit } from "../draft.js";
+import { same, typeOf } from "../schema.js";
+import { may } from "../session.js";
+import { command } from "../text.js";
+import { fromYAML, toYAML } from "../yaml.js";
+import { Dialog } from "../parts/dialog.js";
+import { useDocument } from "../parts/edit-form.js";
+import { Editor } from "../parts/editor.js";
+import { ErrorMessage } from "../parts/error.js";
+import { onSettings } from "../parts/setting-origin.js";
+import { SaveText } from "../parts/text-edit.js";
+
+export default function SettingsYAML({ level, onClose }) {
+  const path = `${level.path}/settings/`;
+  const source = useDocument(path, onSettings);
+  const settings = source.data?.items ?? [];
+  const indirect = settings.filter((setting) => setting.link || setting.property);
+  const values = Object.fromEntries(settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]));
+  // Any line may be a secret, so this draft is not stored.
+  const edit = useEdit(`${path} yaml`, source.data && (same(values, {}) ? "" : toYAML(values)), { schemaOf: () => ({ secret: true }) });
+  const parsed = fromYAML(edit.value ?? "");
+  const wanted = parsed.value ?? {};
+  const error = parsed.error ?? (typeOf(wanted) === "object" ? "" : "Write one setting per line, as key: value.");
+  const kept = indirect.filter(({ key }) => !Object.hasOwn(wanted, key)).map(({ key, value, link, property }) => ({ key, value, link, property }));
+  const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(([key, value]) => ({ key, value }))] };
+  const deletes = may("secrets", level.flags.org, level.flags.env, level.flags.host);
+  const request = error ? null : { method: "PUT", path, query: { no_delete: !deletes }, body };
+  const done = () => {
+    edit.discard();
+    onClose();
+  };
+  return html`
+    <${Dialog} title="Settings of ${level.name}" wide onClose=${onClose}>
+      <div class="form">
+        <p class="muted">One setting per line, as key: value. ${deletes && "Removing a line deletes its setting."} Links and masked secrets stay.</p>
+        <div class="entry tall">
+          ${source.data && html`<${Editor} label="Settings as YAML" path="settings.yaml" value=${edit.value} onChange=${edit.set} error=${error} />`}
+        </div>
+        <${ErrorMessage} error=${source.error ?? error} />
+      </div>
+      <${SaveText} edit=${edit} source=${source} request=${request} command=${command("setting", "set", "KEY", "VALUE", level.flags)} onDone=${done} />
+    <//>
+  `;
+}

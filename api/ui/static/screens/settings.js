@@ -1,0 +1,131 @@
+// The settings of the organization, its environments and its host groups, and these levels themselves.
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { levelAt } from "../levels.js";
+import { useData } from "../live.js";
+import { orgURL, param } from "../router.js";
+import { formOf } from "../schema.js";
+import { may } from "../session.js";
+import { command, count } from "../text.js";
+import { openEdit, useDocument } from "../parts/edit-form.js";
+import { hostsURL } from "../parts/definition.js";
+import { LevelSettings, SettingButtons, settingText } from "../parts/level-settings.js";
+import { Menu } from "../parts/menu.js";
+import { addNamed, namedActions } from "../parts/named.js";
+import { Card, EmptyState, Page } from "../parts/page.js";
+import { onSettings } from "../parts/setting-origin.js";
+import { Table } from "../parts/table.js";
+
+const maxOverrides = 200;
+const screenOf = (org, kind) => (name) => withQuery(orgURL(org, "settings"), { [kind === "environment" ? "env" : "group"]: name });
+
+/** Returns the levels below a level, each as [names of its path, its settings]. @param {import("../../types.js").SettingTree} tree */
+function* levelsBelow(level, tree, groups) {
+  const members = level.kind === "hostgroup" && new Set(groups.find(({ name }) => name === level.name)?.hosts.map((host) => host.canonicalName));
+  const { env } = level.flags;
+  for (const group of members ? [] : groups) {
+    if (!env || group.hosts.some((host) => host.environment === env)) yield [["hostgroups", group.name], group.settings];
+  }
+  for (const { environment, settings, hosts } of tree.environments.filter((other) => !env || other.environment === env)) {
+    if (level.kind === "organization") yield [["environments", environment], settings];
+    for (const host of hosts.filter((host) => !members || members.has(`${environment}/${host.host}`))) {
+      const path = ["environments", environment, "hosts", host.host];
+      yield [path, host.settings];
+      for (const app of host.applications) yield [[...path, "applications", app.application], app.settings];
+      for (const kind of ["platform", "distribution"]) yield [[...path, kind], host[kind]?.settings];
+    }
+  }
+}
+
+function Overrides({ org, level, name, groups }) {
+  const { data } = useDocument(withQuery(orgPath(org, "tree", "settings", ""), { key: name }), onSettings);
+  if (!data) return null;
+  const rows = [...levelsBelow(level, data, groups)].flatMap(([parts, settings]) => {
+    const setting = settings?.find(({ key }) => key === name);
+    return setting ? [{ ...levelAt(org, ...parts), setting, of: parts.slice(4).join(":") }] : [];
+  });
+  const columns = [
+    { title: "Name", value: (row) => row.name, href: (row) => withQuery(row.url, { of: row.of, key: name }), class: "truncate", width: "28%" },
+    { title: "Value", value: (row) => settingText(row.setting), class: "mono truncate", width: "30%" },
+    { title: "Level", value: (row) => row.label, class: "muted truncate" },
+  ];
+  const note = rows.length > maxOverrides ? `the first ${maxOverrides} of ${count(rows.length, "place")}` : count(rows.length, "place");
+  return html`
+    <${Card} title="Where ${name} is overridden" note=${rows.length > 0 && note}>
+      ${rows.length === 0 && html`<p class="padded muted">No more specific level sets it.</p>`}
+      ${rows.length > 0 && html`<${Table} label="Overrides" rows=${rows.slice(0, maxOverrides)} columns=${columns} rowKey=${(row) => row.path} />`}
+    <//>
+  `;
+}
+
+function editMembers(org, { name, path }) {
+  const toMember = (line, position) => {
+    const [environment, host] = line.trim().split("/");
+    return { position, organization: org, environment, host };
+  };
+  openEdit({ title: `Hosts of ${name}`, path,
+    schema: formOf({ hosts: { type: "array", items: { type: "string" }, pretty: "Hosts", description: "One per line, as ENVIRONMENT/HOST." } }),
+    pick: (group) => ({ hosts: group.hosts.map((member) => member.canonicalName) }),
+    toRequest: ({ hosts }) => ({ body: { hosts: hosts.map(toMember) } }),
+    command: command("hostgroup", "edit", name, { org }),
+  });
+}
+
+function Levels({ org, level, environments, groups }) {
+  const link = (other) => html`
+    <a href=${other.url} aria-current=${other.path === level?.path ? "page" : undefined}><span class="truncate">${other.name}</span></a>
+  `;
+  const section = (title, kind, objects, add) => html`
+    <div>
+      <h2>${title}</h2>
+      ${objects.map(({ name }) => link(levelAt(org, `${kind}s`, name)))}
+      ${may("operate", org) && html`<button class="link" onClick=${() => addNamed(org, kind, screenOf(org, kind))}>${add}</button>`}
+    </div>
+  `;
+  return html`
+    <nav class="facets" aria-label="Levels">
+      ${may("read", org) && html`<div><h2>Organization</h2>${link(levelAt(org))}</div>`}
+      ${section("Environments", "environment", environments, "Add environment")}
+      ${(groups.length > 0 || may("operate", org)) && section("Host groups", "hostgroup", groups, "Add host group")}
+    </nav>
+  `;
+}
+
+function selectedLevel(org, environments) {
+  if (param("group")) return levelAt(org, "hostgroups", param("group"));
+  if (may("read", org) && !param("env")) return levelAt(org);
+  const env = param("env") || environments[0]?.name;
+  return env && levelAt(org, "environments", env);
+}
+
+export default function Settings({ org }) {
+  const all = useData(orgPath(org, "environments", ""), { on: ["environment"] });
+  const environments = all.data?.items.filter(({ name }) => may("read", org, name)) ?? [];
+  const groups = useDocument(may("read", org) && orgPath(org, "hostgroups", ""), { on: ["hostgroup", "setting"] }).data?.items ?? [];
+  const applications = useDocument(orgPath(org, "applications", ""), { on: ["application"] });
+  const level = selectedLevel(org, environments);
+  if (!level) {
+    return html`<${Page} title="Settings" />${all.data && html`<${EmptyState} text="Open a host to see its settings." />`}`;
+  }
+  const { kind, name } = level;
+  const hosts = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name)?.hosts;
+  const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
+  const actions = namedActions({ org, kind, name, typeName, urlOf: screenOf(org, kind), clones: kind === "environment" && may("operate", org) });
+  const note = html`
+    <span class="muted">${level.label} ${name}</span>
+    ${hosts && html`<a class="link" href=${hostsURL(org, kind, name)}>${count(hosts.length, "host")}</a>`}
+  `;
+  return html`
+    <${Page} title="Settings" note=${note} command=${command("setting", "list", level.flags)}>
+      ${kind === "hostgroup" && level.writable && html`<button class="btn" onClick=${() => editMembers(org, level)}>Edit hosts</button>`}
+      <${SettingButtons} level=${level} />
+      ${kind !== "organization" && level.writable && html`<${Menu} items=${actions} />`}
+    <//>
+    <div class="with-facets">
+      <${Levels} org=${org} level=${level} environments=${environments} groups=${groups} />
+      <${LevelSettings} level=${level} parameters=${applications.data?.items.flatMap((app) => app.parameters ?? [])}>
+        ${param("key") && may("read", org) && html`<${Overrides} org=${org} level=${level} name=${param("key")} groups=${groups} />`}
+      <//>
+    </div>
+  `;
+}
