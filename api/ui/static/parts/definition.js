@@ -17,7 +17,7 @@ import { Thumbnail } from "./thumbnail.js";
 import { confirmWrite } from "./write.js";
 
 /** Returns the URL of the hosts that have an application, platform, environment or the like. */
-export const hostsURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
+export const usageURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
 
 /** Lists the definitions of a kind. `adding` overrides the form that adds one. */
 export function DefinitionList({ org, kind, purpose, columns, adding }) {
@@ -36,7 +36,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding }) {
     { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
     { title: "Description", value: (row) => row.description ?? "", class: "muted truncate" },
     ...columns,
-    { title: "Hosts", value: hosts, cell: (row) => usage.data && number(hosts(row)), href: (row) => hostsURL(org, kind, row.name), class: "num", width: 88 },
+    { title: "Hosts", value: hosts, cell: (row) => usage.data && number(hosts(row)), href: (row) => usageURL(org, kind, row.name), class: "num", width: 88 },
   ];
   const add = may("design", org) && html`<button class="btn primary" onClick=${() => addNamed(org, kind, urlOf, adding)}>Add ${kind}</button>`;
   const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;

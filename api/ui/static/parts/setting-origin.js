@@ -21,7 +21,7 @@ function Author({ level, name }) {
   const object = decodeURIComponent(settingPath(level, name)).slice(1);
   const { data } = useData(withQuery(`${log}/audit/`, { object, kind: "setting", order: "newest", limit: 1 }), onSettings);
   const record = data?.items[0];
-  return record && html` by ${record.initiatorUsername}, <${Time} value=${record.timestamp} />`;
+  return record && html` by ${record.username}, <${Time} value=${record.timestamp} />`;
 }
 
 /** Says what a level has, and reveals a secret on request. */

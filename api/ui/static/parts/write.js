@@ -27,9 +27,10 @@ function Waves({ waves, planned = {}, onChange }) {
 /**
  * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
  * typeName is a text that the user must type first. onError also gets the errors of the plan. buttons are further buttons, or a function
- * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout.
+ * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout. fields makes children that show the messages
+ * of invalid input themselves.
  */
-export function WriteForm({ request, title, verb = "Save", command, danger, typeName, noWaves, buttons, children, ...handlers }) {
+export function WriteForm({ request, title, verb = "Save", command, danger, typeName, noWaves, buttons, fields, children, ...handlers }) {
   const { onDone, onError, onCancel } = handlers;
   const [waves, setWaves] = useState({});
   const [typed, setTyped] = useState("");
@@ -60,17 +61,19 @@ export function WriteForm({ request, title, verb = "Save", command, danger, type
     submit();
   };
 
+  const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
   const offersWaves = !noWaves && ((plan && affectedHosts(plan) > 1) || Object.keys(waves).length > 0);
   const waveFlags = flags({ batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary });
   return html`
     <form class="write" onSubmit=${onSubmit}>
       <div class="write-body" aria-busy=${Boolean(request) && !current}>
         <div class="form">
+          ${fields?.(atFields)}
           ${children}${typeName ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />` : null}
         </div>
         ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan} />`}
       </div>
-      <${ErrorMessage} error=${failure ?? error} />
+      <${ErrorMessage} error=${!atFields && (failure ?? error)} />
       ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}
       ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${command + waveFlags} /></details>`}
       <div class="form-footer">

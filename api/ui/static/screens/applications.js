@@ -3,7 +3,7 @@ import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { useData } from "../live.js";
 import { count } from "../text.js";
-import { DefinitionList, hostsURL } from "../parts/definition.js";
+import { DefinitionList, usageURL } from "../parts/definition.js";
 import { Status } from "../parts/status.js";
 
 /** @param {import("../../types.js").Application} app */
@@ -19,7 +19,7 @@ export default function Applications({ org }) {
     { title: "Contents", value: contents, class: "muted truncate", width: "24%" },
     { title: "Drift", value: drifted, width: 170,
       cell: (app) => drifted(app) > 0 && html`<${Status} kind="drift">${count(drifted(app), "resource")} drifted<//>`,
-      href: (app) => hostsURL(org, "application", app.name, "drift"),
+      href: (app) => usageURL(org, "application", app.name, "drift"),
     },
   ];
   const purpose = "An application describes packages, files and services. Install it on hosts, and Muster keeps them that way.";

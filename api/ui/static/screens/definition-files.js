@@ -66,7 +66,7 @@ function usePreview({ kind, name, file, host, text, version }) {
 
 /** Returns the host of the preview, and the control that chooses it. Among many hosts the user types a name. */
 function useHostChoice({ org, kind, name }) {
-  const q = `${term(kind, name)} ${param("host") && term("", param("host"))}`;
+  const q = `${term(kind, name)} ${param("host") && JSON.stringify(param("host"))}`;
   const { data } = useData(withQuery(orgPath(org, "hosts", ""), { q, sort: "name", limit: 20 }), { on: ["context"], keep: true });
   const hosts = data?.items ?? [];
   const host = hosts.find((other) => other.name === param("host")) ?? hosts[0];

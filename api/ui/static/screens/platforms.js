@@ -27,7 +27,7 @@ function toRequest({ name, description, driver, address }) {
 
 export default function Platforms({ org }) {
   const adding = { schema, toRequest, initial: { driver: "LibvirtDriver" },
-    command: ({ name }) => command("platform", "create", name, { f: "platform.yaml", default: true, org }) };
+    command: ({ name, description, driver, address }) => command("platform", "create", name, { description, driver: driver.replace("Driver", "").toLowerCase(), setting: address && `libvirt.connectUrl=${address}`, org }) };
   const columns = [{ title: "Driver", value: ({ driver }) => driver.name || driver.className.split(".").at(-1), width: 200 }];
   const purpose = "A platform is where Muster creates machines, such as a hypervisor. Machines that exist already need none.";
   return html`<${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${adding} />`;

@@ -8,7 +8,7 @@ import { formOf } from "../schema.js";
 import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { openEdit, useDocument } from "../parts/edit-form.js";
-import { hostsURL } from "../parts/definition.js";
+import { usageURL } from "../parts/definition.js";
 import { LevelSettings, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Menu } from "../parts/menu.js";
 import { addNamed, namedActions } from "../parts/named.js";
@@ -113,7 +113,7 @@ export default function Settings({ org }) {
   const actions = namedActions({ org, kind, name, typeName, urlOf: screenOf(org, kind), clones: kind === "environment" && may("operate", org) });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
-    ${hosts && html`<a class="link" href=${hostsURL(org, kind, name)}>${count(hosts.length, "host")}</a>`}
+    ${hosts && html`<a class="link" href=${usageURL(org, kind, name)}>${count(hosts.length, "host")}</a>`}
   `;
   return html`
     <${Page} title="Settings" note=${note} command=${command("setting", "list", level.flags)}>

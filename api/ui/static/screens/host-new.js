@@ -1,0 +1,73 @@
+// Describes a host whose machine a platform will create. The next step, provisioning, is in the host's tab Machine.
+import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { useDraft } from "../draft.js";
+import { useData } from "../live.js";
+import { hostURL, navigate, orgURL, param } from "../router.js";
+import { formOf, textField, validate } from "../schema.js";
+import { may } from "../session.js";
+import { command } from "../text.js";
+import { SchemaForm } from "../parts/form.js";
+import { namedFields } from "../parts/named.js";
+import { Card, EmptyState, Page } from "../parts/page.js";
+import { WriteForm } from "../parts/write.js";
+
+/** Returns the names of the objects of a kind: undefined while they load, null if the user may not list them. */
+function useNames(org, kind, allowed = true) {
+  const { data, loading } = useData(allowed && orgPath(org, `${kind}s`, ""), { on: [kind] });
+  return loading ? undefined : (data?.items.map(({ name }) => name) ?? null);
+}
+
+function Form({ org, environments, platforms, distributions, applications }) {
+  const initial = { env: environments[0], platform: param("platform") || platforms?.[0], distribution: param("distribution") || distributions?.[0] };
+  const [value, setValue, discard] = useDraft(orgPath(org, "hosts", "new"), initial);
+  const choice = (pretty, names, description) => textField(pretty, { enum: names, select: true, required: true, description });
+  const schema = formOf({
+    ...namedFields,
+    env: choice("Environment", environments),
+    platform: choice("Platform", platforms, "Where the machine is created."),
+    distribution: choice("Distribution", distributions, "Its operating system."),
+    ...(applications?.length > 0 && { applications: { pretty: "Applications", type: "array", uniqueItems: true, items: { enum: applications } } }),
+  });
+  const { env, ...body } = value;
+  const { name, description, platform, distribution } = body;
+  const request = validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
+  const line = command("host", "create", name, { description, platform, distribution, install: body.applications?.join(","), org, env });
+  const fields = (errors) => html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
+  const done = () => {
+    discard();
+    navigate(hostURL(org, env, name, "machine"));
+  };
+  return html`
+    <${Card} class="single-form" title="Describe the host" note="Next you see the plan for its machine, and provision it.">
+      <${WriteForm} request=${request} verb="Create host" command=${line} fields=${fields} onDone=${done} />
+    <//>
+  `;
+}
+
+function Content({ org }) {
+  const environments = useNames(org, "environment")?.filter((env) => may("operate", org, env));
+  const platforms = useNames(org, "platform", may("read", org));
+  const distributions = useNames(org, "distribution", may("read", org));
+  const applications = useNames(org, "application");
+  const names = { environments, platforms, distributions, applications };
+  if (Object.values(names).includes(undefined)) return null;
+  const needs = (what, screen) => html`
+    <${Card}>
+      <${EmptyState} title="A host needs ${what}" text="There is none yet that you may use.">
+        <a class="btn primary" href=${orgURL(org, screen)}>Go to ${screen}</a>
+      <//>
+    <//>
+  `;
+  if (environments.length === 0) return needs("an environment", "settings");
+  if (platforms?.length === 0) return needs("a platform", "platforms");
+  if (distributions?.length === 0) return needs("a distribution", "distributions");
+  return html`<${Form} org=${org} ...${names} />`;
+}
+
+export default function NewHost({ org }) {
+  return html`
+    <${Page} title="New host" crumbs=${[{ label: "Hosts", href: orgURL(org, "hosts") }]} command=${command("host", "create", "NAME", { org })} />
+    <${Content} org=${org} />
+  `;
+}
