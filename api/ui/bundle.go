@@ -6,9 +6,11 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"text/template"
 )
@@ -45,6 +47,7 @@ func readBundle(static fs.FS) (*bundle, error) {
 	if err != nil {
 		return nil, err
 	}
+	b.files["files.txt"] = newFile("files.txt", []byte(strings.Join(slices.Sorted(maps.Keys(b.files)), "\n"))) // for boot.js
 	b.base = fmt.Sprintf("/ui/%x/", digest.Sum(nil)[:8])
 	if b.page, err = b.renderPage("app.js"); err != nil {
 		return nil, err

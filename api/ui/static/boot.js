@@ -5,7 +5,7 @@ const RELOADS = "muster.reloads";
 let reloading = false;
 
 /** Says that the server is being updated, and reloads the page, later with each attempt. */
-function reloadLater() {
+async function reloadLater() {
   if (reloading) return;
   reloading = true;
   const notice = document.createElement("p");
@@ -26,7 +26,21 @@ function reloadLater() {
   document.body.append(notice);
   const reloads = Number(sessionStorage.getItem(RELOADS));
   sessionStorage.setItem(RELOADS, String(reloads + 1));
-  setTimeout(reloadWhenServed, Math.min(200 * 1.25 ** reloads, 5000));
+  const list = await fetchOwn("files.txt");
+  if (list) await Promise.all(list.split("\n").map(fetchOwn));
+  setTimeout(reloadWhenServed, Math.min(250 * 2 ** reloads, 15_000));
+}
+
+/**
+ * Asks for a file of this version until the load balancer picks a node that has it. Once all files are in the browser's cache,
+ * the page works whichever node answers.
+ */
+async function fetchOwn(name) {
+  for (let attempt = 0; attempt < 16; attempt++) {
+    const response = await fetch(new URL(name, location.origin + document.body.dataset.main)).catch(() => null);
+    if (response?.ok) return response.text().catch(() => "");
+  }
+  return "";
 }
 
 /** Reloads once a node answers, because the browser's error page would not try again. */

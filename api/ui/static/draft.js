@@ -52,7 +52,9 @@ export function useDraft(key, initial, schema) {
  * @param {{schemaOf?: (value: any) => any, place?: string}} options a draft that is taken to another `place` has no conflict there
  */
 export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}) {
-  const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) => formOf({ base: schemaOf(base ?? value), value: schemaOf(value) }));
+  const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) =>
+    formOf({ base: schemaOf(base ?? value), value: schemaOf(value) }),
+  );
   const [confirmed, setConfirmed] = useState(undefined); // shown between a write and the next read
   useEffect(() => setConfirmed(undefined), [key, JSON.stringify(current)]);
   const theirs = confirmed ?? current;
@@ -61,7 +63,11 @@ export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}
   const base = dirty && draft.place === place ? draft.base : theirs;
   const change = (next, from) => (same(next, theirs) ? discard() : setDraft({ place, base: from, value: next }));
   return {
-    value, base, theirs, dirty, discard,
+    value,
+    base,
+    theirs,
+    dirty,
+    discard,
     conflict: !same(base, theirs),
     set: (next) => change(next, base),
     resolve: (next) => change(next, theirs),

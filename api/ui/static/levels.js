@@ -18,7 +18,12 @@ import { may } from "./session.js";
 export function levelAt(org, ...parts) {
   const [collection, name, , host, context, app] = parts;
   const env = collection === "environments" ? name : undefined;
-  const level = { name, path: apiPath("organizations", org, ...parts), flags: { org, env, host }, writable: may("operate", org, env, host) };
+  const level = {
+    name,
+    path: apiPath("organizations", org, ...parts),
+    flags: { org, env, host },
+    writable: may("operate", org, env, host),
+  };
   const screen = (query) => withQuery(orgURL(org, "settings"), query);
   if (context) {
     const flags = { ...level.flags, [app ? "application" : context]: app ?? "any" };

@@ -33,7 +33,9 @@ export function formSchema(form, schema, withKey) {
     ...(withKey && { key: required("Key") }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
-    ...(form.source !== "Property" && { value: { ...value, pretty: form.source === "Link" ? "Value if the link leads nowhere" : "Value" } }),
+    ...(form.source !== "Property" && {
+      value: { ...value, pretty: form.source === "Link" ? "Value if the link leads nowhere" : "Value" },
+    }),
     source: option("Source", { enum: ["Value", "Link", "Property"] }),
     ...(!typed && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
     secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }),

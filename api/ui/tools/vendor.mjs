@@ -25,7 +25,18 @@ const bundles = {
     export { properties } from "@codemirror/legacy-modes/mode/properties";
     export { shell } from "@codemirror/legacy-modes/mode/shell";
     export { xml } from "@codemirror/legacy-modes/mode/xml";`,
-  "static/vendor/novnc.js": `export { default as RFB } from "@novnc/novnc";`,
+  // noVNC draws JPEG, PNG and cursors from data: URLs, which the policy forbids, so it must not ask the server for them.
+  // Its log would report each page without TLS as an error.
+  "static/vendor/novnc.js": `
+    import RFB from "@novnc/novnc";
+    import { encodings as e } from "./node_modules/@novnc/novnc/core/encodings.js";
+    import { initLogging } from "./node_modules/@novnc/novnc/core/util/logging.js";
+    const pictures = [e.encodingJPEG, e.encodingTightPNG, e.pseudoEncodingCursor, e.pseudoEncodingVMwareCursor];
+    const allowsJPEG = (n) => n >= e.pseudoEncodingQualityLevel0 && n <= e.pseudoEncodingQualityLevel9;
+    const { clientEncodings } = RFB.messages;
+    RFB.messages.clientEncodings = (socket, all) => clientEncodings(socket, all.filter((n) => !pictures.includes(n) && !allowsJPEG(n)));
+    initLogging("none");
+    export { RFB };`,
   "static/vendor/yaml.js": `export { parse, stringify } from "yaml";`,
   "static/vendor/diff3.js": `export { merge } from "node-diff3";`,
 };

@@ -11,14 +11,27 @@ export function itemActions({ org, name, path, doc, source }, field, noun, schem
   const edit = (item) => {
     const isIt = (other) => (item.name ? other.name === item.name : same(other, item));
     const replaced = (list, value) => (item ? list.with(list.findIndex(isIt), value) : [...list, value]);
-    openEdit({ title: item ? `Edit ${titleOf(item)}` : `Add ${noun}`, verb: item ? "Save and apply" : "Add", path, schema, command: line,
+    openEdit({
+      title: item ? `Edit ${titleOf(item)}` : `Add ${noun}`,
+      verb: item ? "Save and apply" : "Add",
+      path,
+      schema,
+      command: line,
       pick: (current) => (item ? current[field]?.find(isIt) : {}),
       toRequest: (value, current) => ({ body: { [field]: replaced(current[field] ?? [], value) } }),
     });
   };
   const remove = (item) =>
-    confirmWrite({ title: `Remove ${titleOf(item)}`, verb: "Remove", danger: true, command: line,
-      request: { method: "PUT", path, etag: source.etag, body: { [field]: doc[field].filter((other) => other !== item) } } });
-  const menu = (item) => [{ label: "Edit", run: () => edit(item) }, { label: "Remove", run: () => remove(item), danger: true }];
+    confirmWrite({
+      title: `Remove ${titleOf(item)}`,
+      verb: "Remove",
+      danger: true,
+      command: line,
+      request: { method: "PUT", path, etag: source.etag, body: { [field]: doc[field].filter((other) => other !== item) } },
+    });
+  const menu = (item) => [
+    { label: "Edit", run: () => edit(item) },
+    { label: "Remove", run: () => remove(item), danger: true },
+  ];
   return { edit, menu };
 }

@@ -25,7 +25,8 @@ export function Conflict({ edit, path, hide = (value) => value }) {
       <${Editor} label=${title} value=${text(version)} original=${original} path=${path} />
     </div>
   `;
-  const advice = merged === undefined ? "You changed the same part: copy what you need into yours, then keep it." : "The changes can be merged.";
+  const advice =
+    merged === undefined ? "You changed the same part: copy what you need into yours, then keep it." : "The changes can be merged.";
   return html`
     <div class="conflict stack">
       <p class="notice drift" role="alert">Somebody else changed this while you were editing. ${advice}</p>

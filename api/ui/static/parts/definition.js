@@ -36,9 +36,17 @@ export function DefinitionList({ org, kind, purpose, columns, adding }) {
     { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
     { title: "Description", value: (row) => row.description ?? "", class: "muted truncate" },
     ...columns,
-    { title: "Hosts", value: hosts, cell: (row) => usage.data && number(hosts(row)), href: (row) => usageURL(org, kind, row.name), class: "num", width: 88 },
+    {
+      title: "Hosts",
+      value: hosts,
+      cell: (row) => usage.data && number(hosts(row)),
+      href: (row) => usageURL(org, kind, row.name),
+      class: "num",
+      width: 88,
+    },
   ];
-  const add = may("design", org) && html`<button class="btn primary" onClick=${() => addNamed(org, kind, urlOf, adding)}>Add ${kind}</button>`;
+  const add =
+    may("design", org) && html`<button class="btn primary" onClick=${() => addNamed(org, kind, urlOf, adding)}>Add ${kind}</button>`;
   const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
   return html`
     <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
@@ -52,10 +60,19 @@ function actionsOf({ org, kind, name, path, doc }) {
   if (kind === "platform") return named;
   const action = doc.locked ? "unlock" : "lock";
   const lock = () =>
-    confirmWrite({ title: `${sentence(action)} ${name}`, text: `Nobody can change or delete a locked ${kind}.`, verb: sentence(action),
-      request: { method: "POST", path: `${path}/${action}` }, command: command(kind, action, name, { org }) });
+    confirmWrite({
+      title: `${sentence(action)} ${name}`,
+      text: `Nobody can change or delete a locked ${kind}.`,
+      verb: sentence(action),
+      request: { method: "POST", path: `${path}/${action}` },
+      command: command(kind, action, name, { org }),
+    });
   const picture = () =>
-    chooseUpload({ title: `Picture of ${name}`, path: `${path}/thumb`, command: command(kind, "thumb", "upload", name, "picture.png", { org }) });
+    chooseUpload({
+      title: `Picture of ${name}`,
+      path: `${path}/thumb`,
+      command: command(kind, "thumb", "upload", name, "picture.png", { org }),
+    });
   return named.toSpliced(-1, 0, { label: "Upload picture", run: picture, refused }, { label: sentence(action), run: lock });
 }
 
@@ -71,7 +88,9 @@ export function DefinitionPage({ org, kind, name, tab, tabs }) {
   const props = { org, kind, name, path, doc, source, flags: { [kind]: name, org }, writable: may("design", org) && !doc?.locked };
   const links = Object.keys(tabs).map((id) => ({ id, label: sentence(id), href: orgURL(org, `${kind}s`, name, id) }));
   const noun = { files: "file", parameters: "parameter", settings: "setting" }[current];
-  const line = noun ? command(noun, "list", props.flags) : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
+  const line = noun
+    ? command(noun, "list", props.flags)
+    : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
   const note = html`
     ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
   `;

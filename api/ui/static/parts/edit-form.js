@@ -13,7 +13,8 @@ import { confirmWrite, WriteForm } from "./write.js";
 export const useDocument = (path, options = {}) => useData(path, { as: parseExact, ...options });
 
 /** The button that drops a draft. */
-export const Discard = ({ edit }) => edit.dirty && html`<button type="button" class="btn quiet" onClick=${edit.discard}>Discard draft</button>`;
+export const Discard = ({ edit }) =>
+  edit.dirty && html`<button type="button" class="btn quiet" onClick=${edit.discard}>Discard draft</button>`;
 
 /**
  * A dialog with a form, its draft and its plan. Without `pick` it creates something: it posts to `path`. With `pick` it edits the part
@@ -28,7 +29,9 @@ export function EditDialog({ title, path, pick, initial = {}, schema, toRequest,
   const { value } = edit;
   const known = edit.theirs !== undefined;
   const complete = known && (edit.dirty || !pick) && !edit.conflict && validate(schemaOf(value), value).length === 0;
-  const request = complete ? { method: pick ? "PUT" : "POST", path, etag: source.etag, body: value, ...toRequest?.(value, source.data) } : null;
+  const request = complete
+    ? { method: pick ? "PUT" : "POST", path, etag: source.etag, body: value, ...toRequest?.(value, source.data) }
+    : null;
   const done = () => {
     edit.discard();
     onClose();
@@ -39,7 +42,8 @@ export function EditDialog({ title, path, pick, initial = {}, schema, toRequest,
     ${edit.conflict && html`<${Conflict} edit=${edit} hide=${(version) => withoutSecrets(schemaOf(version), version)} />`}
   `;
   if (source.loading) return null;
-  if (!known) return html`<${Dialog} title=${title} onClose=${onClose}><${ErrorMessage} error=${source.error ?? "This no longer exists."} /><//>`;
+  if (!known)
+    return html`<${Dialog} title=${title} onClose=${onClose}><${ErrorMessage} error=${source.error ?? "This no longer exists."} /><//>`;
   return html`
     <${Dialog} title=${title} wide=${edit.conflict} onClose=${onClose}>
       <${WriteForm} request=${request} verb=${verb ?? (pick ? "Save" : "Add")} command=${resolve(command, value)} fields=${fields}
@@ -52,7 +56,8 @@ export function EditDialog({ title, path, pick, initial = {}, schema, toRequest,
 export const openEdit = (props) => openDialog(EditDialog, props);
 
 /** Shows the plan of deleting what is at a path. */
-export const confirmDelete = ({ path, ...props }) => confirmWrite({ verb: "Delete", danger: true, request: { method: "DELETE", path }, ...props });
+export const confirmDelete = ({ path, ...props }) =>
+  confirmWrite({ verb: "Delete", danger: true, request: { method: "DELETE", path }, ...props });
 
 /** Returns the request that replaces a content. */
 export function upload(path, content) {

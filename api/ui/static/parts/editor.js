@@ -13,6 +13,7 @@ const THEME = {
   ".cm-collapsedLines": { background: "var(--sunken) !important", color: "var(--muted) !important" },
   ".cm-deletedChunk": { background: "var(--error-soft)" },
   ".cm-changedLine": { background: "var(--add-soft) !important" },
+  ".cm-lintRange-error": { backgroundImage: "none", textDecoration: "underline wavy var(--error)" }, // the policy forbids data: URLs
   ".cm-template, .cm-template *": { color: "var(--accent)", fontWeight: 600 },
   ".cm-line:has(.cm-lintRange-error, .cm-lintPoint-error)": { background: "var(--error-soft)" },
 };
@@ -40,6 +41,14 @@ function colours(cm) {
     { tag: [cm.tags.keyword, cm.tags.propertyName, cm.tags.tagName], color: "var(--drift)" },
   ]);
   return [cm.syntaxHighlighting(style), cm.EditorView.decorations.of((view) => marks.createDeco(view))];
+}
+
+/** Types over a selection. Chromium would keep its colours with a style attribute, which the policy forbids. */
+function typeOver(event, view) {
+  const { state } = view;
+  if (event.inputType !== "insertText" || !event.data || state.selection.main.empty || state.readOnly) return false;
+  view.dispatch(state.replaceSelection(event.data), { userEvent: "input.type", scrollIntoView: true });
+  return true;
 }
 
 function diagnostics(doc, error) {
@@ -82,6 +91,7 @@ export function Editor({ value, label, onChange, path = "", error, original }) {
       cm.EditorState.readOnly.of(!onChange),
       cm.EditorView.theme(THEME),
       cm.EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
+      cm.EditorView.domEventHandlers({ beforeinput: typeOver }),
       cm.EditorView.updateListener.of(report),
     ];
     view.current = new cm.EditorView({ doc: value, extensions, root, parent: root });

@@ -60,8 +60,11 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
         <div class="level-settings"><${List} source=${source} rows=${rows} noun="setting" columns=${columns} rowKey=${(row) => row.key} empty=${empty} /></div>
         ${children}
       </div>
-      ${open && html`<${SettingForm} key=${level.path + name} name=${name} levels=${[level]} parameters=${parameters}
-        effective=${unset.find(({ key }) => key === name)} />`}
+      ${
+        open &&
+        html`<${SettingForm} key=${level.path + name} name=${name} levels=${[level]} parameters=${parameters}
+        effective=${unset.find(({ key }) => key === name)} />`
+      }
     </div>
   `;
 }

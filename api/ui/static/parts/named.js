@@ -27,17 +27,32 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
   const path = orgPath(org, `${kind}s`, name);
   const onDone = (value) => navigate(urlOf(value.name));
   const rename = () =>
-    openEdit({ title: `Edit ${name}`, path, onDone, schema: formOf(namedFields),
+    openEdit({
+      title: `Edit ${name}`,
+      path,
+      onDone,
+      schema: formOf(namedFields),
       pick: (doc) => ({ name: doc.name, description: doc.description }),
       command: command(kind, "edit", name, { org }),
     });
   const clone = () =>
-    openEdit({ title: `Clone ${name}`, verb: "Clone", path: `${path}/_clone`, onDone, schema: formOf({ name: namedFields.name }),
+    openEdit({
+      title: `Clone ${name}`,
+      verb: "Clone",
+      path: `${path}/_clone`,
+      onDone,
+      schema: formOf({ name: namedFields.name }),
       toRequest: (query) => ({ method: "PUT", query, body: undefined }),
       command: (value) => command(kind, "clone", name, value.name, { org }),
     });
   const remove = () =>
-    confirmDelete({ title: `Delete ${nounOf(kind)} ${name}`, path, typeName, command: command(kind, "delete", name, { org }), onDone: () => navigate(urlOf("")) });
+    confirmDelete({
+      title: `Delete ${nounOf(kind)} ${name}`,
+      path,
+      typeName,
+      command: command(kind, "delete", name, { org }),
+      onDone: () => navigate(urlOf("")),
+    });
   return [
     { label: "Edit name and description", run: rename, refused },
     clones && { label: "Clone", run: clone },

@@ -55,7 +55,12 @@ export function SettingForm({ name, levels, preferred = levels.at(-1), parameter
     if (!answer.headers.has("X-Muster-Plan")) notify(`Saved ${key}`);
   };
   const remove = () =>
-    confirmDelete({ title: `Delete ${key} on ${level.name}`, path: request.path, command: command("setting", "delete", key, level.flags), onDone: close });
+    confirmDelete({
+      title: `Delete ${key} on ${level.name}`,
+      path: request.path,
+      command: command("setting", "delete", key, level.flags),
+      onDone: close,
+    });
   const buttons = ({ ready, submit }) => html`
     <button type="button" class="btn" aria-disabled=${!ready} title="Hosts show “Not applied” until you apply their configuration"
       onClick=${() => submit({ trigger_application_handler: "false" })}>Save only</button>
@@ -81,4 +86,3 @@ export function SettingForm({ name, levels, preferred = levels.at(-1), parameter
     </div>
   `;
 }
-

@@ -28,7 +28,10 @@ function Author({ level, name }) {
 export function Origin({ level, setting, verb }) {
   const [revealed, setRevealed] = useState({ data: undefined, error: undefined });
   const { org, env, host } = level.flags;
-  const reveal = () => send({ path: settingPath(level, setting.key), reveal: true, as: parseExact }).catch((error) => ({ error })).then(setRevealed);
+  const reveal = () =>
+    send({ path: settingPath(level, setting.key), reveal: true, as: parseExact })
+      .catch((error) => ({ error }))
+      .then(setRevealed);
   const mayReveal = hasSecrets(setting.schema) && may("secrets", org, env, host) && !revealed.data;
   return html`
     <p class="origin">
@@ -44,7 +47,10 @@ export function Origin({ level, setting, verb }) {
 /** Chooses the level of a setting, in the URL. */
 export function LevelChoice({ levels, level }) {
   const id = ({ kind, name }) => `${kind}:${name}`;
-  const schema = { enum: levels.map(id), enumNames: levels.map(({ kind, label, name }) => (kind === "hostgroup" ? `${label} ${name}` : label)) };
+  const schema = {
+    enum: levels.map(id),
+    enumNames: levels.map(({ kind, label, name }) => (kind === "hostgroup" ? `${label} ${name}` : label)),
+  };
   const choose = (chosen) => setParams({ level: chosen });
   return levels.length > 1 && html`<${SchemaForm} label="Set at level" schema=${schema} value=${id(level)} onChange=${choose} />`;
 }

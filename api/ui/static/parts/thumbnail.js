@@ -21,5 +21,7 @@ export function usePicture(blob) {
 /** The picture of the application or distribution at a path, or else the first letter of its name. */
 export function Thumbnail({ path, name }) {
   const url = usePicture(useData(path && `${path}/thumb?or_empty=true`, { as: "blob", on: [] }).data);
-  return url ? html`<img class="thumbnail" src=${url} alt="" />` : html`<span class="thumbnail" aria-hidden="true" data-letter=${[...name][0]}></span>`;
+  return url
+    ? html`<img class="thumbnail" src=${url} alt="" />`
+    : html`<span class="thumbnail" aria-hidden="true" data-letter=${[...name][0]}></span>`;
 }

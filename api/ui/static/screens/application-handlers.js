@@ -6,7 +6,10 @@ import { menuColumn } from "../parts/definition.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { Table } from "../parts/table.js";
 
-const MOMENTS = new Map([["_install", "it is installed"], ["_uninstall", "it is uninstalled"]]);
+const MOMENTS = new Map([
+  ["_install", "it is installed"],
+  ["_uninstall", "it is uninstalled"],
+]);
 
 const joined = (parts, word) => parts.flatMap((part, i) => (i > 0 ? [word, part] : [part]));
 
@@ -21,14 +24,30 @@ function sentenceOf(handler) {
 function handlerForm(app) {
   const declared = ["file", "tree", "service"].flatMap((kind) => (app[`${kind}s`] ?? []).map(({ name }) => `${kind}://${name}`));
   const resources = [...new Set([...declared, ...app.handlers.flatMap((handler) => handler.do ?? []).map((step) => step.resource)])];
-  const keys = new Set([...app.parameters.map(({ key }) => key), ...app.handlers.flatMap((handler) => handler.on ?? []), ...MOMENTS.keys()]);
+  const keys = new Set([
+    ...app.parameters.map(({ key }) => key),
+    ...app.handlers.flatMap((handler) => handler.on ?? []),
+    ...MOMENTS.keys(),
+  ]);
   const step = formOf({
     action: { pretty: "Action", required: true, enum: ["update", "execute", "restart", "reload"] },
-    resource: { pretty: "Resource", required: true, select: true, enum: resources, enumNames: resources.map((id) => id.replace("://", " ")) },
+    resource: {
+      pretty: "Resource",
+      required: true,
+      select: true,
+      enum: resources,
+      enumNames: resources.map((id) => id.replace("://", " ")),
+    },
   });
   return formOf({
     name: textField("Name", { description: "Needed to run it by hand." }),
-    on: { pretty: "When", type: "array", uniqueItems: true, items: { enum: [...keys] }, description: "The parameters whose change runs it." },
+    on: {
+      pretty: "When",
+      type: "array",
+      uniqueItems: true,
+      items: { enum: [...keys] },
+      description: "The parameters whose change runs it.",
+    },
     do: { pretty: "Steps", type: "array", required: true, minItems: 1, items: { ...step, pretty: "Step" } },
   });
 }

@@ -23,10 +23,17 @@ const placed = {
 /** The lists of an application. Each field that is not advanced has a column. */
 const KINDS = [
   { list: "packages", noun: "package", fields: { name } },
-  { list: "services", noun: "service", fields: { name, enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] } } },
+  {
+    list: "services",
+    noun: "service",
+    fields: { name, enabled: { pretty: "State", enum: [true, false, null], enumNames: ["Running", "Stopped", "Left as it is"] } },
+  },
   { list: "directories", noun: "directory", fields: placed },
   { list: "trees", noun: "tree", fields: { ...placed, templates: lines("Templates", "Patterns of the files to render, like *.conf.") } },
-  { list: "users", noun: "user", fields: {
+  {
+    list: "users",
+    noun: "user",
+    fields: {
       name,
       fullName: textField("Full name"),
       groups: lines("Groups"),
@@ -36,13 +43,18 @@ const KINDS = [
       loginGroup: textField("Primary group", { advanced: true }),
       password: textField("Password hash", { secret: true, advanced: true }),
       system: { type: "boolean", pretty: "System user", advanced: true },
-  } },
+    },
+  },
   { list: "groups", noun: "group", fields: { name, gid: { type: "integer", pretty: "GID" } } },
-  { list: "repositories", noun: "repository", fields: {
+  {
+    list: "repositories",
+    noun: "repository",
+    fields: {
       name,
       location: textField("Location", { required: true, code: true, description: "A URL, or URL SUITE COMPONENT as in sources.list." }),
       components: lines("Components"),
-  } },
+    },
+  },
 ];
 
 function cellText(field, value = null) {
@@ -61,7 +73,11 @@ function Resources({ definition, kind }) {
     width: key === "name" && shown.length > 1 ? "22%" : undefined,
   }));
   const uploadTree = (tree) =>
-    chooseUpload({ title: `Replace tree ${tree.name}`, path: path + apiPath("trees", tree.name, "content"), command: command("tree", "upload", tree.name, "PATH", flags) });
+    chooseUpload({
+      title: `Replace tree ${tree.name}`,
+      path: path + apiPath("trees", tree.name, "content"),
+      command: command("tree", "upload", tree.name, "PATH", flags),
+    });
   const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
   const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;
   return html`
@@ -73,10 +89,14 @@ function Resources({ definition, kind }) {
 
 export default function ApplicationResources(definition) {
   const used = KINDS.filter(({ list }) => definition.doc[list]?.length > 0);
-  const items = KINDS.map(({ list, noun, fields }) => ({ label: sentence(noun), run: itemActions(definition, list, noun, formOf(fields)).edit }));
+  const items = KINDS.map(({ list, noun, fields }) => ({
+    label: sentence(noun),
+    run: itemActions(definition, list, noun, formOf(fields)).edit,
+  }));
   const add = (style) => definition.writable && html`<${Menu} label="Add resource" class=${style} items=${items} />`;
   if (used.length === 0) {
-    const text = "Resources are the packages, services, directories, users, groups and repositories that a host gets with this application.";
+    const text =
+      "Resources are the packages, services, directories, users, groups and repositories that a host gets with this application.";
     return html`<${Card}><${EmptyState} title="No resources yet" text=${text}>${add("btn primary")}<//><//>`;
   }
   return html`

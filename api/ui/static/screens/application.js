@@ -3,7 +3,13 @@ import { html } from "../vendor/preact.js";
 import { DefinitionPage } from "../parts/definition.js";
 
 const tabs = {
-files: "definition-files", resources: "application-resources", parameters: "definition-parameters", handlers: "application-handlers", hosts: "definition-hosts", definition: "definition-yaml" };
+  files: "definition-files",
+  resources: "application-resources",
+  parameters: "definition-parameters",
+  handlers: "application-handlers",
+  hosts: "definition-hosts",
+  definition: "definition-yaml",
+};
 
 export default function Application({ org, app, tab }) {
   return html`<${DefinitionPage} org=${org} kind="application" name=${app} tab=${tab} tabs=${tabs} />`;

@@ -9,7 +9,10 @@ import { Status } from "../parts/status.js";
 /** @param {import("../../types.js").Application} app */
 function contents(app) {
   const lists = { package: app.packages, file: app.files, tree: app.trees, service: app.services, user: app.users };
-  return Object.entries(lists).filter(([, list]) => list?.length > 0).map(([noun, list]) => count(list.length, noun)).join(", ");
+  return Object.entries(lists)
+    .filter(([, list]) => list?.length > 0)
+    .map(([noun, list]) => count(list.length, noun))
+    .join(", ");
 }
 
 export default function Applications({ org }) {
@@ -17,7 +20,10 @@ export default function Applications({ org }) {
   const drifted = (app) => data?.items.filter((resource) => resource.application === app.name).length ?? 0;
   const columns = [
     { title: "Contents", value: contents, class: "muted truncate", width: "24%" },
-    { title: "Drift", value: drifted, width: 170,
+    {
+      title: "Drift",
+      value: drifted,
+      width: 170,
       cell: (app) => drifted(app) > 0 && html`<${Status} kind="drift">${count(drifted(app), "resource")} drifted<//>`,
       href: (app) => usageURL(org, "application", app.name, "drift"),
     },

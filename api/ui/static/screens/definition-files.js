@@ -19,7 +19,10 @@ const filePath = (path, file) => path + apiPath("files", file.name);
 
 function fileSchema(kind) {
   const name = textField("Name", { required: true });
-  const delimiter = { ...formOf({ start: textField("Start", { default: "${" }), end: textField("End", { default: "}" }) }), pretty: "Delimiters" };
+  const delimiter = {
+    ...formOf({ start: textField("Start", { default: "${" }), end: textField("End", { default: "}" }) }),
+    pretty: "Delimiters",
+  };
   if (kind !== "application") return formOf({ name, delimiter: { ...delimiter, advanced: true } });
   return formOf({
     name,
@@ -54,7 +57,10 @@ function usePreview({ kind, name, file, host, text, version }) {
       : { path: filePath(`${host.path}/${kind}`, file) };
     const abort = new AbortController();
     const render = () =>
-      send({ ...request, as: "text", signal: abort.signal }).then(setResult, (error) => abort.signal.aborted || setResult({ data: result.data, error }));
+      send({ ...request, as: "text", signal: abort.signal }).then(
+        setResult,
+        (error) => abort.signal.aborted || setResult({ data: result.data, error }),
+      );
     const timer = setTimeout(render, result.data === undefined && !result.error ? 0 : typingMs);
     return () => {
       clearTimeout(timer);
@@ -82,7 +88,8 @@ function fileActions(definition, file) {
   const { flags, writable } = definition;
   const path = filePath(definition.path, file);
   const download = () => Object.assign(document.createElement("a"), { href: `/api${path}/content`, download: file.name }).click();
-  const replace = () => chooseUpload({ title: `Replace ${file.name}`, path: `${path}/content`, command: command("file", "upload", file.name, "PATH", flags) });
+  const replace = () =>
+    chooseUpload({ title: `Replace ${file.name}`, path: `${path}/content`, command: command("file", "upload", file.name, "PATH", flags) });
   const remove = () => confirmDelete({ title: `Delete file ${file.name}`, path, command: command("file", "delete", file.name, flags) });
   return [
     writable && { label: "Edit properties", run: () => editFile(definition, file) },

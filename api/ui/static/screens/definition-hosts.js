@@ -17,7 +17,10 @@ import { Table } from "../parts/table.js";
 
 function install(org, application) {
   const description = "A query as in the list of hosts, like web* or environment:Production.";
-  openEdit({ title: `Install ${application}`, verb: "Install", path: orgPath(org, "hosts", "_run"),
+  openEdit({
+    title: `Install ${application}`,
+    verb: "Install",
+    path: orgPath(org, "hosts", "_run"),
     schema: formOf({ q: textField("Hosts", { required: true, code: true, description }) }),
     toRequest: ({ q }) => ({ body: { q, action: "install", application, yes: true } }),
     command: ({ q }) => command("host", "install", application, { q, org }),
@@ -32,9 +35,16 @@ export default function DefinitionHosts({ org, kind, name }) {
     if (kind === "application") return html`<button class=${style} onClick=${() => install(org, name)}>Install on hosts</button>`;
     return html`<a class=${style} href=${withQuery(orgURL(org, "hosts", "new"), { [kind]: name })}>Add host</a>`;
   };
-  if (data.total === 0) return html`<${Card}><${EmptyState} title="No hosts yet" text="No host has this ${kind}.">${add("btn primary")}<//><//>`;
+  if (data.total === 0)
+    return html`<${Card}><${EmptyState} title="No hosts yet" text="No host has this ${kind}.">${add("btn primary")}<//><//>`;
   const columns = [
-    { title: "Name", value: (host) => host.name, href: (host) => hostURL(org, host.environment, host.name), class: "truncate", width: "22%" },
+    {
+      title: "Name",
+      value: (host) => host.name,
+      href: (host) => hostURL(org, host.environment, host.name),
+      class: "truncate",
+      width: "22%",
+    },
     { title: "State", cell: ({ status }) => html`<${Status} kind=${hostStates[status].kind}>${hostStates[status].word}<//>`, width: 150 },
     { title: "Reason", value: (host) => sentence(host.reason), class: "muted truncate" },
     { title: "Environment", value: (host) => host.environment, class: "truncate", width: "18%" },

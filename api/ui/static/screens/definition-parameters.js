@@ -56,19 +56,33 @@ export default function Parameters({ path, doc, flags, writable }) {
       schema: parameterForm,
       toRequest: ({ key, name, description, schema, value }) => ({
         // A secret default is absent for those who may not see it, and stays.
-        body: { key, name: name || key, description, schema: tidy(schema), value: value ?? (parameter?.value === undefined ? undefined : null) },
+        body: {
+          key,
+          name: name || key,
+          description,
+          schema: tidy(schema),
+          value: value ?? (parameter?.value === undefined ? undefined : null),
+        },
       }),
       command: ({ name, key }) => command("parameter", parameter ? "update" : "create", name || key, { f: "parameter.yaml" }, flags),
     });
   const remove = (parameter) =>
-    confirmDelete({ title: `Delete parameter ${parameter.name}`, path: pathOf(parameter), command: command("parameter", "delete", parameter.name, flags) });
+    confirmDelete({
+      title: `Delete parameter ${parameter.name}`,
+      path: pathOf(parameter),
+      command: command("parameter", "delete", parameter.name, flags),
+    });
   const keyCell = (row) => (writable ? html`<button class="name" onClick=${() => edit(row)}>${row.key}</button>` : row.key);
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "20%" },
     { title: "Type", value: (row) => describe(row.schema), class: "muted truncate", width: "18%" },
     { title: "Default", value: (row) => brief(row.value), class: "mono truncate", width: "20%" },
     { title: "Description", value: (row) => row.description || (row.name === row.key ? "" : row.name), class: "muted truncate" },
-    writable && menuColumn((row) => [{ label: "Edit", run: () => edit(row) }, { label: "Delete", run: () => remove(row), danger: true }]),
+    writable &&
+      menuColumn((row) => [
+        { label: "Edit", run: () => edit(row) },
+        { label: "Delete", run: () => remove(row), danger: true },
+      ]),
   ];
   const add = (style) => writable && html`<button class=${style} onClick=${() => edit()}>Add parameter</button>`;
   const empty = html`

@@ -28,8 +28,13 @@ function toRequest({ name, description, flavor, image }) {
 export default function Distributions({ org }) {
   const { data, error } = useData("/flavors/", { on: [] });
   if (!data) return html`<${ErrorMessage} error=${error} />`;
-  const adding = { toRequest, initial: { flavor: "debian" }, schema: (value) => schemaOf(data.items, value),
-    command: ({ name, description, flavor, image }) => command("distribution", "create", name, { description, flavor, setting: image && `image=${image}`, org }) };
+  const adding = {
+    toRequest,
+    initial: { flavor: "debian" },
+    schema: (value) => schemaOf(data.items, value),
+    command: ({ name, description, flavor, image }) =>
+      command("distribution", "create", name, { description, flavor, setting: image && `image=${image}`, org }),
+  };
   const columns = [{ title: "Files", value: (row) => row.files.map((file) => file.name), class: "muted truncate", width: "24%" }];
   const purpose = "A distribution says how a new machine gets its operating system: from an image, or by an installer.";
   return html`<${DefinitionList} org=${org} kind="distribution" purpose=${purpose} columns=${columns} adding=${adding} />`;

@@ -1,5 +1,5 @@
 // The tab Machine of a host: provisioning with its timeline, and the consoles.
-import { html } from "../vendor/preact.js";
+import { html, useEffect } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { useData } from "../live.js";
 import { hostURL, param, urlWith } from "../router.js";
@@ -8,7 +8,7 @@ import { may } from "../session.js";
 import { command, duration, sentence } from "../text.js";
 import { Display, SerialConsole } from "../parts/console.js";
 import { openDialog } from "../parts/dialog.js";
-import { confirmDelete, EditDialog, openEdit } from "../parts/edit-form.js";
+import { EditDialog, openEdit } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, EmptyState, Tabs } from "../parts/page.js";
 import { Status } from "../parts/status.js";
@@ -88,23 +88,25 @@ function Provision(props) {
 function Actions({ instance, ...props }) {
   const { org, env, host, path } = props;
   const image = () =>
-    openEdit({ title: `Create an image of ${host}`, verb: "Create image", path: `${path}/instance/_create_image`,
+    openEdit({
+      title: `Create an image of ${host}`,
+      verb: "Create image",
+      path: `${path}/instance/_create_image`,
       schema: formOf({
         name: textField("Name", { required: true }),
-        createDistribution: { type: "boolean", pretty: "Also add a distribution", description: "New hosts can then start from this image." },
+        createDistribution: {
+          type: "boolean",
+          pretty: "Also add a distribution",
+          description: "New hosts can then start from this image.",
+        },
       }),
       toRequest: () => ({ method: "PUT" }),
       command: ({ name }) => command("host", "image", host, name, { org, env }),
     });
-  const destroy = () =>
-    confirmDelete({ title: `Destroy the machine of ${host}`, verb: "Destroy", typeName: host, path: `${path}/instance/`,
-      text: "The machine and its disks are deleted. The host keeps its configuration, and can be provisioned again.",
-      command: command("host", "destroy", host, { org, env }) });
   return html`
     <div class="tab-actions">
       ${instance.state === "ERROR" && html`<button class="btn" onClick=${() => confirmWrite(provisioning(props))}>Provision again</button>`}
       ${["RUNNING", "STOPPED"].includes(instance.state) && html`<button class="btn" onClick=${image}>Create image</button>`}
-      ${!instance.locked && html`<button class="btn danger" onClick=${destroy}>Destroy machine</button>`}
     </div>
   `;
 }
@@ -127,6 +129,11 @@ export default function HostMachine(props) {
   const { data: instance } = useData(!defined && `${path}/instance/`);
   const timeline = useData(`${path}/instance/timeline`);
   const entries = timeline.data?.items ?? [];
+  const working = doc.state === "PROVISIONING" || entries.some((entry) => entry.result === "running");
+  useEffect(() => {
+    const timer = working && setInterval(timeline.reload, 1000); // progress within a step is no event
+    return () => clearInterval(timer);
+  }, [working]);
   const operates = instance && may("operate", org, env, host);
   if (!defined && !doc.platform) {
     return html`<${Card}><${EmptyState} text="This machine was enrolled, not created by a platform, so Muster has no console for it." /><//>`;

@@ -19,7 +19,11 @@ function useNames(org, kind, allowed = true) {
 }
 
 function Form({ org, environments, platforms, distributions, applications }) {
-  const initial = { env: environments[0], platform: param("platform") || platforms?.[0], distribution: param("distribution") || distributions?.[0] };
+  const initial = {
+    env: environments[0],
+    platform: param("platform") || platforms?.[0],
+    distribution: param("distribution") || distributions?.[0],
+  };
   const [value, setValue, discard] = useDraft(orgPath(org, "hosts", "new"), initial);
   const choice = (pretty, names, description) => textField(pretty, { enum: names, select: true, required: true, description });
   const schema = formOf({
@@ -27,11 +31,14 @@ function Form({ org, environments, platforms, distributions, applications }) {
     env: choice("Environment", environments),
     platform: choice("Platform", platforms, "Where the machine is created."),
     distribution: choice("Distribution", distributions, "Its operating system."),
-    ...(applications?.length > 0 && { applications: { pretty: "Applications", type: "array", uniqueItems: true, items: { enum: applications } } }),
+    ...(applications?.length > 0 && {
+      applications: { pretty: "Applications", type: "array", uniqueItems: true, items: { enum: applications } },
+    }),
   });
   const { env, ...body } = value;
   const { name, description, platform, distribution } = body;
-  const request = validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
+  const request =
+    validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
   const line = command("host", "create", name, { description, platform, distribution, install: body.applications?.join(","), org, env });
   const fields = (errors) => html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
   const done = () => {

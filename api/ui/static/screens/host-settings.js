@@ -19,7 +19,13 @@ const winner = (explanation) => explanation?.candidates.find((candidate) => cand
 /** Returns the tables of a host: one for each application, its platform and its distribution, and one for what all of them see. */
 function sectionsOf(org, env, host, doc) {
   const at = (...parts) => levelAt(org, "environments", env, "hosts", host, ...parts);
-  const context = (noun, name, ...parts) => ({ id: parts.join(":"), noun, name, owner: [`${noun.toLowerCase()}s`, name], level: at(...parts) });
+  const context = (noun, name, ...parts) => ({
+    id: parts.join(":"),
+    noun,
+    name,
+    owner: [`${noun.toLowerCase()}s`, name],
+    level: at(...parts),
+  });
   return [
     ...doc.applications.map((app) => context("Application", app, "applications", app)),
     doc.platform && context("Platform", doc.platform, "platform"),
@@ -79,7 +85,8 @@ function Section({ org, section, first }) {
   const title = noun ? html`${noun} ${link}` : "For all templates of this host";
   if (error && !data) return html`<${ErrorMessage} error=${error} />`;
   if (!data || (data.items.length === 0 && noun)) return null;
-  if (data.items.length === 0) return html`<${Card} title=${title}><${EmptyState} text="Nothing is set on this host or on a level above it." /><//>`;
+  if (data.items.length === 0)
+    return html`<${Card} title=${title}><${EmptyState} text="Nothing is set on this host or on a level above it." /><//>`;
   return html`
     <${Card} title=${title} actions=${first && "the rightmost value is effective"}>
       <div class="scrolls" tabindex="0">

@@ -12,7 +12,10 @@ const DRIVERS = {
 };
 
 function schema({ driver }) {
-  const address = textField("Address of the hypervisor", { code: true, description: "Like qemu+ssh://root@hv1.example.org/system. You can set it later." });
+  const address = textField("Address of the hypervisor", {
+    code: true,
+    description: "Like qemu+ssh://root@hv1.example.org/system. You can set it later.",
+  });
   return formOf({
     ...namedFields,
     driver: { pretty: "Driver", enum: Object.keys(DRIVERS), enumNames: ["libvirt", "Free"], description: DRIVERS[driver] },
@@ -26,8 +29,18 @@ function toRequest({ name, description, driver, address }) {
 }
 
 export default function Platforms({ org }) {
-  const adding = { schema, toRequest, initial: { driver: "LibvirtDriver" },
-    command: ({ name, description, driver, address }) => command("platform", "create", name, { description, driver: driver.replace("Driver", "").toLowerCase(), setting: address && `libvirt.connectUrl=${address}`, org }) };
+  const adding = {
+    schema,
+    toRequest,
+    initial: { driver: "LibvirtDriver" },
+    command: ({ name, description, driver, address }) =>
+      command("platform", "create", name, {
+        description,
+        driver: driver.replace("Driver", "").toLowerCase(),
+        setting: address && `libvirt.connectUrl=${address}`,
+        org,
+      }),
+  };
   const columns = [{ title: "Driver", value: ({ driver }) => driver.name || driver.className.split(".").at(-1), width: 200 }];
   const purpose = "A platform is where Muster creates machines, such as a hypervisor. Machines that exist already need none.";
   return html`<${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${adding} />`;

@@ -17,13 +17,17 @@ export default function SettingsYAML({ level, onClose }) {
   const source = useDocument(path, onSettings);
   const settings = source.data?.items ?? [];
   const indirect = settings.filter((setting) => setting.link || setting.property);
-  const values = Object.fromEntries(settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]));
+  const values = Object.fromEntries(
+    settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]),
+  );
   // Any line may be a secret, so this draft is not stored.
   const edit = useEdit(`${path} yaml`, source.data && (same(values, {}) ? "" : toYAML(values)), { schemaOf: () => ({ secret: true }) });
   const parsed = fromYAML(edit.value ?? "");
   const wanted = parsed.value ?? {};
   const error = parsed.error ?? (typeOf(wanted) === "object" ? "" : "Write one setting per line, as key: value.");
-  const kept = indirect.filter(({ key }) => !Object.hasOwn(wanted, key)).map(({ key, value, link, property }) => ({ key, value, link, property }));
+  const kept = indirect
+    .filter(({ key }) => !Object.hasOwn(wanted, key))
+    .map(({ key, value, link, property }) => ({ key, value, link, property }));
   const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(([key, value]) => ({ key, value }))] };
   const deletes = may("secrets", level.flags.org, level.flags.env, level.flags.host);
   const request = error ? null : { method: "PUT", path, query: { no_delete: !deletes }, body };

@@ -21,7 +21,8 @@ const screenOf = (org, kind) => (name) => withQuery(orgURL(org, "settings"), { [
 
 /** Returns the levels below a level, each as [names of its path, its settings]. @param {import("../../types.js").SettingTree} tree */
 function* levelsBelow(level, tree, groups) {
-  const members = level.kind === "hostgroup" && new Set(groups.find(({ name }) => name === level.name)?.hosts.map((host) => host.canonicalName));
+  const members =
+    level.kind === "hostgroup" && new Set(groups.find(({ name }) => name === level.name)?.hosts.map((host) => host.canonicalName));
   const { env } = level.flags;
   for (const group of members ? [] : groups) {
     if (!env || group.hosts.some((host) => host.environment === env)) yield [["hostgroups", group.name], group.settings];
@@ -45,7 +46,13 @@ function Overrides({ org, level, name, groups }) {
     return setting ? [{ ...levelAt(org, ...parts), setting, of: parts.slice(4).join(":") }] : [];
   });
   const columns = [
-    { title: "Name", value: (row) => row.name, href: (row) => withQuery(row.url, { of: row.of, key: name }), class: "truncate", width: "28%" },
+    {
+      title: "Name",
+      value: (row) => row.name,
+      href: (row) => withQuery(row.url, { of: row.of, key: name }),
+      class: "truncate",
+      width: "28%",
+    },
     { title: "Value", value: (row) => settingText(row.setting), class: "mono truncate", width: "30%" },
     { title: "Level", value: (row) => row.label, class: "muted truncate" },
   ];
@@ -63,8 +70,12 @@ function editMembers(org, { name, path }) {
     const [environment, host] = line.trim().split("/");
     return { position, organization: org, environment, host };
   };
-  openEdit({ title: `Hosts of ${name}`, path,
-    schema: formOf({ hosts: { type: "array", items: { type: "string" }, pretty: "Hosts", description: "One per line, as ENVIRONMENT/HOST." } }),
+  openEdit({
+    title: `Hosts of ${name}`,
+    path,
+    schema: formOf({
+      hosts: { type: "array", items: { type: "string" }, pretty: "Hosts", description: "One per line, as ENVIRONMENT/HOST." },
+    }),
     pick: (group) => ({ hosts: group.hosts.map((member) => member.canonicalName) }),
     toRequest: ({ hosts }) => ({ body: { hosts: hosts.map(toMember) } }),
     command: command("hostgroup", "edit", name, { org }),
@@ -110,7 +121,14 @@ export default function Settings({ org }) {
   const { kind, name } = level;
   const hosts = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name)?.hosts;
   const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
-  const actions = namedActions({ org, kind, name, typeName, urlOf: screenOf(org, kind), clones: kind === "environment" && may("operate", org) });
+  const actions = namedActions({
+    org,
+    kind,
+    name,
+    typeName,
+    urlOf: screenOf(org, kind),
+    clones: kind === "environment" && may("operate", org),
+  });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
     ${hosts && html`<a class="link" href=${usageURL(org, kind, name)}>${count(hosts.length, "host")}</a>`}
