@@ -76,6 +76,7 @@ type execution struct {
 
 	mu      sync.Mutex
 	results []wire.StepResult // of the steps that have ended
+	times   []wire.StepTime
 }
 
 // execute runs the remaining steps of an order and journals its result.
@@ -242,6 +243,15 @@ func (ex *execution) record(r wire.StepResult) {
 	ex.failed = ex.failed || ex.endsOrder(r)
 }
 
+// recordTime records when a step ran, if it changed something or failed.
+func (ex *execution) recordTime(r wire.StepResult, started time.Time) {
+	ex.mu.Lock()
+	defer ex.mu.Unlock()
+	if (r.Changed || r.Status != wire.StatusOK) && len(ex.times) < wire.MaxStepTimes {
+		ex.times = append(ex.times, wire.StepTime{Step: r.Step, Started: started.UnixMilli(), Ended: ex.a.clock.now().UnixMilli()})
+	}
+}
+
 // changed reports whether a step changed something.
 func (ex *execution) changed(num int) bool {
 	ex.mu.Lock()
@@ -268,7 +278,7 @@ func (ex *execution) result() wire.Result {
 		}
 		r.Details = append(r.Details, s)
 	}
-	r.Outcomes = string(outcomes)
+	r.Outcomes, r.Times = string(outcomes), ex.times
 	return r
 }
 
@@ -331,9 +341,11 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 			return r, errStopping
 		}
 		defer unlock()
+		started := ex.a.clock.now()
 		if err := ex.outcome(ctx, s, begun, &r); err != nil {
 			return r, err
 		}
+		ex.recordTime(r, started)
 	}
 	debt := ex.restartDebt(s, r.Status)
 	if debt == nil && begun == nil && !r.Changed && (r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {

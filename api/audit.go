@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -31,7 +32,7 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segs[len(c.segs)-1]) {
 		about = about[:i] // the name's last part is the action, which is recorded separately
 	}
-	rec.Message = c.action() + " " + about
+	rec.Message = cmp.Or(c.summary, c.action()+" "+about)
 	return rec
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -34,9 +35,6 @@ func changeEndpoints() map[string]endpoint {
 			}
 			return list(pending), err
 		}),
-		"plans.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return orchestrate.FollowRollout(r, at.org.ID, c.params["plan"], at.role.May(auth.Read), at.mayRead, c.sees(r, at))
-		}),
 		"host.changes.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			filter, err := c.changeFilter()
 			if err != nil {
@@ -53,6 +51,12 @@ func changeEndpoints() map[string]endpoint {
 		}),
 		"host.changes.show": reading(auth.Read, noSecrets, withNumber(func(c *call, r state.Reader, at scope, num int) (any, error) {
 			change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
+			if row, ok := state.Get[model.Change](r, change.UUID); ok && c.flag("diff", false) && at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform { // stored files have no masks
+				state.Admit(r, at.org.ID)
+				for task, diff := range plan.WrittenDiffs(r, row) {
+					change.Tasks[task].Diff = diff
+				}
+			}
 			return at.withCause(change), err
 		})),
 		"host.changes.delete": acting(auth.Operate, noSecrets, withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {

@@ -23,6 +23,15 @@ func (c *call) wantsDryRun() (bool, error) {
 	return false, model.Errorf(model.Invalid, "dry_run: give true or false, not %q; nothing was done", c.query.Get("dry_run"))
 }
 
+// bodyWantsDryRun reads the field dry_run. The endpoint refuses a body that cannot be decoded.
+func (c *call) bodyWantsDryRun() bool {
+	if !c.endpoint.dryRunField {
+		return false
+	}
+	req, err := model.Decode[model.ActionRequest](c.body)
+	return err == nil && req.DryRun
+}
+
 // dryRun returns the plan of a write. It runs the write in a transaction that is never committed.
 func (c *call) dryRun() (reply, error) {
 	if c.endpoint.write == nil {
@@ -41,8 +50,10 @@ func (c *call) dryRun() (reply, error) {
 	if _, err := c.scope(view); err != nil {
 		return reply{}, err
 	}
-	if err := c.readBody(); err != nil {
-		return reply{}, err
+	if c.body == nil {
+		if err := c.readBody(); err != nil {
+			return reply{}, err
+		}
 	}
 	defer c.endComputation()
 	tx := state.DryRun(view.WithAdmission(c.admit), c.caller.name)
@@ -59,7 +70,7 @@ func (c *call) dryRun() (reply, error) {
 		if at, _, err = c.checkedWrite(tx, c.endpoint.write); err != nil {
 			return err
 		}
-		if err := tx.CheckSize(); err != nil && c.endpoint.markDeleted == nil {
+		if err := tx.CheckSize(); err != nil && c.endpoint.markDeleted == nil && c.selection.Selected == nil {
 			return err
 		}
 		may := func(*model.HostRow) bool { return false }
@@ -76,6 +87,7 @@ func (c *call) dryRun() (reply, error) {
 		c.addDrift(view, at, &plan)
 		c.endComputation() // waiting for agents needs no processor
 		c.addPredictions(view, at, &plan)
+		c.completePlan(&plan)
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
 	return encode(http.StatusOK, plan)

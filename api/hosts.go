@@ -66,18 +66,22 @@ func (c *call) mayMove(r state.Reader, at scope) error {
 	if err != nil || to == "" || to == at.env.Name {
 		return nil // a value of the wrong type is refused with the rest of the document
 	}
+	return at.mayMoveTo(r, at.host, to)
+}
+
+// mayMoveTo is mayMove for a host and the name of an environment.
+func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	var role, after auth.Role
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, to); err == nil {
-		g := c.caller.grantsOf(r, at.org.ID)
-		role, after = g.role(env.ID, ""), g.role(env.ID, at.host.ID)
+		role, after = at.grants.role(env.ID, ""), at.grants.role(env.ID, h.ID)
 	}
 	switch {
 	case !role.May(auth.SeeName):
 		return model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", to)
 	case !role.May(auth.Operate):
 		return forbidden()
-	case after.May(auth.ReadSecret) && !at.role.May(auth.ReadSecret):
-		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, which you may not see here: ask an administrator of the organization", to, at.host.Name)
+	case after.May(auth.ReadSecret) && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret):
+		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, which you may not see here: ask an administrator of the organization", to, h.Name)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ type idempotencyKey struct {
 	secret   []byte // derived from the key
 	request  string // digest
 	replayed bool
-	rollout  string // token of the changes that the write caused
+	rollout  string // id of the write's rollout
 }
 
 // idempotencyKey reads the request's key; nil without one.
@@ -136,7 +136,7 @@ func (k *idempotencyKey) keep(tx *state.Tx, answer reply, c *call, at scope) err
 	if k == nil {
 		return nil
 	}
-	row := model.RequestRow{ID: k.row, Digest: k.request, Status: answer.status, Rollout: c.rollout.Token(), Sender: c.caller.party()}
+	row := model.RequestRow{ID: k.row, Digest: k.request, Status: answer.status, Rollout: c.rolloutID(), Sender: c.caller.party()}
 	if at.org != nil {
 		row.OrgID = at.org.ID
 	}

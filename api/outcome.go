@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
 )
 
 // text is an answer of type text/plain.
@@ -37,9 +36,12 @@ type outcome struct {
 	secretsOf   []string // ids of the organizations with secrets in the answer, if it concerns many
 	maskSecrets bool     // mask all secrets, since the audit log cannot be written
 
-	at      scope               // of the last read
-	charged string              // id of the organization whose quota the request uses
-	rollout orchestrate.Rollout // the changes of hosts that the write causes
+	at      scope             // of the last read
+	charged string            // id of the organization whose quota the request uses
+	rollout *model.RolloutRow // of the write; nil if it changes no host
+
+	selection model.Plan // what the dry run of an action found out about its hosts
+	summary   string     // message of the audit record, if the path does not say what was done
 }
 
 // reply is an encoded answer.

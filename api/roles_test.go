@@ -110,6 +110,9 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
+			if r.Name == "hosts.run" || strings.HasPrefix(r.Name, "plans.") { // the rights at their hosts count
+				depth = 2
+			}
 			want := "done"
 			switch {
 			case m.group == model.GroupNoAccess:

@@ -143,7 +143,7 @@ func TestPlanOfManyChanges(t *testing.T) {
 		t.Errorf("sent again: %v", again.header)
 	}
 	s.play([]exchange{
-		{"GET", inAcme + "/plans/" + plan, "", 200, fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[]}`, n)},
+		{"GET", inAcme + "/plans/" + plan, "", 200, fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 		{"GET", "/organizations/rival/plans/" + plan, "", 404, "X-Muster-Plan"},
 	})

@@ -166,6 +166,7 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"instance": machine, "compliance": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine,
 		"applied": work, "notapplied": work,
+		"rollout": work, "rollouthost": work,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"selector": "", "hoststate": work, "hostcounts": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "eventmark": work, "filelink": work,

@@ -25,6 +25,9 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	if err := c.readBody(); err != nil {
 		return reply{}, err
 	}
+	if c.bodyWantsDryRun() {
+		return c.dryRun()
+	}
 	key.setRequest(c)
 	if c.endpoint.prepare != nil {
 		if err := c.endpoint.prepare(c); err != nil {
@@ -58,7 +61,7 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		c.awaitReplayedRollout(key.rollout, index)
 		return answer, nil
 	}
-	c.setPlanHeader(c.rollout.Token())
+	c.setPlanHeader(c.rolloutID())
 	return c.afterWrite(answer, index)
 }
 
@@ -75,7 +78,7 @@ func (c *call) afterWrite(answer reply, index uint64) (reply, error) {
 		return c.encode(value)
 	}
 	if c.wait > 0 {
-		c.awaitRollout(index)
+		c.awaitRollout(c.rolloutID(), index)
 	}
 	return answer, nil
 }
@@ -106,9 +109,6 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if err != nil {
 		return reply{}, err
 	}
-	if c.rollout, err = orchestrate.NewRollout(tx); err != nil {
-		return reply{}, err
-	}
 	answer, err := c.encode(value)
 	if err != nil {
 		return reply{}, err
@@ -130,13 +130,17 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := c.checkConditions(tx); err != nil {
 		return at, nil, err
 	}
+	c.rollout = nil
 	if value, err = write(c, tx, at); err != nil {
 		return at, nil, c.namingHosts(tx, at, err)
 	}
 	if err := c.checkSecrecy(tx, at); err != nil {
 		return at, nil, err
 	}
-	return at, value, orchestrate.CheckQuota(tx)
+	if err := orchestrate.CheckQuota(tx); err != nil {
+		return at, nil, err
+	}
+	return at, value, c.beginRollout(tx, at)
 }
 
 // maxNamed is how many hosts an error lists.

@@ -59,7 +59,7 @@ func rules() []rule {
 		{[]string{"fsm/fleet"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "fsm/document", "fsm/inventory", "internal/freemarker"}, "questions about hosts need no rules of writes"},
 		{[]string{"fsm/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "internal/freemarker"}, "documents are read, not written"},
 		{[]string{"fsm/orchestrate"}, nil, []string{"fsm/agents", "fsm/document", "fsm/model", "fsm/schema", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "internal/freemarker"}, "writes are functions over a Tx"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/account", "fsm/agents", "fsm/document", "fsm/fleet", "fsm/inventory", "fsm/jobs", "fsm/orchestrate", "fsm/schema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/account", "fsm/agents", "fsm/document", "fsm/fleet", "fsm/inventory", "fsm/jobs", "fsm/rollout", "fsm/orchestrate", "fsm/schema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "internal/ordered"}, "server and client read the same archives"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits"}, "the rules of rights are pure"},

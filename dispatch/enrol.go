@@ -116,8 +116,14 @@ func refusalReason(err error) string {
 // stepOutcomes converts the result of an order for package agents.
 func stepOutcomes(r wire.Result) []agents.StepOutcome {
 	var out []agents.StepOutcome
+	times := map[int]wire.StepTime{}
+	for _, t := range r.Times {
+		times[t.Step] = t
+	}
 	for _, s := range r.StepResults() {
-		out = append(out, stepOutcome(s))
+		o := stepOutcome(s)
+		o.Started, o.Ended = times[s.Step].Started, times[s.Step].Ended
+		out = append(out, o)
 	}
 	return out
 }

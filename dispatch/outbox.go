@@ -144,10 +144,10 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	return hosts
 }
 
-// readyForOrder reports whether an agent is in sync, has no open order and is not copied.
+// readyForOrder reports whether an agent is in sync, has no open order, is not copied, and may get its next change.
 func (d *Dispatcher) readyForOrder(r state.Reader, a *model.Agent) bool {
 	_, out := state.Find[model.Order](r, model.OpenOrderOf(a.HostID))
-	return !out && agents.AgentInSync(r, a.ID) && !d.isCopied(r, a.ID)
+	return !out && agents.AgentInSync(r, a.ID) && !d.isCopied(r, a.ID) && agents.MaySend(r, a)
 }
 
 // isCopied reports whether an agent gets no orders because two machines run it, or seem to.

@@ -37,7 +37,9 @@ type Config struct {
 	RetryFor time.Duration
 	// DryRun makes all writes dry runs. They return a *PlanError with the plan.
 	DryRun bool
-	HTTP   *http.Client // nil means a client with a timeout of a minute that does not follow redirects
+	// Waves has the parameters batch, max_failures and canary for all writes.
+	Waves url.Values
+	HTTP  *http.Client // nil means a client with a timeout of a minute that does not follow redirects
 }
 
 // Client calls the API. It is safe for concurrent use.
@@ -210,12 +212,12 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 			return route, "", model.Errorf(model.Invalid, "%s: the name for {%s} is empty", op.Name, name)
 		}
 	}
-	query := op.Query
+	query := url.Values{}
+	if route.Method != spec.GET {
+		maps.Copy(query, c.cfg.Waves)
+	}
+	maps.Copy(query, op.Query)
 	if c.cfg.DryRun {
-		query = maps.Clone(op.Query)
-		if query == nil {
-			query = url.Values{}
-		}
 		query.Set("dry_run", "true")
 	}
 	if q := query.Encode(); q != "" {
@@ -238,7 +240,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		a, err = c.retry(ctx, once)
 	}
 	if err == nil {
-		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderPlan))
+		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderPlan), a.header.Get(spec.HeaderBatch) != "")
 	}
 	return a, err
 }

@@ -58,6 +58,7 @@ const (
 	HeaderEpoch     = "X-Muster-Epoch"
 	HeaderAge       = "X-Muster-Age-Ms"
 	HeaderReplayed  = "Idempotency-Replayed"
+	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
 	HeaderPlan      = "X-Muster-Plan"     // of a write that causes changes: their id in GET {O}/plans/{plan}
 	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its answer: "under way"
 	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"

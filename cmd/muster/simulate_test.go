@@ -148,8 +148,8 @@ func (m *machineTest) commands(info devInfo) {
 	if out := do("instance", "show", "h2"); !strings.Contains(out, "RUNNING") || !strings.Contains(out, "Up") {
 		m.t.Errorf("instance show prints %s", out)
 	}
-	do("host", "pause", "h2", "--wait")
-	do("host", "resume", "h2", "--wait")
+	do("host", "power", "h2", "pause", "--wait")
+	do("host", "power", "resume", "-q", "name:h2", "--wait")
 	if out := do("host", "vnc", "h2"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
 		m.t.Errorf("host vnc prints %s", out)
 	}

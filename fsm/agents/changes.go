@@ -28,8 +28,14 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		r.Output = Truncate(r.Output, max(min(maxOutput, room-jsonLen(r.Error)), 0))
 		room -= jsonLen(r.Error) + jsonLen(r.Output)
 	}
+	if c.Done && c.Ended.IsZero() {
+		c.Ended = tx.Now()
+	}
 	old, had := state.Get[model.Change](tx, c.ID)
 	if err := state.Put(tx, c); err != nil || !had || !c.Done || old.Done && old.Outcomes == c.Outcomes {
+		return err
+	}
+	if err := recordInRollout(tx, c); err != nil {
 		return err
 	}
 	return recordApplied(tx, c, old.Done)

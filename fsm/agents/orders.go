@@ -11,7 +11,7 @@ import (
 
 // NextOrder creates the order for the first open change of a host: changes are carried out one at a time, by number (contract
 // section 4.2). It returns false if an order is open already, if the host has no agent or one that is not in sync, or if no
-// change is open. id is a random id; term is the leader's.
+// change is open, or the first is withheld. id is a random id; term is the leader's.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
 		return nil, false, nil
@@ -21,7 +21,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, nil
 	}
 	first := FirstOpen(tx, hostID)
-	if first == nil {
+	if first == nil || Withheld(tx, first) != "" {
 		return nil, false, nil
 	}
 	sync, ok := state.Edit[model.AgentSync](tx, agent.ID)
@@ -36,7 +36,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 	change, _ := state.Edit[model.Change](tx, first.ID)
-	change.Order = id
+	change.Order, change.Started = id, tx.Now()
 	if err := state.Put(tx, change); err != nil {
 		return nil, false, err
 	}

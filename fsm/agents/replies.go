@@ -20,6 +20,8 @@ type StepOutcome struct {
 	Error       string
 	Changed     bool
 	Output      string
+	Started     int64 // Unix milliseconds; 0: unknown
+	Ended       int64
 }
 
 // RecordResult records the results of steps. The change is done when all tasks have results. Repeated results, and those for unknown
@@ -41,6 +43,9 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 		}
 		if t := &c.Tasks[out.Step]; recordTask(c, t, out) {
 			news = true
+			if out.Started > 0 && out.Started <= out.Ended && len(c.Times) < maxTimes {
+				c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
+			}
 			if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
 				unwatched = append(unwatched, t)
 			}
@@ -60,6 +65,9 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	}
 	return finishOrder(tx, o, c.Done)
 }
+
+// maxTimes is for how many tasks of a change times are kept.
+const maxTimes = 64
 
 // ExpiredPrefix begins the error of a task whose order expired.
 const ExpiredPrefix = "expired: "

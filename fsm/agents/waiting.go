@@ -42,6 +42,9 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaits(r, nil, first))
 	}
 	o, sent := state.Get[model.Order](r, c.Order)
+	if why := Withheld(r, c); why != "" && !sent {
+		return why
+	}
 	began := sent && o.Answered
 	if why := HostWaits(r, c.HostID); why != "" {
 		switch {

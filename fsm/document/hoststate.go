@@ -96,6 +96,9 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	if isBehind {
 		reasons = append(reasons, behind.Message)
 	}
+	if h, ok := state.Get[model.HostRow](r, hostID); ok && h.Pause != nil {
+		reasons = append(reasons, h.Pause.String())
+	}
 	waits := agents.HostWaits(r, hostID)
 	if waits != "" {
 		reasons = append(reasons, waits)

@@ -164,6 +164,16 @@ func RunDue(tx *state.Tx, id string, w World) error {
 	if err := act(tx, j, j.Actor, w); err != nil {
 		return err
 	}
+	if changes := orchestrate.OwnChanges(tx); len(changes) > 0 {
+		ro := orchestrate.NewRollout(tx, j.OrgID)
+		ro.Actor = "job " + j.Name
+		if h, ok := state.Get[model.HostRow](tx, changes[0].HostID); ok {
+			ro.Cause = model.Cause{EnvID: h.EnvID(), HostID: h.ID}
+		}
+		if _, err := orchestrate.BeginRollout(tx, ro, model.Waves{}); err != nil {
+			return err
+		}
+	}
 	return ranJob(tx, j, "")
 }
 

@@ -76,6 +76,8 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return collection + row.Name
 	case *model.InvitationRow:
 		return collection + row.Username
+	case *model.RolloutRow:
+		return "plans/" + row.ID
 	case *model.EnrolToken:
 		return collection + row.ID
 	case *model.ContextRow:

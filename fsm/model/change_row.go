@@ -12,9 +12,6 @@ func (c *Change) Key() string { return c.ID }
 // host; for a failed one those of the host that failed.
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
-	if c.Plan != "" {
-		r = append(r, ChangesOfPlan(c.Plan))
-	}
 	if !c.Done {
 		return append(r, OpenChanges, OpenChangesOf(c.HostID))
 	}
@@ -29,9 +26,6 @@ func (c *Change) Parent() (table, key string) { return "host", c.HostID }
 
 // OpenChanges is the range of all changes that are not done.
 const OpenChanges = "open"
-
-// ChangesOfPlan returns the range of the changes of a deferred plan, or of the group of a rollout.
-func ChangesOfPlan(key string) string { return "plan/" + key }
 
 // ChangesOf returns the range of a host's changes.
 func ChangesOf(hostID string) string { return ObjectsOf(hostID) }

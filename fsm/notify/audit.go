@@ -81,7 +81,7 @@ func settingKeys(rec *model.AuditRecord) string {
 	return text
 }
 
-// recordCause records the request in the changes that it caused, and in its deferred plans.
+// recordCause records the request in the changes that it caused, in its deferred plans, and in its rollout.
 func recordCause(tx *state.Tx, cause model.Cause) error {
 	for _, c := range state.Created[model.Change](tx) {
 		if edit, ok := state.Edit[model.Change](tx, c.ID); ok && edit.Cause == (model.Cause{}) { // others are of earlier writes
@@ -89,6 +89,13 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 			if err := state.Put(tx, edit); err != nil {
 				return err
 			}
+		}
+	}
+	for _, r := range state.Created[model.RolloutRow](tx) {
+		edit := *r
+		edit.Cause = cause
+		if err := state.Put(tx, &edit); err != nil {
+			return err
 		}
 	}
 	for _, p := range state.Created[model.DeferredPlan](tx) {

@@ -3,7 +3,9 @@
 package orchestrate
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -119,4 +121,37 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
+}
+
+// ParseResource parses the id of a resource, as compliance errors have it. Error: Invalid.
+func ParseResource(id string) (model.Origin, error) {
+	parts := strings.SplitN(id, "/", 4)
+	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {
+		return model.Origin{}, model.Errorf(model.Invalid, "resource is %.200q: write it as applications/APPLICATION/COLLECTION/NAME", id)
+	}
+	return model.Origin{Application: parts[1], Type: parts[2], Name: parts[3]}, nil
+}
+
+// ApplyResources queues the given resources of a host. The change is nil if it has none of them. Error: Conflict (no instance).
+func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*model.Change, error) {
+	if err := checkHasAgent(tx, h); err != nil {
+		return nil, err
+	}
+	return QueueChange(tx, h.ID, plan.ApplyResources(tx, h, resources))
+}
+
+// FixDrift queues the resources of a host that have compliance errors; with an id, only that one. The change is nil if there are none.
+// Errors: Invalid (the id), Conflict (no instance).
+func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
+	if _, err := ParseResource(id); id != "" && err != nil {
+		return nil, err
+	}
+	var drifted []model.Origin
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
+		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(tx, c.AppID), c.Application), Type: c.Type, Name: c.Name}
+		if id == "" || id == o.ID() {
+			drifted = append(drifted, o)
+		}
+	}
+	return ApplyResources(tx, h, drifted)
 }

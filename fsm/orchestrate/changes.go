@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/document"
@@ -24,7 +25,7 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
 		return nil, nil
 	}
-	if err := catchUp(tx, hostID); err != nil {
+	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
 	}
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
@@ -48,16 +49,8 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 	if !ok {
 		return nil, nil
 	}
-	for i := range d.Tasks {
-		content, ok := d.Contents[i]
-		if !ok {
-			continue
-		}
-		digest, err := state.PutContent(tx, h.OrgID, content)
-		if err != nil {
-			return nil, err
-		}
-		d.Tasks[i].Content = digest
+	if err := storeContents(tx, h.OrgID, d); err != nil {
+		return nil, err
 	}
 	if len(d.Secrets) > 0 {
 		if err := agents.RecordSecrets(tx, h); err != nil {
@@ -74,6 +67,18 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 		return nil, err
 	}
 	return c, agents.CreateChange(tx, c)
+}
+
+// storeContents stores the rendered files of a draft.
+func storeContents(tx *state.Tx, orgID string, d plan.Draft) (err error) {
+	for i := range d.Tasks {
+		if content, ok := d.Contents[i]; ok {
+			if d.Tasks[i].Content, err = state.PutContent(tx, orgID, content); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // ChangeFilter selects changes of a host. The zero value selects the open ones.
@@ -137,7 +142,10 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 	v := model.ChangeView{
 		UUID: c.ID, OrderNum: c.OrderNum, Key: c.ID, Description: c.Description, Organization: lookup.OrganizationName(r, h.OrgID),
 		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Cancelled: c.Cancelled, From: c.Cause,
-		Waiting: agents.ChangeWaits(r, first, c),
+		Waiting: agents.ChangeWaits(r, first, c), Started: model.FormatTime(c.Started), Ended: model.FormatTime(c.Ended),
+	}
+	if ro, ok := state.Get[model.RolloutRow](r, c.Plan); ok {
+		v.Plan = ro.ID
 	}
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		v.Environment = e.Name
@@ -156,6 +164,11 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		}
 		if v.Tasks[i].Waiting = behind; behind == "" {
 			v.Tasks[i].Waiting, behind = v.Waiting, fmt.Sprintf("behind task %d", t.OrderNum)
+		}
+	}
+	for _, t := range c.Times {
+		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // times tell which files changed
+			v.Tasks[t.Task].Started, v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Started)), model.FormatTime(time.UnixMilli(t.Ended))
 		}
 	}
 	return v
@@ -200,14 +213,22 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 			return err
 		}
 	}
-	deleteChangeRow(tx, c)
 	if c.Done {
+		deleteChangeRow(tx, c)
 		return nil
+	}
+	if err := deleteUnsent(tx, c); err != nil {
+		return err
 	}
 	return agents.CompareApplied(tx, hostID)
 }
 
-// deleteChangeRow deletes a change and its order.
+// deleteUnsent deletes a change that was not begun.
+func deleteUnsent(tx *state.Tx, c *model.Change) error {
+	return agents.DeleteUnsent(tx, c, model.RolloutCancelled, "its change was deleted")
+}
+
+// deleteChangeRow deletes a processed change and its order.
 func deleteChangeRow(tx *state.Tx, c *model.Change) {
 	if c.Order != "" {
 		state.Delete[model.Order](tx, c.Order)
@@ -221,8 +242,12 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 		return err
 	}
 	for _, c := range state.List[model.Change](tx, model.ChangesOf(hostID)) {
-		if c.Done || !processedOnly && !inFlight(c) {
+		if c.Done {
 			deleteChangeRow(tx, c)
+		} else if !processedOnly && !inFlight(c) {
+			if err := deleteUnsent(tx, c); err != nil {
+				return err
+			}
 		}
 	}
 	if processedOnly {

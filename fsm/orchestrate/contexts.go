@@ -42,7 +42,7 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	if err := checkContext(app, doc); err != nil {
 		return nil, err
 	}
-	if err := catchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
+	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
 		return nil, err
 	}
 	ctx := &model.ContextRow{
@@ -132,7 +132,7 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	if err != nil {
 		return err
 	}
-	if err := catchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
 		return err
 	}
 	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)

@@ -35,11 +35,11 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	return state.Put(tx, &p)
 }
 
-// catchUp queues the changes of a host that deferred plans still owe it, so that no later write overtakes an earlier one on the
+// CatchUp queues the changes of a host that deferred plans still owe it, so that no later write overtakes an earlier one on the
 // same host. Call it before anything that queues a change or adds to what a host has.
-func catchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, ^uint64(0), nil) }
+func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, ^uint64(0), nil) }
 
-// catchUpTo is catchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be nil.
+// catchUpTo is CatchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be nil.
 func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
@@ -83,9 +83,12 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
-		_, err := queueNow(tx, hostID, d, from, from.Key())
+		c, err := queueNow(tx, hostID, d, from, from.Key())
 		if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
-			_, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
+			c, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
+		}
+		if ro, ok := state.Get[model.RolloutRow](tx, from.Rollout); ok && err == nil && c != nil {
+			err = enlist(tx, ro, c)
 		}
 		if err != nil {
 			return err

@@ -26,7 +26,7 @@ const (
 func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
 	for _, d := range tx.WritesByKind() {
-		if d.Kind != "change.created" { // changes are shown with their hosts
+		if d.Kind != "change.created" && d.Kind != "rollout.created" { // changes are shown with their hosts
 			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
 		}
 	}
@@ -55,7 +55,7 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 	})
 	shown := places[:min(len(places), maxDryRunHosts)]
 	for _, p := range shown {
-		if err := catchUp(tx, p.host.ID); err != nil {
+		if err := CatchUp(tx, p.host.ID); err != nil {
 			return out, err
 		}
 	}
@@ -162,4 +162,23 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 		}
 	}
 	return out, nil
+}
+
+// GroupHosts returns the hosts of a plan in groups with equal steps and differences.
+func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
+	at := map[string]int{}
+	for _, h := range hosts {
+		unnumbered := slices.Clone(h.Changes)
+		for i := range unnumbered {
+			unnumbered[i].OrderNum = 0
+		}
+		key := state.Digest(model.ToJSON(unnumbered))
+		if _, ok := at[key]; !ok {
+			at[key] = len(groups)
+			groups = append(groups, model.PlanGroup{Changes: h.Changes})
+		}
+		g := &groups[at[key]]
+		g.Hosts = append(g.Hosts, h.Environment+"/"+h.Host)
+	}
+	return groups
 }

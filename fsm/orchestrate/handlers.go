@@ -78,7 +78,7 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 
 // compareApplied is agents.CompareApplied after the host has got its changes of earlier writes.
 func compareApplied(tx *state.Tx, hostID string) error {
-	if err := catchUp(tx, hostID); err != nil {
+	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
 	return agents.CompareApplied(tx, hostID)

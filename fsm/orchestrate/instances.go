@@ -92,8 +92,10 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 			return err
 		}
 	}
-	for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(hostID)) {
-		state.Delete[model.Change](tx, id)
+	for _, c := range state.List[model.Change](tx, model.OpenChangesOf(hostID)) {
+		if err := deleteUnsent(tx, c); err != nil {
+			return err
+		}
 	}
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {

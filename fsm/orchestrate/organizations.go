@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 
@@ -17,9 +18,12 @@ func CreateOrganization(tx *state.Tx, doc model.Organization, creatorID string, 
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
 	}
+	if err := checkDefaultWaves(doc.Waves); err != nil {
+		return nil, err
+	}
 	o := &model.OrganizationRow{
 		ID: model.NewID(), Version: 1, Name: doc.Name, Description: doc.Description,
-		AccessKey: model.NewSecret(), SecretKey: model.NewSecret(), Created: tx.Now(),
+		AccessKey: model.NewSecret(), SecretKey: model.NewSecret(), Created: tx.Now(), Waves: doc.Waves,
 	}
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
@@ -73,6 +77,15 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	n, err := model.Merge(named{o.Name, o.Description}, patch)
 	if err != nil {
 		return nil, err
+	}
+	if model.Sends(patch, "waves") {
+		doc, err := model.Decode[struct {
+			Waves model.Waves `json:"waves"`
+		}](patch)
+		if err := cmp.Or(err, checkDefaultWaves(doc.Waves)); err != nil {
+			return nil, err
+		}
+		o.Waves = doc.Waves
 	}
 	renamed := n.Name != o.Name
 	if renamed {

@@ -1,247 +1,257 @@
 package orchestrate
 
 import (
-	"fmt"
-	"strconv"
+	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Rollout is the set of changes that one write causes on hosts.
-type Rollout struct {
-	changes []string // ids
-	plans   []string // keys of deferred plans
-	group   string   // id of the group of changes, if there are more than maxListed
+// defaultBatch is the batch of a write that only limits failures.
+const defaultBatch = "10%"
+
+// NewRollout returns the row of a rollout that begins now. It does not store it.
+func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
+	return &model.RolloutRow{ID: strings.ToLower(model.NewID()[:12]), OrgID: orgID, Created: tx.Now(), Actor: tx.Actor()}
 }
 
-// maxListed is how many changes of a write are listed by id. More get a group, so that the token stays short; a group for each write
-// would cost memory.
-const maxListed = 4
+// SetWaves sets the waves of a new rollout. What the write did not ask for comes from the rollout that it replaces, and then, if it may
+// change several hosts, from the organization.
+func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool) {
+	var defaults model.Waves
+	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
+		defaults = org.Waves
+	}
+	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && old.InWaves() {
+		defaults = old.Waves
+	}
+	if !ro.Reverts && w.Batch != model.BatchAll {
+		w.Canary = cmp.Or(w.Canary, defaults.Canary)
+	}
+	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
+	if w.Batch == "" && w.MaxFailures > 0 {
+		w.Batch = defaultBatch
+	}
+	w.Batch, w.MaxFailures = cmp.Or(w.Batch, model.BatchAll), max(w.MaxFailures, 1)
+	if w.Batch != model.BatchAll || w.Canary != "" {
+		ro.Waves, ro.Active = w, true
+	}
+}
 
-// NewRollout returns the changes that a transaction causes. Call it after all other writes. It leaves out changes that hosts get in this
-// transaction for earlier writes.
-func NewRollout(tx *state.Tx) (Rollout, error) {
-	var c Rollout
-	var direct []*model.Change
-	for _, row := range state.Created[model.Change](tx) {
-		if row.Plan == "" {
-			direct = append(direct, row)
-			c.changes = append(c.changes, row.ID)
+// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization.
+func checkDefaultWaves(w model.Waves) error {
+	if w.Canary != "" {
+		return model.Errorf(model.Invalid, "waves: a canary cannot be the default, since no host is part of every write: name it with the write")
+	}
+	return w.Validate()
+}
+
+// BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves. Call it after all
+// other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern the canary), Unavailable.
+func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, error) {
+	changes := OwnChanges(tx)
+	plans := slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool { return p.Unsent })
+	switch {
+	case len(plans) > 0:
+		ro.Title, ro.LastPlan = cmp.Or(ro.Title, document.DescribeDeferred(tx, plans[0]).Description), plans[len(plans)-1].Key()
+	case len(changes) > 0:
+		ro.Title = cmp.Or(ro.Title, changes[0].Description)
+	case !ro.Reverts:
+		return false, nil
+	}
+	if asked.Canary != "" && !concerns(tx, changes, plans, asked.Canary) {
+		return false, model.Errorf(model.Invalid, "canary: this write does not change that host: name one that a dry run lists")
+	}
+	var err error
+	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
+		return false, err
+	}
+	if ro.Edit != nil && !ro.Reverts {
+		ro.Title = describeEdit(tx, ro.Edit)
+	}
+	if err := replaceStopped(tx, ro); err != nil {
+		return false, err
+	}
+	several := len(plans) > 0 || slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID != changes[0].HostID })
+	SetWaves(tx.Untracked(), ro, asked, several)
+	if err := cmp.Or(checkNoLeak(tx, ro), state.Put(tx, ro)); err != nil {
+		return false, err
+	}
+	for _, p := range plans {
+		edit := *p
+		edit.Rollout = ro.Key()
+		if err := state.Put(tx, &edit); err != nil {
+			return false, err
 		}
 	}
-	for _, row := range state.Created[model.DeferredPlan](tx) {
-		c.plans = append(c.plans, row.Key())
+	for _, c := range changes {
+		if err := enlist(tx, ro, c); err != nil {
+			return false, err
+		}
 	}
-	if len(direct) <= maxListed {
-		return c, nil
+	return true, nil
+}
+
+// OwnChanges returns, by number, the changes that a transaction has caused and that belong to no rollout yet. It leaves out those that
+// hosts get in this transaction for earlier writes.
+func OwnChanges(tx *state.Tx) []*model.Change {
+	own := map[string]bool{"": true}
+	for _, p := range state.Created[model.DeferredPlan](tx) {
+		own[p.Key()] = true
 	}
-	c.changes, c.group = nil, model.NewID()
-	for _, row := range direct {
-		edit, ok := state.Edit[model.Change](tx, row.ID)
-		if !ok {
+	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool { return !own[c.Plan] }))
+}
+
+// concerns reports whether a host has one of the changes, or may get one from the plans.
+func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan, hostID string) bool {
+	return slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID == hostID }) ||
+		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool { return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true) })
+}
+
+// checkNoLeak refuses a write in waves while an earlier one without waves is being planned. Its changes are rendered from the newest
+// description, so they would take this write to all hosts at once.
+func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
+	if !ro.InWaves() || tx.IsDryRun() {
+		return nil
+	}
+	for _, p := range state.List[model.DeferredPlan](tx, model.DeferredPlansOf(ro.OrgID)) {
+		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); ok && !earlier.InWaves() {
+			return model.Errorf(model.Unavailable, "an earlier write without waves is still being planned, and would take this one along: try again in a moment")
+		}
+	}
+	return nil
+}
+
+// replaceStopped makes ro the correction of a stopped rollout that edited the same application or setting.
+func replaceStopped(tx *state.Tx, ro *model.RolloutRow) error {
+	if ro.Edit == nil || ro.Reverts {
+		return nil
+	}
+	for _, found := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID)) {
+		if found.Halt == model.RolloutStopped && found.ReplacedBy == "" && ro.Edit.Overlaps(found.Edit) {
+			old := *found
+			ro.Replaces, old.ReplacedBy, old.Outcome = old.ID, ro.ID, model.RolloutReplaced
+			return state.Put(tx, &old)
+		}
+	}
+	return nil
+}
+
+// NewRolloutHost returns the row of a host that waits for its turn. It does not store it.
+func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRow {
+	return &model.RolloutHostRow{Rollout: ro.Key(), OrgID: ro.OrgID, HostID: h.ID, EnvID: h.EnvID(), Name: h.Name, State: model.RolloutPending}
+}
+
+// enlist adds a new change to a rollout.
+func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
+	c := *queued
+	c.Plan, c.Held = ro.Key(), ro.InWaves()
+	if ro.Replaces != "" {
+		needed, err := takeOver(tx, ro, &c)
+		if err != nil {
+			return err
+		}
+		if !needed {
+			state.Delete[model.Change](tx, c.ID)
+			return agents.CompareApplied(tx, c.HostID)
+		}
+	}
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), c.HostID))
+	if !ok {
+		h, _ := state.Get[model.HostRow](tx, c.HostID) // it has just got the change
+		row = NewRolloutHost(ro, h)
+		row.First = c.OrderNum
+	}
+	row.State, row.Changes = model.RolloutPending, append(row.Changes, c.OrderNum)
+	if !c.Held {
+		row.State, row.Started = model.RolloutRunning, tx.Now()
+	}
+	return cmp.Or(state.Put(tx, row), state.Put(tx, &c))
+}
+
+// takeOver merges into c what its host has not got of the rollout that ro replaces, so that the host never gets the state in between. It
+// returns false if c reverts something that never reached the host.
+func takeOver(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (needed bool, err error) {
+	old, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), c.HostID))
+	if !ok {
+		return true, nil
+	}
+	own := lookup.WithTasks(tx, c).Tasks
+	app := own[0].Origin.Application
+	needed = !ro.Reverts || !old.Started.IsZero()
+	var lists [][]model.Task
+	for _, earlier := range agents.ByNumber(state.List[model.Change](tx, model.ChangesOf(c.HostID))) {
+		if earlier.OrderNum < old.First || earlier.OrderNum >= c.OrderNum {
 			continue
 		}
-		edit.Plan = groupKey(row.OrgID, c.group)
-		if err := state.Put(tx, edit); err != nil {
-			return Rollout{}, err
-		}
-	}
-	return c, nil
-}
-
-// groupKey takes the place of a deferred plan's key in a change. It begins with the organization, so that no token leads to changes of
-// another one.
-func groupKey(orgID, id string) string { return orgID + "/w" + id }
-
-// Empty reports whether the write causes no changes.
-func (c Rollout) Empty() bool { return len(c.changes)+len(c.plans) == 0 && c.group == "" }
-
-// Limits of a token.
-const (
-	maxParts = 256  // changes, groups and ranges
-	maxPlans = 4096 // in all ranges
-)
-
-// Token returns a short text for ParseRollout, so that any node can report the progress; "" if there are no changes. It travels in a header
-// and in a path.
-func (c Rollout) Token() string {
-	var parts []string
-	for i := 0; i < len(c.plans); {
-		first := sequenceOf(c.plans[i])
-		n := 1 // the plans of one write have consecutive numbers
-		for i+n < len(c.plans) && sequenceOf(c.plans[i+n]) == first+uint64(n) {
-			n++
-		}
-		part := "i" + strconv.FormatUint(first, 16)
-		if n > 1 {
-			part += "-" + strconv.FormatUint(first+uint64(n)-1, 16)
-		}
-		parts = append(parts, part)
-		i += n
-	}
-	if c.group != "" {
-		parts = append(parts, "w"+c.group)
-	}
-	for _, id := range c.changes {
-		parts = append(parts, "c"+id)
-	}
-	return strings.Join(parts, ".")
-}
-
-// sequenceOf returns the number of a deferred plan from its key.
-func sequenceOf(key string) uint64 {
-	_, text, _ := strings.Cut(key, "/")
-	n, _ := strconv.ParseUint(text, 16, 64) // the key contains a valid number
-	return n
-}
-
-// ParseRollout parses a token of an organization, without checking that its changes exist. Error: NotFound.
-func ParseRollout(orgID, token string) (Rollout, error) {
-	var c Rollout
-	parts := strings.Split(token, ".")
-	for _, p := range parts {
-		kind, rest := p[:min(len(p), 1)], p[min(len(p), 1):]
-		named := rest != "" && len(rest) <= 64
-		first, last, ok := sequences(rest)
-		switch {
-		case len(parts) > maxParts:
-			return Rollout{}, errUnknownRollout()
-		case kind == "c" && named:
-			c.changes = append(c.changes, rest)
-		case kind == "w" && named && c.group == "":
-			c.group = rest
-		case kind == "i" && ok && last-first < uint64(maxPlans-len(c.plans)):
-			for n := range last - first + 1 {
-				row := model.DeferredPlan{OrgID: orgID, Sequence: first + n}
-				c.plans = append(c.plans, row.Key())
-			}
-		default:
-			return Rollout{}, errUnknownRollout()
-		}
-	}
-	return c, nil
-}
-
-// sequences parses the number of a deferred plan, or a range of numbers.
-func sequences(text string) (first, last uint64, ok bool) {
-	from, to, several := strings.Cut(text, "-")
-	if !several {
-		to = from
-	}
-	first, err := strconv.ParseUint(from, 16, 64)
-	if err != nil {
-		return 0, 0, false
-	}
-	last, err = strconv.ParseUint(to, 16, 64)
-	return first, last, err == nil && first > 0 && first <= last
-}
-
-// FollowRollout returns the progress of the rollout that a token names, on the hosts for which may returns true. seesAll is
-// whether the caller may know of writes that concern other hosts, see what it may see of secrets. Error: NotFound, also if the caller may see no part of the
-// rollout.
-func FollowRollout(r state.Reader, orgID, token string, seesAll bool, may func(*model.HostRow) bool, see plan.See) (model.PlanProgress, error) {
-	c, err := ParseRollout(orgID, token)
-	if err != nil {
-		return model.PlanProgress{}, err
-	}
-	counter, ok := state.Get[model.DeferredCounter](r, orgID)
-	known := false
-	for _, key := range c.plans {
-		known = known || ok && seesAll && key <= (&model.DeferredPlan{OrgID: orgID, Sequence: counter.Last}).Key()
-	}
-	s := RolloutProgress(r, orgID, c, func(h *model.HostRow) bool {
-		sees := may(h)
-		known = known || sees
-		return sees
-	}, see)
-	if !known {
-		return model.PlanProgress{}, errUnknownRollout()
-	}
-	return s, nil
-}
-
-func errUnknownRollout() error {
-	return model.Errorf(model.NotFound, "this plan has no changes, or they were deleted: use the header X-Muster-Plan of a write")
-}
-
-// Limits of the changes that are described.
-const (
-	maxFailures = 50 // that failed
-	maxWaits    = 10 // that are pending
-)
-
-// RolloutProgress returns the progress on the hosts for which may returns true. A deleted change counts as processed.
-func RolloutProgress(r state.Reader, orgID string, c Rollout, may func(*model.HostRow) bool, see plan.See) model.PlanProgress {
-	s := model.PlanProgress{Failures: []model.PlanFailure{}}
-	ids := c.changes
-	for _, key := range c.plans {
-		if _, ok := state.Get[model.DeferredPlan](r, key); ok {
-			s.Pending++
-		}
-		ids = append(ids[:len(ids):len(ids)], state.Keys[model.Change](r, model.ChangesOfPlan(key))...)
-	}
-	if c.group != "" {
-		ids = append(ids[:len(ids):len(ids)], state.Keys[model.Change](r, model.ChangesOfPlan(groupKey(orgID, c.group)))...)
-	}
-	hosts := map[string]*model.HostRow{} // nil: hidden from the caller
-	for _, id := range ids {
-		row, ok := state.Get[model.Change](r, id)
-		if !ok {
-			s.Processed++
+		earlier = lookup.WithTasks(tx, earlier)
+		apps, replaced := applicationsOf(earlier), earlier.Plan == old.Rollout
+		if !slices.Contains(apps, app) {
 			continue
 		}
-		h, known := hosts[row.HostID]
-		if !known {
-			h, ok = state.Get[model.HostRow](r, row.HostID)
-			if ok && h.OrgID != orgID {
-				s.Processed++ // like a deleted one
-				continue
-			}
-			if !ok || !may(h) {
-				h = nil
-			}
-			hosts[row.HostID] = h
-		}
+		needed = needed || !replaced
 		switch {
-		case h == nil:
-		case !row.Done:
-			s.Pending++
-			if len(s.Waiting) < maxWaits {
-				w := model.PlanWait{Host: h.Name, OrderNum: row.OrderNum, Waiting: agents.ChangeWaits(r, agents.FirstOpen(r, h.ID), row)}
-				if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-					w.Environment = e.Name
-				}
-				s.Waiting = append(s.Waiting, w)
-			}
-		case row.Failed():
-			s.Processed, s.Failed = s.Processed+1, s.Failed+1
-			if len(s.Failures) < maxFailures {
-				s.Failures = append(s.Failures, failureOf(r, h, row, see))
-			}
+		case earlier.Done && earlier.Failed() && !ro.Reverts && slices.Contains(old.Changes, earlier.OrderNum):
+			h, _ := state.Get[model.HostRow](tx, c.HostID)
+			rest := plan.Retry(tx, h, earlier, true)
+			err = storeContents(tx, ro.OrgID, rest)
+			lists, c.Retries, c.Secrets = append(lists, rest.Tasks), earlier.ID, model.AddOwners(c.Secrets, rest.Secrets)
+		case earlier.Done || earlier.Order != "":
+		case len(apps) > 1:
+			err = cmp.Or(agents.DeleteUnsent(tx, earlier, model.RolloutCancelled, "it contained the edit of rollout "+ro.Replaces), agents.CompareApplied(tx, c.HostID))
+		case replaced && ro.Reverts:
+			err = agents.DeleteUnsent(tx, earlier, model.RolloutCancelled, "reverted before its turn")
 		default:
-			s.Processed++
+			lists = append(lists, earlier.Tasks)
+			err = agents.DeleteUnsent(tx, earlier, model.RolloutSkipped, "rollout "+ro.ID+" took over")
+		}
+		if err != nil {
+			return false, err
 		}
 	}
-	return s
+	if len(lists) == 0 {
+		return needed, nil
+	}
+	c.Tasks = plan.MergeTasks(append(lists, own)...)
+	return true, agents.CreateChange(tx, c)
 }
 
-// failureOf describes a failed change with its first failed task.
-func failureOf(r state.Reader, h *model.HostRow, row *model.Change, see plan.See) model.PlanFailure {
-	f := model.PlanFailure{Host: h.Name, OrderNum: row.OrderNum, Description: row.Description}
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		f.Environment = e.Name
-	}
-	tasks := agents.VisibleTasks(lookup.WithTasks(r, row), see)
-	for i := range tasks {
-		if t := &tasks[i]; t.Status == model.TaskError {
-			f.Error = fmt.Sprintf("task %d, %s: %s", t.OrderNum, t.Description, t.Error)
-			break
+// applicationsOf returns the names of the applications in a change with tasks.
+func applicationsOf(c *model.Change) (names []string) {
+	for i := range c.Tasks {
+		if name := c.Tasks[i].Origin.Application; !slices.Contains(names, name) {
+			names = append(names, name)
 		}
 	}
-	return f
+	return names
+}
+
+// WithdrawChanges deletes the unsent changes of a host in a rollout. It also deletes the later changes of the same applications, since
+// they were rendered from the description that the host is not to get.
+func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
+	var apps []string
+	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
+		if c.Order != "" || c.Plan == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
+			continue
+		}
+		reason, own := "", applicationsOf(lookup.WithTasks(tx, c))
+		switch {
+		case c.Plan == ro.Key():
+			apps = append(apps, own...)
+		case slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) }):
+			reason = "it depended on rollout " + ro.ID + ", which was cancelled"
+		default:
+			continue
+		}
+		if err := agents.DeleteUnsent(tx, c, model.RolloutCancelled, reason); err != nil {
+			return err
+		}
+	}
+	return agents.CompareApplied(tx, hostID)
 }

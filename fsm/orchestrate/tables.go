@@ -62,6 +62,8 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.Presence]{Event: presenceEvent}),
 		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
+		internal(sealed, state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}),
+		internal(sealed, state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
 		internal(sealed, state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }}),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
@@ -193,6 +195,11 @@ func changeEvent(r state.Reader, c *model.Change) (org, object string, ok bool) 
 		return "", "", false
 	}
 	return h.OrgID, c.ID, true
+}
+
+// rolloutEvent leaves out the rollouts of plain writes, for which the events of their changes suffice.
+func rolloutEvent(_ state.Reader, r *model.RolloutRow) (org, object string, ok bool) {
+	return r.OrgID, r.ID, r.Active || r.InWaves() || r.Action != nil || r.Outcome != ""
 }
 
 // busEvent names no organization, since the brokers belong to none.

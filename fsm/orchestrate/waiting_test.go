@@ -149,20 +149,6 @@ func TestHostSaysWhatFailed(t *testing.T) {
 	}
 }
 
-func TestRolloutSaysWhyChangesArePending(t *testing.T) {
-	w := newWorld(t)
-	h := w.enrol("a1", "h1")
-	w.connected("a1", false)
-	c := w.draft(h, 1)
-	p, err := orchestrate.FollowRollout(w.db.Local(), w.org, "c"+c.ID, true, func(*model.HostRow) bool { return true }, plan.SeeAll)
-	if err != nil || p.Pending != 1 || len(p.Waiting) != 1 || p.Waiting[0].Host != "h1" || !strings.Contains(p.Waiting[0].Waiting, "offline since") {
-		t.Errorf("progress %+v %v", p, err)
-	}
-	if p, _ = orchestrate.FollowRollout(w.db.Local(), w.org, "c"+c.ID, true, func(*model.HostRow) bool { return false }, plan.SeeAll); len(p.Waiting) != 0 {
-		t.Errorf("who may not read the host learns %+v", p.Waiting)
-	}
-}
-
 func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	w := newWorld(t)
 	h, app := w.host("h1"), w.app(`{"name": "web"}`)

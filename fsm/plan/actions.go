@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -11,6 +12,26 @@ import (
 // ApplyResource plans to apply one resource of an application on a host.
 func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Draft {
 	return planTasks(r, ctx, "", func(p *planner) { p.apply(res) })
+}
+
+// ApplyResources plans to apply those of the given resources that applications of a host declare.
+func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) Draft {
+	p := &planner{r: r, host: h, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	for _, ctx := range ContextsByPosition(r, h.ID) {
+		if !p.setContext(ctx) {
+			continue
+		}
+		for _, res := range inOrder(&p.app.Document) {
+			if ref := res.Ref(); slices.Contains(resources, model.Origin{Application: p.app.Name, Type: ref.Type, Name: ref.Name}) {
+				p.apply(res)
+			}
+		}
+	}
+	p.draft.Description = "Reapply " + strconv.Itoa(len(p.draft.Tasks)) + " resources"
+	if len(p.draft.Tasks) == 1 {
+		p.draft.Description = "Reapply " + p.draft.Tasks[0].Origin.ID()
+	}
+	return p.draft
 }
 
 // RestartService plans to restart one service of an application on a host.

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -86,5 +87,21 @@ func TestUndoOfNothing(t *testing.T) {
 		return nil
 	}); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestAtomicDiscardsOnlyTheWritesThatFailed(t *testing.T) {
+	db := statetest.New(t, orchestrate.Tables()...)
+	err := db.Inject(func(tx *state.Tx) error {
+		put := func(id, name string) error { return state.Put(tx, &model.OrganizationRow{ID: id, Name: name}) }
+		kept := tx.Atomic(func() error { return put("1", "one") })
+		failed := tx.Atomic(func() error { return errors.Join(put("1", "uno"), put("2", "two"), errors.ErrUnsupported) })
+		if got := organizationsOf(tx); got != "one " || !errors.Is(failed, errors.ErrUnsupported) {
+			t.Errorf("after the failure: %q, %v", got, failed)
+		}
+		return errors.Join(kept, put("3", "three"))
+	})
+	if got := organizationsOf(db.Local()); err != nil || got != "one three " {
+		t.Errorf("committed: %q, %v", got, err)
 	}
 }

@@ -58,10 +58,11 @@ const (
 type waiting int
 
 const (
-	waitsNot     waiting = iota
-	waitsForHost         // the changes of the host in the path
-	waitsForAll          // all changes that its writes cause
-	waitsItself          // run does it
+	waitsNot        waiting = iota
+	waitsForHost            // the changes of the host in the path
+	waitsForAll             // all changes that its writes cause
+	waitsForRollout         // the rollout that it controls
+	waitsItself             // run does it
 )
 
 // build creates the command and its subcommands. A flag for a path parameter belongs to the outermost command that uses it, and
@@ -85,9 +86,9 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 		if c.waitHelp != "" {
 			help = c.waitHelp
 		}
-		cmd.Flags().Bool("wait", false, help)
-		cmd.Flags().Duration("timeout", cmp.Or(c.timeout, 10*time.Minute), "how long to wait")
+		c.waitFlags(cmd.Flags(), help)
 	}
+	c.addRolloutFlags(cmd)
 	for i, sub := range c.sub {
 		if slices.ContainsFunc(c.sub[i+1:], func(later command) bool { return later.name() == sub.name() }) {
 			continue // a later command is specific to this type
@@ -108,6 +109,11 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 		}
 	}
 	return cmd
+}
+
+func (c command) waitFlags(f *pflag.FlagSet, help string) {
+	f.Bool("wait", false, help)
+	f.Duration("timeout", cmp.Or(c.timeout, 10*time.Minute), "how long to wait")
 }
 
 func (c command) name() string {
@@ -168,15 +174,21 @@ func (c command) execute(s *session) (err error) {
 	if err != nil {
 		return err
 	}
-	all := c.waits == waitsForAll && s.on("wait")
-	if all {
+	if s.cl != nil {
 		s.cl, s.rollout = s.cl.TrackRollout()
 	}
-	if c.run != nil {
+	action, complete := c.selectionAction()
+	selects := action != "" && s.cmd.Flags().Changed("query")
+	switch {
+	case selects:
+		err = s.onSelection(action, complete)
+	case c.run != nil:
 		err = c.run(s)
-	} else {
+	default:
 		err = c.call(s)
 	}
+	s.noteWaves()
+	all := s.on("wait") && (selects || c.waits == waitsForAll || c.waits == waitsForRollout)
 	if all && (err == nil || errors.Is(err, errDifferences)) {
 		if failed := s.waitForRollout(); failed != nil {
 			err = failed
@@ -362,6 +374,12 @@ func checkArguments(cmd *cobra.Command) {
 	words := argumentsOf(cmd.Use)
 	least := len(words) - strings.Count(cmd.Use, "[")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		words, least := words, least
+		if cmd.Annotations[selectsHost] != "" && cmd.Flags().Changed("query") {
+			if words, least = words[1:], least-1; len(args) > len(words) {
+				return usagef("give HOST or -q, not both%s", see)
+			}
+		}
 		switch {
 		case len(args) < least:
 			return usagef("%s needs %s%s", cmd.CommandPath(), strings.Join(words, " "), see)

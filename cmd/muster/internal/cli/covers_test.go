@@ -20,7 +20,9 @@ func uncovered() map[string]string {
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,
 		"account.verify":                    "how the published client logs in; muster login begins a session instead",
-		"plans.show":                        "used by --wait: TestWaitForRollout",
+		"hosts.run":                         "needs hosts that match -q: TestSelectorBecomesAnAction",
+		"host.compliance.resource.fix":      "muster compliance fix asks for it as host.compliance.fix",
+		"host.instance.timeline.show":       "used by muster host provision --wait",
 		"links.show":                        "an address for machines without a login; muster host link makes it",
 		"login.show":                        "for browsers",
 		"login.code":                        "for browsers",
@@ -156,14 +158,15 @@ func hostLines(lines map[string]string, file string) {
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "instance h",
 		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
 		"host.instance.console.show": "console h", "host.instance.screen.show": "screen h -",
-		"host.instance.timeline.show": "timeline h",
-		"host.instance.reenrol":       "reenrol h", "host.instance.upgrade_agent": "upgrade-agent h",
+		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
+		"host.instance.pause": "power h pause", "host.instance.resume": "power h resume",
+		"host.instance.reenrol": "reenrol h", "host.instance.upgrade_agent": "upgrade-agent h",
 		"host.instance.token": "token h", "host.instance.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h", "host.orchestrations.list": "orchestrations h",
 		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
-	for v := range strings.FieldsSeq("start pause resume stop off reboot forget lock unlock") {
+	for v := range strings.FieldsSeq("start stop off reboot forget lock unlock") {
 		lines["host.instance."+v] = "muster host " + v + " h -E e"
 	}
 	for _, what := range []string{"platform", "distribution"} {
@@ -206,7 +209,10 @@ func siteLines(lines map[string]string, file string) {
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
 		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "snapshot save " + file + ".snap",
-		"audit.export": "audit export", "plans.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"changes.list": "rollout list", "plans.show": "rollout show x", "plans.hosts.list": "rollout hosts x", "plans.pause": "rollout pause x",
+		"plans.resume": "rollout resume x", "plans.cancel": "rollout cancel x", "plans.retry": "rollout retry x", "plans.revert": "rollout revert x",
+		"host.compliance.fix": "compliance fix --host h -E e",
+		"audit.export":        "audit export", "plans.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
 		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "audit", "site.audit.export": "audit export",
 	} {

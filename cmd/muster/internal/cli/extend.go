@@ -71,10 +71,11 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, hostCommands()...)
 		c.sub = append(c.sub, consoleCommands()...)
 		c.sub = append(c.sub, hostLabel())
+		c.sub = append(c.sub, hostActions()...)
 		c.sub = append(c.sub, fleetHostCommands()...)
 	case "file":
 		c.in = []string{"plat", "dist"}
-		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload},
+		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload, waits: waitsForAll},
 			command{use: "download FILE PATH", short: "Write a file's template to a path (- writes standard output)", route: "files.content.show", level: n.level, extra: 1, send: download})
 	case "parameter":
 		c.in = []string{"plat", "dist"}

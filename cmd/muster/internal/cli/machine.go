@@ -40,7 +40,7 @@ func machineCommands() []command {
 				f.StringArray("property", nil, "KEY=VALUE of a machine that exists already: none is created; may be repeated")
 			},
 			request: provision},
-		machineTimelineCommand(),
+		timelineCommand(),
 		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster host destroy web1 -O acme -E Dev\n  muster machine list"},
 		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
 		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.instance.upgrade_agent", waits: waitsForHost,

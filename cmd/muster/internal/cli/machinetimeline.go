@@ -6,18 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 )
-
-func machineTimelineCommand() command {
-	return command{use: "timeline HOST", short: "Show what happened to the machines of a host, step by step", route: "host.instance.timeline.show", send: printMachineTimeline,
-		long:    "Each step has its start, result, duration and attempt. The timeline stays for 30 days after the machine or the host was deleted.",
-		example: "  muster host timeline web1 -O acme -E Dev\n  muster host timeline web1 --follow",
-		flags:   func(f *pflag.FlagSet) { f.Bool("follow", false, "keep printing what happens, until interrupted") }}
-}
 
 // machineSteps reads the timeline of a host's machines, and returns each state of an entry once.
 type machineSteps struct {
@@ -60,33 +51,6 @@ func stepLine(e model.MachineEntry) string {
 		lines[n] = strings.TrimSpace(oneLine(line))
 	}
 	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s", readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
-}
-
-func printMachineTimeline(s *session, op client.Op) error {
-	steps := machineSteps{cl: s.cl, host: op.Params}
-	for first := true; ; first = false {
-		entries, err := steps.next(s.ctx)
-		if err != nil && (first || s.ctx.Err() == nil && !isPassing(err)) {
-			return err
-		}
-		if s.tabular() {
-			for _, e := range entries {
-				fmt.Fprintln(s.w, stepLine(e))
-			}
-		} else if first || len(entries) > 0 {
-			if err := s.printValue(entries); err != nil {
-				return err
-			}
-		}
-		if !s.on("follow") {
-			return nil
-		}
-		select {
-		case <-time.After(pollInterval):
-		case <-s.ctx.Done():
-			return nil
-		}
-	}
 }
 
 // isPassing reports whether an error may end with the election of a leader or the restart of a node.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
@@ -21,7 +22,11 @@ func (s *session) printPlan(err error) error {
 		return s.printDocument(tried.Raw)
 	}
 	var b strings.Builder
-	if s.form == "name" {
+	if s.form == "name" && tried.Plan.Selected != nil {
+		for _, name := range tried.Plan.Selected {
+			fmt.Fprintln(&b, oneLine(name))
+		}
+	} else if s.form == "name" {
 		for _, h := range tried.Plan.Hosts {
 			fmt.Fprintf(&b, "%s/%s\n", oneLine(h.Environment), oneLine(h.Host))
 		}
@@ -43,7 +48,27 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		noun, did, _ := strings.Cut(o.Kind, ".")
 		fmt.Fprintf(b, "%s would be %s: %d\n", noun, did, o.Count)
 	}
+	writePlanHosts(b, p)
+}
+
+// someHosts names the first hosts of a list.
+func someHosts(hosts []string) string {
+	const named = 5
+	if len(hosts) <= named {
+		return oneLine(strings.Join(hosts, ", "))
+	}
+	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
+}
+
+// writePlanHosts formats what hosts would get. Equal steps and differences are shown once.
+func writePlanHosts(b *strings.Builder, p *model.Plan) {
+	if p.Selected != nil {
+		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
+	}
 	fmt.Fprintf(b, "hosts that would get changes: %d\n", p.Count)
+	if p.Waves != (model.Waves{}) {
+		fmt.Fprintf(b, "waves: %s\n", oneLine(p.Waves.String()))
+	}
 	for _, h := range p.Hosts {
 		if len(h.Machine) > 0 {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
@@ -51,21 +76,43 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		for _, t := range h.Machine {
 			writePlanTask(b, &t)
 		}
-		for _, ch := range h.Changes {
-			fmt.Fprintf(b, "\n%s/%s: change %d, %s\n", oneLine(h.Environment), oneLine(h.Host), ch.OrderNum, oneLine(ch.Description))
-			for _, t := range ch.Tasks {
-				writePlanTask(b, &t)
-			}
-		}
-		if h.Warning != "" {
-			fmt.Fprintf(b, "  warning: %s\n", oneLine(h.Warning))
-		}
+	}
+	for _, g := range p.Groups {
+		writePlanGroup(b, g, p.Hosts)
+	}
+	for _, g := range p.Skipped {
+		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
+	}
+	for _, g := range p.Refused {
+		fmt.Fprintf(b, "\n%s: would fail: %s\n", someHosts(g.Hosts), oneLine(g.Reason))
 	}
 	if p.LeftOut > 0 {
 		fmt.Fprintf(b, "\nand %d more hosts\n", p.LeftOut)
 	}
 	if p.NoAccessToAllResources {
 		b.WriteString("\nand hosts that you may not read\n")
+	}
+}
+
+func writePlanGroup(b *strings.Builder, g model.PlanGroup, hosts []model.PlanHost) {
+	for _, ch := range g.Changes {
+		which := fmt.Sprintf("change %d", ch.OrderNum)
+		if len(g.Hosts) > 1 {
+			which = fmt.Sprintf("the same on %d hosts", len(g.Hosts))
+		}
+		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(g.Hosts), which, oneLine(ch.Description))
+		for _, t := range ch.Tasks {
+			writePlanTask(b, &t)
+		}
+	}
+	for _, h := range hosts {
+		switch name := h.Environment + "/" + h.Host; {
+		case h.Warning == "" || !slices.Contains(g.Hosts, name):
+		case len(g.Hosts) == 1:
+			fmt.Fprintf(b, "  warning: %s\n", oneLine(h.Warning))
+		default:
+			fmt.Fprintf(b, "  warning: %s\n", oneLine(name+": "+h.Warning))
+		}
 	}
 }
 

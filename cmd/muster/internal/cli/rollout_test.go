@@ -89,3 +89,46 @@ func TestWaitForRollout(t *testing.T) {
 		}
 	}
 }
+
+func TestSelectorBecomesAnAction(t *testing.T) {
+	sent := make(chan string, 2)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); strings.HasSuffix(r.URL.Path, "/hosts/_run") {
+			sent <- r.URL.RawQuery + " " + string(body)
+		}
+		_, _ = io.WriteString(w, `{"total": 1, "items": [{"name": "h"}], "selected": ["e/h"]}`)
+	}))
+	defer server.Close()
+	sh := &shell{t: t, dir: t.TempDir()}
+	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "MUSTER_ORGANIZATION": "o"}
+	for line, fields := range map[string]string{
+		"host install a":           `"install","application":"a"`,
+		"host uninstall a --purge": `"remove","application":"a","purge":true`,
+		"host reapply":             `"reapply"`,
+		"host run a h":             `"handler","application":"a","handler":"h"`,
+		"host update-file a f":     `"reapply","resource":"applications/a/files/f"`,
+		"host update-package a p":  `"package","application":"a","name":"p","verb":"update"`,
+		"host upgrade-agent":       `"upgrade","for":"2m0s"`,
+		"host stop":                `"power","verb":"stop"`,
+		"host power pause":         `"power","verb":"pause"`,
+		"host move e":              `"move","environment":"e"`,
+		"host label a=b,c-":        `"label","labels":{"a":"b","c":null}`,
+		"host pause --for 2h":      `"pause","for":"2h0m0s"`,
+		"host delete":              `"delete"`,
+		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
+		"compliance fix":           `"fix"`,
+	} {
+		if out := sh.ask(line + " -q h* --batch 2"); len(sent) != 2 {
+			t.Fatalf("%s: %s", line, out)
+		}
+		want := `batch=2 {"action":` + fields + `,"q":"h*","hosts":["e/h"],"yes":true}`
+		if plan, got := <-sent, <-sent; !strings.Contains(plan, `"dry_run":true`) || got != want {
+			t.Errorf("%s sent %s, then %s; want a dry run, then %s", line, plan, got, want)
+		}
+	}
+	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {
+		if out := sh.ask(line); !strings.Contains(out, "not both") {
+			t.Errorf("%s: %s", line, out)
+		}
+	}
+}

@@ -74,7 +74,7 @@ func refuseUnknownTopics(root *cobra.Command) {
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), treeCommand(), templateCommand(), instanceCommand(), complianceCommand(), accountCommand(), eventsCommand(), auditCommand(), logCommand(),
-		clusterCommand(), snapshotCommand(), debugCommand(), webCommand())
+		rolloutCommand(), clusterCommand(), snapshotCommand(), debugCommand(), webCommand())
 	all = append(all, fleetCommands()...)
 	var cmds []*cobra.Command
 	for _, c := range append(all, folderCommands()...) {

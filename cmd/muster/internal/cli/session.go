@@ -26,9 +26,10 @@ type session struct {
 	args    []string
 	env     func(string) string // returns environment variables
 	http    *http.Client        // nil means the client's default
-	rollout *client.Rollout     // changes that this command caused; nil unless it waits for them
+	rollout *client.Rollout     // changes that this command caused
 
-	reported bool // the command has printed what it wrote
+	namedRollout bool // the command has printed the id of its rollout
+	reported     bool // the command has printed what it wrote
 }
 
 func newSession(cmd *cobra.Command, args []string, env func(string) string) *session {
@@ -136,7 +137,7 @@ func listens(root string) bool {
 
 // clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
 func (s *session) clientOf(root string) (*client.Client, error) {
-	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.on("dry-run"), HTTP: s.http}
+	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.on("dry-run"), Waves: s.waves(), HTTP: s.http}
 	appkey, password := s.value("appkey-file"), s.value("password-file")
 	var err error
 	switch {

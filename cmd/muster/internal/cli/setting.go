@@ -61,20 +61,29 @@ func (s *session) readValue() (string, error) {
 	return strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"), err
 }
 
-func setSetting(s *session, op *client.Op) (err error) {
+// typedValue returns the value of setting set, as text or as what its JSON means.
+func (s *session) typedValue() (value any, err error) {
 	if s.args[1], err = s.readValue(); err != nil {
-		return err
+		return nil, err
 	}
-	value := ordered.ParseValue(s.args[1])
+	value = ordered.ParseValue(s.args[1])
 	switch {
 	case s.on("text") && s.on("json"):
-		return usagef("give --text or --json, not both")
+		return nil, usagef("give --text or --json, not both")
 	case s.on("text"):
 		value = s.args[1]
 	case s.on("json"):
 		if value, err = ordered.Decode([]byte(s.args[1])); err != nil {
-			return usagef("the value is not JSON: %s", err)
+			return nil, usagef("the value is not JSON: %s", err)
 		}
+	}
+	return value, nil
+}
+
+func setSetting(s *session, op *client.Op) error {
+	value, err := s.typedValue()
+	if err != nil {
+		return err
 	}
 	op.Body = settingBody(s.args[0], value)
 	op.Query.Set("no_delete", "true")

@@ -114,7 +114,7 @@ func addGroups(root *cobra.Command) {
 	}{
 		{"Begin:", []string{"dev", "server", "login", "logout", "web", "context", "account"}},
 		{describe, nil},
-		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "machine", "compliance", "drift", "search", "selector", "hostgroup", "orchestration", "job", "enrol-token"}},
+		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "rollout", "machine", "compliance", "drift", "search", "selector", "hostgroup", "orchestration", "job", "enrol-token"}},
 		{"Folders and files:", []string{"export", "import", "diff", "apply", "edit"}},
 		{"People and programs:", []string{"user", "group", "key", "invitation", "quota", "webhook", "notification", "events", "audit", "log"}},
 		{"The cluster:", []string{"cluster", "snapshot", "debug", "recover"}},

@@ -105,21 +105,21 @@ func (s *session) noteFailures(ch client.Change) (failed int) {
 // waitForRollout waits for the changes that this command caused, on all hosts that the user may read.
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
-		var show func(model.PlanProgress)
-		if isTerminal(s.cmd.ErrOrStderr()) {
-			line := newStatusLine(s.cmd.ErrOrStderr())
-			defer line.clear()
-			show = func(p model.PlanProgress) {
-				text := fmt.Sprintf("%d changes processed, %d of them failed, %d pending", p.Processed, p.Failed, p.Pending)
-				if len(p.Waiting) > 0 {
-					text += ", " + planWait(p.Waiting[0])
-				}
-				line.set(text)
+		line, last := newStatusLine(s.cmd.ErrOrStderr()), model.Rollout{}
+		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.PlanProgress) {
+			text := progressText(p.Rollout)
+			if len(p.Waiting) > 0 {
+				text += "; " + planWait(p.Waiting[0])
 			}
-		}
-		end, err := s.rollout.Wait(ctx, pollInterval, show)
+			line.set(text)
+			if line.width == nil && p.State == model.RolloutRunning && p.Wave != last.Wave { // a log gets one line for each wave
+				s.note("%s", oneLine(progressText(p.Rollout)))
+			}
+			last = p.Rollout
+		})
+		line.clear()
 		for _, f := range end.Failures {
-			s.note("%s", oneLine(fmt.Sprintf("%s/%s, change %d, %s: %s", f.Environment, f.Host, f.OrderNum, f.Description, f.Error)))
+			s.note("%s", oneLine(fmt.Sprintf("%s, %s: %s", hostChange(f.Environment, f.Host, f.OrderNum), f.Description, f.Error)))
 		}
 		if err != nil { // the changes continue without this command
 			for _, w := range end.Waiting {
@@ -129,13 +129,39 @@ func (s *session) waitForRollout() error {
 		if more := end.Failed - len(end.Failures); more > 0 {
 			s.note("and %d more changes failed", more)
 		}
-		if err == nil && end.Failed > 0 {
+		if end.Hosts > 1 || s.namedRollout && end.ID != "" {
+			s.note("%s", oneLine("rollout "+end.ID+": "+progressText(end.Rollout)))
+			s.noteNextSteps(end.Rollout)
+		}
+		switch controls := s.cmd.Name(); {
+		case err != nil || controls == "cancel":
+		case end.Failed > 0:
 			return failedError(end.Failed, "change")
+		case controls != "retry" && (end.Counts.Cancelled > 0 || end.State == model.RolloutStopped):
+			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
 		return err
 	})
 }
 
 func planWait(w model.PlanWait) string {
-	return fmt.Sprintf("%s/%s, change %d waits: %s", w.Environment, w.Host, w.OrderNum, w.Waiting)
+	return fmt.Sprintf("%s waits: %s", hostChange(w.Environment, w.Host, w.OrderNum), w.Waiting)
+}
+
+// hostChange names a host, and its change unless num is negative.
+func hostChange(env, host string, num int) string {
+	if num < 0 {
+		return env + "/" + host
+	}
+	return fmt.Sprintf("%s/%s, change %d", env, host, num)
+}
+
+// noteWaves names the writes of the command that reach their hosts in waves.
+func (s *session) noteWaves() {
+	if s.rollout == nil || s.namedRollout {
+		return
+	}
+	for _, id := range s.rollout.InWaves() {
+		s.note("%s", oneLine("hosts get this in waves: muster rollout show "+id))
+	}
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/muster-hq/muster/fsm/jobs"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -61,6 +62,8 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "old timelines", Run: d.repeat(orchestrate.DeleteOldTimelines, "deleted old timelines of machines")},
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
 		{Name: "plans", Run: d.onNode(planDeferred)},
+		{Name: "rollouts", Run: d.runRollouts},
+		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
 		{Name: "host states", Run: d.reportHostStates},
 		{Name: "logs", Run: d.compactLogs},
@@ -112,6 +115,12 @@ func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) erro
 // reportHostStates turns changes of the summaries of hosts into events.
 func (d *duties) reportHostStates(ctx context.Context, lead *cluster.Lead) error {
 	return fleet.NewReporter(lead, &d.fleet).Run(ctx)
+}
+
+// runRollouts takes writes to their hosts in waves, and ends maintenance windows.
+func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
+	world := rollout.World{Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
+	return rollout.Runner{Store: lead, World: world, Log: d.log.With("part", "rollouts")}.Run(ctx)
 }
 
 // deleteMarked deletes organizations and environments that are marked as being deleted.

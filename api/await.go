@@ -6,7 +6,6 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -17,7 +16,7 @@ func rolloutPause(pending int) time.Duration {
 
 // awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their progress. It ignores
 // hosts that the caller may not read. Since the write is done, an error only leaves out the header.
-func (c *call) awaitRollout(index uint64) {
+func (c *call) awaitRollout(id string, index uint64) {
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
 		return
@@ -37,10 +36,13 @@ func (c *call) awaitRollout(index uint64) {
 		}
 		s := model.PlanProgress{}
 		if at.org != nil {
-			s = orchestrate.RolloutProgress(watched, at.org.ID, c.rollout, at.mayRead, c.sees(watched, at))
+			v := c.rollouts(watched, at)
+			if ro, err := v.Get(id); err == nil {
+				s = v.Progress(ro)
+			}
 		}
 		c.header.Set(spec.HeaderChanges, fmt.Sprintf("processed=%d, failed=%d, pending=%d", s.Processed, s.Failed, s.Pending))
-		if s.Pending == 0 || ctx.Err() != nil {
+		if s.Pending == 0 || s.State == model.RolloutStopped || ctx.Err() != nil {
 			return
 		}
 		if ws.Wait(ctx) != nil {
@@ -53,24 +55,10 @@ func (c *call) awaitRollout(index uint64) {
 	}
 }
 
-// setPlanHeader identifies the changes that a write caused, so that a client can follow them.
-func (c *call) setPlanHeader(token string) {
-	if token != "" && c.params["org"] != "" {
-		c.header.Set(spec.HeaderPlan, token)
-	}
-}
-
 // awaitReplayedRollout waits for the rollout of a write whose answer is sent again, since the client did not get the first one.
-func (c *call) awaitReplayedRollout(token string, index uint64) {
-	c.setPlanHeader(token)
-	if token == "" || c.wait <= 0 || c.endpoint.after != nil {
-		return
-	}
-	at, err := c.scope(c.srv.cfg.Store.Local())
-	if err != nil || at.org == nil {
-		return
-	}
-	if c.rollout, err = orchestrate.ParseRollout(at.org.ID, token); err == nil {
-		c.awaitRollout(index)
+func (c *call) awaitReplayedRollout(id string, index uint64) {
+	c.setPlanHeader(id)
+	if id != "" && c.wait > 0 && c.endpoint.after == nil {
+		c.awaitRollout(id, index)
 	}
 }

@@ -1,0 +1,178 @@
+package api_test
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const runOnHosts = inAcme + "/hosts/_run"
+
+// act begins an action on all hosts h*.
+func (w *waveSite) act(fields string) string {
+	w.t.Helper()
+	return w.write("POST", runOnHosts, `{"q": "h*", `+fields+`}`)
+}
+
+func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
+	w := newWaveSite(t, 2)
+	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
+	w.write("POST", inAcme+"/applications/", `{"name": "db", "packages": [{"name": "pg"}]}`)
+	h := waveEnv + "/hosts/h01"
+	w.write("POST", h+"/applications/web/settings/", `{"key": "port", "value": "70"}`)
+	own := exchange{"GET", h + "/applications/web/settings/port", "", 200, `"70"`}
+	last := func(text string) exchange {
+		return exchange{"GET", h + "/changes/?show_processed=true&last=1", "", 200, text}
+	}
+	for _, c := range []struct {
+		fields       string
+		done, undone exchange
+	}{
+		{`"action": "install", "application": "db"`, last("Install application db"), exchange{"GET", h + "/applications/db", "", 404, ""}},
+		{`"action": "remove", "application": "web"`, last("Uninstall"), own},
+		{`"action": "set", "application": "web", "key": "port", "value": "71"`, last("port changed"), own},
+		{`"action": "move", "environment": "Prod"`, exchange{"GET", h, "", 404, ""}, own},
+		{`"action": "label", "labels": {"tier": "web"}`, exchange{"GET", h, "", 200, `"tier":"web"`}, exchange{"GET", h, "", 200, `null,"applications"`}},
+		{fields: `"action": "reapply"`, done: last("whole expected state")},
+		{fields: `"action": "handler", "application": "web", "handler": "reload"`, done: last("Run handler reload")},
+		{fields: `"action": "service", "application": "web", "name": "nginx", "verb": "restart"`, done: last("Restart service nginx of")},
+		{fields: `"action": "package", "application": "web", "name": "nginx", "verb": "update"`, done: last("Update package nginx")},
+		{fields: `"action": "upgrade"`, done: last("Upgrade the agent")},
+		{fields: `"action": "pause", "for": "2h", "reason": "disks"`, done: exchange{"GET", h, "", 200, `"reason":"disks","by":"admin"`}},
+	} {
+		plan := w.act(c.fields)
+		w.expect(plan, "succeeded", hostCounts{Succeeded: 2})
+		w.play([]exchange{c.done})
+		if c.undone == (exchange{}) {
+			w.play([]exchange{{"PUT", plan + "/_revert", "", 409, "no earlier description"}})
+			continue
+		}
+		w.expect(w.write("PUT", plan+"/_revert", ""), "succeeded", hostCounts{Succeeded: 2})
+		w.play([]exchange{c.undone})
+	}
+	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h01"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
+	fix := w.act(`"action": "fix", "resource": "applications/web/files/site.conf"`)
+	w.expect(fix, "running", hostCounts{Pending: 1, Skipped: 1})
+	w.act(`"action": "resume"`)
+	w.expect(fix, "succeeded", hostCounts{Succeeded: 1, Skipped: 1})
+	w.write("POST", inAcme+"/environments/Prod/hosts/", `{"name": "h01"}`)
+	w.expect(w.act(`"action": "move", "environment": "Prod"`), "failed", hostCounts{Succeeded: 1, Failed: 1, Skipped: 1})
+}
+
+func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
+	w := newWaveSite(t, 3)
+	before := w.db.Local().Index()
+	set := `{"q": "*", "action": "set", "application": "web", "key": "port", "value": "81"}`
+	w.play([]exchange{
+		{"POST", runOnHosts + "?dry_run=true", set, 200, `"groups":[{"hosts":["Dev/h00","Dev/h01","Dev/h02"],"changes"`},
+		{"POST", runOnHosts, `{"dry_run": true, ` + set[1:], 200, `"skipped":[{"hosts":["Dev/web1"],"reason":"the application is not installed"`},
+		{"POST", runOnHosts + "?canary=web1", set, 400, "would be skipped"},
+	})
+	for body, want := range map[string]string{
+		`{"action": "reapply"}`:                                                   "which hosts?",
+		`{"q": "h0", "action": "reapply"}`:                                        "Dev/h02",
+		`{"q": "x*", "action": "reapply"}`:                                        "no host matches",
+		`{"q": "*", "action": "revert"}`:                                          "give one of",
+		`{"q": "*", "action": "install"}`:                                         "application is missing",
+		`{"q": "*", "action": "remove", "application": "wbe"}`:                    "does not exist",
+		`{"q": "*", "action": "handler", "application": "web", "handler": "x"}`:   "has no handler",
+		`{"q": "*", "action": "power", "verb": "destroy"}`:                        "verb is",
+		`{"q": "*", "action": "pause", "for": "-1h"}`:                             "length of the pause",
+		`{"q": "*", "action": "label", "labels": {"a b": "c"}}`:                   "is invalid",
+		`{"q": "*", "action": "fix", "resource": "applications/web/files/other"}`: "has no resource",
+	} {
+		w.play([]exchange{{"POST", runOnHosts, body, 400, want}})
+	}
+	if w.db.Local().Index() != before {
+		t.Error("something was written")
+	}
+}
+
+func TestActionsThatAreCancelledNeverRun(t *testing.T) {
+	w := newWaveSite(t, 2)
+	for _, query := range []string{"", "?batch=1"} {
+		w.setOnline("h00", false)
+		plan := w.write("POST", runOnHosts+query, `{"q": "h*", "action": "reapply"}`)
+		w.expect(plan, "running", hostCounts{Succeeded: 1, Pending: 1})
+		w.write("PUT", plan+"/_cancel", "")
+		w.setOnline("h00", true)
+		w.work() // before the leader has noticed
+		w.expect(plan, "cancelled", hostCounts{Succeeded: 1, Cancelled: 1})
+	}
+	w.expectFiles("h00")
+}
+
+func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
+	w := newWaveSite(t, 3)
+	w.user("ann", "users", "acme/Dev/h00")
+	w.join("ann", "readonly", "acme/Dev/h01")
+	hidden := w.write("POST", runOnHosts, `{"hosts": ["h02"], "action": "set", "key": "tls_key", "value": "s3cret"}`)
+	shared := w.setPort("81", "canary=h02")
+	ask := func(method, path, body string, status int, want string) {
+		t.Helper()
+		a := w.raw(method, path, body, "Authorization", basicAuth("ann", "ann-password"))
+		if a.status != status || !strings.Contains(a.body, want) || strings.Contains(a.body, "Dev/h02") {
+			t.Errorf("%s %s: %d %s", method, path, a.status, a.body)
+		}
+	}
+	ask("GET", hidden, "", 404, "")
+	ask("PUT", hidden+"/_cancel", "", 404, "")
+	ask("GET", inAcme+"/changes/", "", 200, `"count":1`)
+	ask("GET", shared, "", 200, "that you may not see")
+	ask("GET", shared+"/hosts/", "", 200, `"count":2`)
+	ask("PUT", shared+"/_cancel", "", 403, "")
+	ask("PUT", shared+"/_revert", "", 403, "")
+	ask("POST", runOnHosts, `{"q": "*", "action": "reapply"}`, 403, "Dev/h01")
+	ask("POST", runOnHosts, `{"hosts": ["h02"], "action": "reapply"}`, 400, "there is no host")
+	ask("POST", runOnHosts, `{"q": "-name:h01", "action": "reapply"}`, 200, `"hosts":1`)
+	w.write("POST", waveEnv+"/settings/", `{"key": "tls_key", "value": "s3cret"}`)
+	w.write("POST", waveEnv+"/hosts/h02/applications/web/settings/", `{"key": "tls_key", "value": "s3cret"}`)
+	w.settle()
+	for _, path := range []string{hidden, hidden + "/hosts/", inAcme + "/audit/", waveEnv + "/hosts/h02/timeline"} {
+		if a := w.raw("GET", path, ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
+			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}
+
+func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
+	w := newWaveSite(t, 2)
+	w.setPort("81", "")
+	w.settle()
+	w.advance(48 * time.Hour)
+	w.user("ann", "users", "acme")
+	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "", "Authorization", basicAuth("ann", "ann-password"))
+	w.settle()
+	w.setTemplate("other", "")
+	const setting, rebuild, edit = "Change setting port of environment Dev", "Apply the whole expected state on h00", "Edit file site.conf of application web"
+	expect := func(query string, want ...string) (cursor string) {
+		t.Helper()
+		var page spec.List[model.Rollout]
+		a := w.raw("GET", inAcme+"/changes/?"+query, "")
+		if json.Unmarshal([]byte(a.body), &page) != nil || !slices.EqualFunc(page.Items, want, func(ro model.Rollout, text string) bool { return ro.Description == text }) {
+			t.Errorf("%s: %s, want %q", query, a.body, want)
+		}
+		return page.Cursor
+	}
+	expect("cursor="+expect("limit=2", edit, rebuild), setting)
+	expect("actor=ann", rebuild)
+	expect("until=24h", setting)
+	expect("since=24h&state=succeeded", rebuild)
+	expect("state=open", edit)
+	w.play([]exchange{{"GET", waveEnv + "/hosts/h01/timeline?kind=edit", "", 200, setting + `: (none) -\u003e \"81\""`}})
+	w.advance(100 * 24 * time.Hour)
+	if _, _, err := rollout.DeleteOld(t.Context(), w.db); err != nil {
+		t.Fatal(err)
+	}
+	expect("", edit)
+	if n := w.rowsLeft()["rollouthost"]; n != 2 {
+		t.Errorf("%d hosts of rollouts are left, want 2", n)
+	}
+}

@@ -1,0 +1,234 @@
+package api
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// rolloutEndpoints check the rights at each host, so the caller needs none at the organization.
+func rolloutEndpoints() map[string]endpoint {
+	all := map[string]endpoint{
+		"changes.list":     reading(auth.SeeName, noSecrets, listRollouts),
+		"plans.hosts.list": reading(auth.SeeName, noSecrets, listRolloutHosts),
+		"plans.revert":     {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRollout},
+		"plans.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			v := c.rollouts(r, at)
+			ro, err := v.Get(c.params["plan"])
+			if err != nil {
+				return nil, err
+			}
+			return v.Progress(ro), nil
+		}),
+	}
+	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
+		all["plans."+verb] = acting(auth.SeeName, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			return c.controlRollout(tx, at, verb)
+		})
+	}
+	return all
+}
+
+// rollouts returns the caller's view of the rollouts.
+func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
+	may := func(action auth.Action) func(envID, hostID string) bool {
+		return func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(action) }
+	}
+	top := at.grants.role("", "")
+	return rollout.Viewer{
+		State: r, OrgID: at.org.ID, MayRead: may(auth.Read), MayOperate: may(auth.Operate), See: c.sees(r, at),
+		Uniform: top == auth.Admin || top.May(auth.Read) && len(at.grants.groups) == 1,
+		MayEdit: func(e *model.Edit) bool {
+			if e.AppID != "" {
+				return top.May(auth.Design)
+			}
+			return at.roleAt(r, e.Owner).May(auth.Operate)
+		},
+	}
+}
+
+// waves reads the parameters batch, max_failures and canary. Error: Invalid.
+func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
+	w.Batch = c.query.Get("batch")
+	if text := c.query.Get("max_failures"); text != "" {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 0 {
+			return w, model.Errorf(model.Invalid, "max_failures is %.40q: give the number of failed hosts at which the rollout stops", text)
+		}
+		w.MaxFailures = max(n, 1) // 0 tolerates none, too
+	}
+	if name := c.query.Get("canary"); name != "" {
+		h, err := at.findHost(r, "canary", name)
+		if err != nil {
+			return w, err
+		}
+		w.Canary = h.ID
+	}
+	return w, w.Validate()
+}
+
+// findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among those that the caller may read. Error: Invalid.
+func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, error) {
+	if h, err := lookup.ByID[model.HostRow](r, at.org.ID, name); err == nil && at.mayRead(h) {
+		return h, nil
+	}
+	var found []*model.HostRow
+	for _, env := range lookup.All[model.EnvironmentRow](r, at.org.ID) {
+		h, ok := state.Find[model.HostRow](r, model.ObjectNamed(env.ID, strings.TrimPrefix(name, env.Name+"/")))
+		if !ok || !at.mayRead(h) {
+			continue
+		}
+		if at.env != nil && at.env.ID == env.ID {
+			return h, nil
+		}
+		found = append(found, h)
+	}
+	switch len(found) {
+	case 0:
+		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q", field, name)
+	case 1:
+		return found[0], nil
+	}
+	return nil, model.Errorf(model.Invalid, "%s: several environments have a host %.200q: write it as ENVIRONMENT/HOST", field, name)
+}
+
+// beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
+func (c *call) beginRollout(tx *state.Tx, at scope) error {
+	if at.org == nil || c.rollout != nil {
+		return nil
+	}
+	waves, err := c.waves(tx.Before(), at)
+	if err != nil {
+		return err
+	}
+	ro := orchestrate.NewRollout(tx, at.org.ID)
+	begun, err := orchestrate.BeginRollout(tx, ro, waves)
+	if begun {
+		c.rollout = ro
+	}
+	return err
+}
+
+// controlled returns the rollout in the path, if the caller has the right to a verb.
+func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
+	v := c.rollouts(tx.Before(), at)
+	ro, err := v.Get(c.params["plan"])
+	if err == nil && !v.May(ro, verb) {
+		err = forbidden()
+	}
+	return ro, err
+}
+
+func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) {
+	ro, err := c.controlled(tx, at, verb)
+	if err != nil {
+		return nil, err
+	}
+	hostID := ""
+	if name := c.query.Get("host"); name != "" {
+		h, err := at.findHost(tx.Before(), "host", name)
+		if err != nil {
+			return nil, err
+		}
+		hostID = h.ID
+	}
+	if c.rollout, err = rollout.Control(tx, ro, verb, hostID); err != nil {
+		return nil, err
+	}
+	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
+}
+
+func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
+	of, err := c.controlled(tx, at, rollout.VerbRevert)
+	if err != nil {
+		return nil, err
+	}
+	waves, err := c.waves(tx.Before(), at)
+	if err != nil {
+		return nil, err
+	}
+	may := func(h *model.HostRow, a *model.HostAction) error { return at.mayAct(tx.Before(), h, a) }
+	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
+		return nil, err
+	}
+	c.summary = "reverted rollout " + of.ID
+	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
+}
+
+// stateParameter reads the parameter state, which may be missing.
+func (c *call) stateParameter(allowed ...model.RolloutState) (model.RolloutState, error) {
+	want := model.RolloutState(strings.ToLower(c.query.Get("state")))
+	allowed = append(allowed, model.RolloutRunning, model.RolloutSucceeded, model.RolloutFailed, model.RolloutCancelled)
+	if want != "" && !slices.Contains(allowed, want) {
+		return "", model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, allowed)
+	}
+	return want, nil
+}
+
+func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
+	v := c.rollouts(r, at)
+	ro, err := v.Get(c.params["plan"])
+	if err != nil {
+		return nil, err
+	}
+	want, err := c.stateParameter(model.RolloutPending, model.RolloutSkipped)
+	if err != nil {
+		return nil, err
+	}
+	return list(v.Hosts(ro, want)), nil
+}
+
+// rolloutPages describes only the rollouts of the page that is asked for.
+type rolloutPages struct {
+	viewer rollout.Viewer
+	filter rollout.Filter
+}
+
+// Page implements pager.
+func (p rolloutPages) Page(after string, limit int) (page any, last string, more bool) {
+	docs, last := p.viewer.List(p.filter, after, limit)
+	return list(docs), last, last != ""
+}
+
+func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
+	f := rollout.Filter{Actor: c.query.Get("actor")}
+	if f.State, err = c.stateParameter(rollout.StateOpen, model.RolloutPaused, model.RolloutStopped, model.RolloutReverted, model.RolloutReplaced); err != nil {
+		return nil, err
+	}
+	if f.Since, err = c.timeParameter(r, "since"); err != nil {
+		return nil, err
+	}
+	if f.Until, err = c.timeParameter(r, "until"); err != nil {
+		return nil, err
+	}
+	if !c.query.Has("limit") { // this list is always divided into pages
+		c.query.Set("limit", strconv.Itoa(defaultPage))
+	}
+	return rolloutPages{c.rollouts(r, at), f}, nil
+}
+
+// rolloutID returns the id of the write's rollout, or "".
+func (c *call) rolloutID() string {
+	if c.rollout == nil {
+		return ""
+	}
+	return c.rollout.ID
+}
+
+// setPlanHeader names the rollout of a write, so that a client can follow it.
+func (c *call) setPlanHeader(id string) {
+	if id != "" {
+		c.header.Set(spec.HeaderPlan, id)
+	}
+	if c.rollout != nil && c.rollout.InWaves() {
+		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)
+	}
+}

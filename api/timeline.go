@@ -1,0 +1,195 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a timeline.
+const (
+	timelineEntries = 200 // unless the request has a limit
+	timelineValues  = 3   // settings whose values an entry shows
+)
+
+// timeline collects what happened to the host of a scope.
+type timeline struct {
+	c       *call
+	r       state.Reader
+	at      scope
+	q       logQuery
+	entries []spec.TimelineEntry
+}
+
+func showTimeline(c *call, r state.Reader, at scope) (any, error) {
+	q, err := c.logQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	kinds := []string{spec.TimelineProvisioning, spec.TimelineEdit, spec.TimelineChange, spec.TimelineDrift, spec.TimelineNotice}
+	if q.kind != "" && !slices.Contains(kinds, q.kind) {
+		return nil, model.Errorf(model.Invalid, "kind is %.40q: give one of %s", q.kind, strings.Join(kinds, ", "))
+	}
+	if q.newest = true; !q.limited {
+		q.most = timelineEntries
+	}
+	t := &timeline{c: c, r: r, at: at, q: q, entries: []spec.TimelineEntry{}}
+	if at.host == nil {
+		t.addMachine(deletedHostTimeline(r, at.env.ID, c.params["host"]))
+	} else {
+		t.addEdits() // causes come before their effects of the same time
+		t.addActions()
+		if machine, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
+			t.addMachine(machine)
+		}
+		t.addChanges()
+		t.addNotices()
+	}
+	slices.SortStableFunc(t.entries, func(a, b spec.TimelineEntry) int { return cmp.Compare(a.Time, b.Time) })
+	newest := t.entries[max(len(t.entries)-q.most, 0):]
+	return spec.Timeline{Count: len(newest), Items: newest}, nil
+}
+
+// add adds an entry if the request asks for it.
+func (t *timeline) add(at time.Time, e spec.TimelineEntry) {
+	inTime := !at.Before(t.q.rng.Since) && (t.q.rng.Until.IsZero() || at.Before(t.q.rng.Until))
+	if inTime && (t.q.kind == "" || t.q.kind == e.Kind) {
+		e.Time = model.FormatTime(at)
+		t.entries = append(t.entries, e)
+	}
+}
+
+// scan calls f with the newest records of a log, until it has added enough entries.
+func (t *timeline) scan(log string, f func(l state.LogRecord)) {
+	from := len(t.entries)
+	t.q.scan(t.r, log, maxLogScanned, func(l state.LogRecord) bool {
+		f(l)
+		return len(t.entries)-from < t.q.most
+	})
+	slices.Reverse(t.entries[from:])
+}
+
+// addEdits adds the audited writes to the host, and those elsewhere that changed it.
+func (t *timeline) addEdits() {
+	filter, rollouts := t.c.logFilter(t.at), map[string]*model.RolloutRow{} // by request
+	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rollouts[ro.Cause.Request] = ro })
+	t.scan(auditLog(t.at), func(l state.LogRecord) {
+		rec, err := model.DecodeAudit(l.Data)
+		ro := rollouts[rec.Request]
+		if err != nil || rec.Read || rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil) || !filter.may(rec.EnvID, rec.HostID) {
+			return
+		}
+		at, e := l.Time, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
+		if ro != nil {
+			at, e.Plan = ro.Created, ro.ID
+		}
+		if ro != nil && ro.Edit != nil && !ro.Reverts {
+			e.Message = ro.Title
+		}
+		e.Message += changedValues(filter.doc(&t.q, l, rec))
+		t.add(at, e)
+	})
+}
+
+// changedValues returns the values of the settings in an audit record, in which secrets are masked.
+func changedValues(rec spec.AuditLog) string {
+	var values []string
+	show := func(value json.RawMessage) string { return cmp.Or(fmt.Sprintf("%.60s", value), "(none)") }
+	for _, ch := range rec.Changes {
+		for _, f := range ch.Fields {
+			if ch.Kind == "setting" && f.Field == "value" && len(values) < timelineValues {
+				values = append(values, show(f.Before)+" -> "+show(f.After))
+			}
+		}
+	}
+	if len(values) == 0 {
+		return ""
+	}
+	return ": " + strings.Join(values, ", ")
+}
+
+func (t *timeline) eachRollout(f func(*model.RolloutRow, *model.RolloutHostRow)) {
+	for _, ro := range state.List[model.RolloutRow](t.r, model.ObjectsOf(t.at.org.ID)) {
+		if row, ok := state.Get[model.RolloutHostRow](t.r, model.RolloutHostKey(ro.Key(), t.at.host.ID)); ok {
+			f(ro, row)
+		}
+	}
+}
+
+// addActions adds the actions on selections that were carried out on the host.
+func (t *timeline) addActions() {
+	t.eachRollout(func(ro *model.RolloutRow, row *model.RolloutHostRow) {
+		if ro.Action != nil && !row.Started.IsZero() {
+			t.add(ro.Created, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: ro.Actor, Message: ro.Title + " (on a selection)", Result: string(row.State), Plan: ro.ID})
+		}
+	})
+}
+
+func (t *timeline) addMachine(machine *model.MachineTimeline) {
+	for _, e := range machine.Entries {
+		t.add(e.Start, spec.TimelineEntry{
+			Kind: spec.TimelineProvisioning, Message: strings.TrimSuffix(e.Step+": "+e.Text, ": "), Actor: e.Actor, Result: string(e.Result),
+			Millis: e.Millis, Step: e.Step, Attempt: e.Attempt,
+		})
+	}
+}
+
+func (t *timeline) addChanges() {
+	first := agents.FirstOpen(t.r, t.at.host.ID)
+	for _, c := range agents.ByNumber(state.List[model.Change](t.r, model.ChangesOf(t.at.host.ID))) {
+		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}
+		e.Message = fmt.Sprintf("change %d: %s", c.OrderNum, c.Description)
+		if ro, ok := state.Get[model.RolloutRow](t.r, c.Plan); ok {
+			e.Plan = ro.ID
+		}
+		switch {
+		case !c.Done:
+			e.Result, e.Message = "pending", e.Message+"; "+agents.ChangeWaits(t.r, first, c)
+		case c.Failed() && c.Cancelled:
+			e.Result = "cancelled"
+		case c.Failed():
+			e.Result, e.Message = "failed", e.Message+t.failure(c)
+		}
+		if c.Done && !c.Started.IsZero() {
+			e.Millis = c.Ended.Sub(c.Started).Milliseconds()
+		}
+		t.add(cmp.Or(c.Started, c.Created), e)
+	}
+}
+
+// failure describes the first failed task of a change.
+func (t *timeline) failure(c *model.Change) string {
+	for _, task := range agents.VisibleTasks(lookup.WithTasks(t.r, c), t.c.sees(t.r, t.at)) {
+		if task.Status == model.TaskError {
+			return fmt.Sprintf("; %s: %.300s", task.Description, task.Error)
+		}
+	}
+	return ""
+}
+
+// addNotices adds the host's lines of the notification log, such as drift that came and went. Changes have entries of their own.
+func (t *timeline) addNotices() {
+	t.scan(model.NotificationLogOf(t.at.org.ID), func(l state.LogRecord) {
+		var rec model.LogRecord
+		if !bytes.Contains(l.Data, []byte(t.at.host.ID)) || json.Unmarshal(l.Data, &rec) != nil || rec.HostID != t.at.host.ID {
+			return
+		}
+		_, text, _ := strings.Cut(rec.Message, ": ") // after the name of the host
+		switch {
+		case strings.HasPrefix(text, "applications/"):
+			t.add(l.Time, spec.TimelineEntry{Kind: spec.TimelineDrift, Message: text})
+		case !strings.HasPrefix(text, "change "):
+			t.add(l.Time, spec.TimelineEntry{Kind: spec.TimelineNotice, Message: text})
+		}
+	})
+}

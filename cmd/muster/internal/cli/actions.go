@@ -1,0 +1,225 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// actionFunc completes the action of a command with a selector. The arguments are those for one host; that for HOST is empty.
+type actionFunc func(s *session, a *model.HostAction) error
+
+// selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it has none.
+func (c command) selectionAction() (name string, complete actionFunc) {
+	verb := c.route[strings.LastIndexByte(c.route, '.')+1:]
+	set := func(f func(s *session, a *model.HostAction)) actionFunc {
+		return func(s *session, a *model.HostAction) error { f(s, a); return nil }
+	}
+	resource := set(func(s *session, a *model.HostAction) {
+		a.Application, a.Name, a.Verb, a.Release = s.args[1], s.args[2], verb, s.text("release")
+	})
+	switch c.route {
+	case "host.applications.create":
+		return "install", contextAction
+	case "host.applications.update":
+		return "configure", contextAction
+	case "host.applications.delete":
+		return "remove", set(func(s *session, a *model.HostAction) { a.Application, a.Purge = s.args[1], s.on("purge") })
+	case "host.applications.handler.run":
+		return "handler", set(func(s *session, a *model.HostAction) { a.Application, a.Handler = s.args[1], s.args[2] })
+	case "host.applications.files.update":
+		return "reapply", set(func(s *session, a *model.HostAction) {
+			a.Resource = model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID()
+		})
+	case "host.applications.services.restart", "host.applications.services.update", "host.applications.services.enable", "host.applications.services.disable":
+		return "service", resource
+	case "host.applications.packages.install", "host.applications.packages.update":
+		return "package", resource
+	case "host.compliance.rebuild":
+		return "reapply", nil
+	case "host.compliance.fix":
+		return "fix", set(func(s *session, a *model.HostAction) { a.Resource = strings.Join(s.args, "") })
+	case "host.instance.upgrade_agent":
+		return "upgrade", set(func(s *session, a *model.HostAction) { a.For = s.text("trial") })
+	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.instance.reboot":
+		return "power", set(func(s *session, a *model.HostAction) {
+			if a.Verb = verb; len(s.args) > 1 {
+				a.Verb = s.args[1]
+			}
+		})
+	case "host.instance.set":
+		return "provision", nil
+	case "host.instance.delete":
+		return "destroy", nil
+	case "host.instance.forget", "host.instance.lock", "host.instance.unlock", "hosts.delete", "hosts.resume":
+		return verb, nil
+	case "hosts.pause":
+		return verb, set(func(s *session, a *model.HostAction) { a.For, a.Reason = s.text("for"), s.text("reason") })
+	case "settings.delete":
+		return "unset", set(func(s *session, a *model.HostAction) { a.Key, a.Application = s.args[0], s.text("application") })
+	}
+	switch c.route + " " + c.name() {
+	case "settings.bulk set":
+		return "set", settingAction
+	case "hosts.update label":
+		return "label", labelAction
+	case "hosts.update move":
+		return "move", set(func(s *session, a *model.HostAction) { a.Environment = s.args[1] })
+	}
+	return "", nil
+}
+
+func contextAction(s *session, a *model.HostAction) error {
+	if a.Action == "configure" && s.text("file") == "" {
+		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
+	}
+	doc, err := s.readDocument()
+	if err != nil {
+		return err
+	}
+	ctx, err := model.Decode[model.ApplicationContext](model.ToJSON(doc))
+	a.Application, a.Settings, a.Services = s.args[1], ctx.Settings, ctx.Services
+	return err
+}
+
+func settingAction(s *session, a *model.HostAction) error {
+	value, err := s.typedValue()
+	a.Key, a.Value, a.Application = s.args[0], model.ToJSON(value), s.text("application")
+	return err
+}
+
+func labelAction(s *session, a *model.HostAction) error {
+	changes := strings.Split(s.args[1], ",")
+	labels, err := changeLabels(nil, changes)
+	a.Labels = map[string]*string{}
+	for _, change := range changes {
+		if !strings.Contains(change, "=") {
+			a.Labels[strings.TrimSuffix(change, "-")] = nil
+		}
+	}
+	for key, value := range labels {
+		a.Labels[key] = &value
+	}
+	return err
+}
+
+// selectsHost is the annotation of a command whose first argument is left out with -q.
+const selectsHost = "selects-host"
+
+// addRolloutFlags adds the flags for selections and waves to the commands that can change several hosts.
+func (c command) addRolloutFlags(cmd *cobra.Command) {
+	action, _ := c.selectionAction()
+	if action != "" || c.waits == waitsForAll {
+		waveFlags(cmd.Flags())
+	}
+	if action == "" {
+		return
+	}
+	selectorFlags(cmd.Flags())
+	if c.waits == waitsNot {
+		c.waitFlags(cmd.Flags(), "with -q: wait until it is done on all hosts")
+	}
+	if slices.Index(argumentsOf(c.use), "HOST") == 0 {
+		cmd.Annotations = map[string]string{selectsHost: "true"}
+		cmd.Flags().Lookup("query").Usage = "instead of HOST: " + cmd.Flags().Lookup("query").Usage
+	}
+}
+
+// onSelection prints the plan of an action on the hosts that -q selects, and begins it on exactly these hosts.
+func (s *session) onSelection(action string, complete actionFunc) (err error) {
+	for _, flag := range []string{"host", "hostgroup", "platform", "distribution", "no-handlers", "property"} {
+		if s.cmd.Flags().Changed(flag) {
+			return usagef("give -q or --%s, not both", flag)
+		}
+	}
+	if s.cmd.Annotations[selectsHost] != "" {
+		s.args = slices.Insert(s.args, 0, "")
+	}
+	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
+	op := client.Op{Name: "hosts.run", Body: req}
+	if err = s.fill(&op, nil); err == nil && complete != nil {
+		err = complete(s, &req.HostAction)
+	}
+	if err != nil {
+		return err
+	}
+	if req.Q, err = s.confirmedSelector(s.cmd.Name()); err != nil {
+		return err
+	}
+	plan, err := s.planAction(op, req)
+	if err != nil {
+		return err
+	}
+	if s.tabular() {
+		var b strings.Builder
+		writePlanHosts(&b, &plan)
+		if _, err := fmt.Fprintln(s.w, b.String()); err != nil {
+			return err
+		}
+	}
+	req.Hosts, req.DryRun = plan.Selected, false
+	return s.callRollout(op)
+}
+
+// planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like sendSetting.
+func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model.Plan, err error) {
+	req.DryRun = true
+	err = s.cl.Call(s.ctx, op, &plan)
+	if req.Action == "set" && model.CodeOf(err) == model.Invalid && !s.on("json") {
+		req.Value = model.ToJSON(s.args[1])
+		if again := s.cl.Call(s.ctx, op, &plan); again == nil || errors.As(again, new(*client.PlanError)) {
+			err = again
+		}
+	}
+	return plan, err
+}
+
+// hostActions returns the commands for moving, reapplying and pausing hosts, and for their power.
+func hostActions() []command {
+	return []command{
+		{use: "move HOST ENVIRONMENT", short: "Move a host to another environment", route: "hosts.update", extra: 1, waits: waitsForAll,
+			request: func(s *session, op *client.Op) error { op.Body = map[string]any{"environment": s.args[1]}; return nil }},
+		{use: "reapply HOST", short: "Apply the whole description again", route: "host.compliance.rebuild", waits: waitsForHost,
+			example: "  muster host reapply web1 --wait\n  muster host reapply -q state:not-applied --batch 5"},
+		{use: "pause HOST", short: "Begin a maintenance window, during which the changes of a host wait", route: "hosts.pause",
+			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. A change that has\n" +
+				"begun ends first, and drift is still reported. To pause the machine itself, use muster host power HOST pause.",
+			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
+			columns: columns("UNTIL", "until", "BY", "by", "REASON", "reason"),
+			flags: func(f *pflag.FlagSet) {
+				f.Duration("for", time.Hour, "length of the window, up to 720h")
+				f.String("reason", "", "what others read while their changes wait")
+			},
+			request: func(s *session, op *client.Op) error {
+				op.Body = model.HostAction{For: s.text("for"), Reason: s.text("reason")}
+				return nil
+			}},
+		{use: "resume HOST", short: "End the maintenance window of a host", route: "hosts.resume"},
+		{use: "power HOST ACTION", short: "Change the power of a host's machine: start, stop, off, reboot, pause or resume", route: "host.instance.start", extra: 1,
+			example: "  muster host power web1 pause --wait\n  muster host power stop -q env:Dev --batch 5",
+			waits:   waitsItself, waitHelp: "wait until it is done", run: power},
+	}
+}
+
+func power(s *session) error {
+	verbs, verb := []string{"start", "stop", "off", "reboot", "pause", "resume"}, s.args[1]
+	all := machineCommands()
+	i := slices.IndexFunc(all, func(c command) bool { return c.route == "host.instance."+verb })
+	if i < 0 || !slices.Contains(verbs, verb) {
+		return usagef("%q is no power action: give one of %s", verb, strings.Join(verbs, ", "))
+	}
+	s.args, s.reported = s.args[:1], true
+	err := all[i].call(s)
+	if err == nil && s.tabular() {
+		s.note("%s", oneLine("requested: "+verb+" machine of host "+s.args[0]))
+	}
+	return err
+}

@@ -1,0 +1,276 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// waveFlags adds the flags with which a write reaches its hosts in waves.
+func waveFlags(f *pflag.FlagSet) {
+	limitFlags(f)
+	f.String("canary", "", "change this `HOST` (or ENVIRONMENT/HOST) first, and stop if it fails")
+}
+
+func limitFlags(f *pflag.FlagSet) {
+	f.String("batch", "", "change hosts in waves of this `SIZE`: 5, 10% or all; see muster rollout --help")
+	f.Int("max-failures", 1, "begin no further wave once so many hosts have failed")
+}
+
+// waves returns the parameters of the wave flags that were given.
+func (s *session) waves() url.Values {
+	query := url.Values{}
+	for _, name := range []string{"batch", "max-failures", "canary"} {
+		if s.cmd.Flags().Changed(name) {
+			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
+		}
+	}
+	return query
+}
+
+func rolloutCommand() command {
+	control := func(verb, short, long string) command {
+		return command{use: verb + " [ID]", short: short, long: short + ".\n" + long, waits: waitsForRollout, run: func(s *session) error { return s.controlRollout(verb) }}
+	}
+	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have begun finish their change.")
+	pause.waits = waitsNot
+	retry := control("retry", "Repeat it on the hosts on which it failed", "Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
+	retry.flags = func(f *pflag.FlagSet) { f.String("host", "", "only this host, as NAME or ENVIRONMENT/NAME") }
+	revert := control("revert", "Restore the description before it, as a new rollout", "Hosts that it has not reached get nothing. --dry-run shows the plan.")
+	revert.use, revert.waits = "revert ID", waitsForAll
+	return command{use: "rollout", short: "Writes on their way to many hosts: who changed what, and how far it is", in: []string{"org"},
+		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, a write reaches them in\n" +
+			"waves: a wave begins when the one before has ended, and none begins after too many failures. Hosts that are offline or\n" +
+			"paused join a later wave. Without an ID, a command means the newest rollout for which it is possible.",
+		example: "  muster host install shop -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait\n" +
+			"  muster setting set port 8443 -E Prod --canary web1 --batch 5\n  muster rollout show\n  muster rollout retry --wait",
+		sub: []command{
+			{use: "list", short: "List the writes that changed hosts, the newest first", run: listRollouts, flags: rolloutFilterFlags,
+				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open"},
+			{use: "show [ID]", short: "Show its progress, its errors, and what it waits for", run: showRollout, waits: waitsItself, waitHelp: "wait until it ends or stops"},
+			{use: "hosts [ID]", short: "List its hosts", run: listRolloutHosts,
+				flags: func(f *pflag.FlagSet) {
+					f.String("state", "", "only pending, running, succeeded, failed, cancelled or skipped")
+				}},
+			pause, retry, revert,
+			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),
+			control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back."),
+			{use: "default", short: "Show or set the waves of all writes that change several hosts", run: defaultWaves, flags: limitFlags,
+				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves"},
+		}}
+}
+
+func rolloutFilterFlags(f *pflag.FlagSet) {
+	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
+	f.String("until", "", "before this time")
+	f.String("actor", "", "only those of this user or key")
+	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, cancelled, reverted or replaced")
+	f.Int("limit", 100, "how many; 0 lists all")
+}
+
+// setPeriod replaces words like yesterday in the parameters since and until.
+func setPeriod(op *client.Op) {
+	for _, name := range []string{"since", "until"} {
+		if op.Query.Has(name) {
+			op.Query.Set(name, timeNamed(op.Query.Get(name), time.Now()))
+		}
+	}
+}
+
+func listRollouts(s *session) error {
+	const page = 500
+	op := client.Op{Name: "changes.list"}
+	limit, err := s.cmd.Flags().GetInt("limit")
+	if err := cmp.Or(err, s.fill(&op, nil)); err != nil {
+		return err
+	}
+	setPeriod(&op)
+	var all []model.Rollout
+	for more := true; more; {
+		op.Query.Set("limit", strconv.Itoa(page))
+		if limit != 0 {
+			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), page)))
+		}
+		var list spec.List[model.Rollout]
+		if err := s.cl.Call(s.ctx, op, &list); err != nil {
+			return err
+		}
+		all, more = append(all, list.Items...), list.Cursor != ""
+		if more && len(all) == limit {
+			s.note("these are the newest %d: --limit 0 lists all", limit)
+			break
+		}
+		op.Query.Set("cursor", list.Cursor)
+	}
+	items := make([]json.RawMessage, len(all))
+	for i, ro := range all {
+		items[i] = model.ToJSON(struct {
+			model.Rollout
+			Failed int `json:"failed"`
+		}{ro, ro.Counts.Failed})
+	}
+	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts", "FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
+}
+
+// rolloutOp returns an operation on the rollout in the argument, or on the newest one for which a verb is possible; "" always is.
+func (s *session) rolloutOp(route, verb string) (client.Op, error) {
+	op := client.Op{Name: route}
+	if len(s.args) > 0 {
+		err := s.fill(&op, s.args)
+		return op, err
+	}
+	list := client.Op{Name: "changes.list", Params: map[string]string{}}
+	if err := s.named("org", list.Params); err != nil {
+		return op, err
+	}
+	recent, err := client.List[model.Rollout](s.ctx, s.cl, list)
+	if err != nil {
+		return op, err
+	}
+	i := slices.IndexFunc(recent, func(ro model.Rollout) bool { return verb == "" || slices.Contains(ro.Actions, verb) })
+	if i < 0 {
+		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list", cmp.Or(verb, "see"))
+	}
+	err = s.fill(&op, []string{recent[i].ID})
+	return op, err
+}
+
+func (s *session) controlRollout(verb string) error {
+	op, err := s.rolloutOp("plans."+verb, verb)
+	if err != nil {
+		return err
+	}
+	return s.callRollout(op)
+}
+
+// callRollout calls an operation that answers with a rollout, and prints it.
+func (s *session) callRollout(op client.Op) error {
+	var ro model.Rollout
+	if err := s.cl.Call(s.ctx, op, &ro); err != nil {
+		return err
+	}
+	s.namedRollout = true
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(ro), columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
+	}
+	s.note("%s", oneLine(fmt.Sprintf("%s: rollout %s (%s): %s", op.Params["org"], ro.ID, ro.Description, progressText(ro))))
+	if ro.State == model.RolloutRunning && !s.on("wait") {
+		s.note("  to follow it: muster rollout show %s --wait", ro.ID)
+	}
+	return nil
+}
+
+// progressText returns the state of a rollout and of its hosts in one line.
+func progressText(ro model.Rollout) string {
+	text := string(ro.State)
+	if ro.Wave > 0 && ro.State.Open() {
+		text += fmt.Sprintf(" at wave %d", ro.Wave)
+	}
+	n := ro.Counts
+	text += fmt.Sprintf("; %d of %d hosts succeeded", n.Succeeded, ro.Hosts)
+	words := []string{"failed", "running", "pending", "cancelled", "skipped"}
+	for i, count := range []int{n.Failed, n.Running, n.Pending, n.Cancelled, n.Skipped} {
+		if count > 0 {
+			text += fmt.Sprintf(", %d %s", count, words[i])
+		}
+	}
+	return strings.TrimSuffix(text+"; "+ro.Reason, "; ")
+}
+
+// noteNextSteps says what can be done about a rollout that needs attention.
+func (s *session) noteNextSteps(ro model.Rollout) {
+	if len(ro.Actions) > 0 && (ro.State.Open() || ro.Counts.Failed > 0) {
+		s.note("  next: muster rollout %s %s", strings.Join(ro.Actions, "|"), ro.ID)
+	}
+}
+
+func showRollout(s *session) error {
+	op, err := s.rolloutOp("plans.show", "")
+	if err != nil {
+		return err
+	}
+	var result error
+	if s.on("wait") {
+		s.rollout.Add(op.Params["org"], op.Params["plan"])
+		result = s.waitForRollout()
+	}
+	var p model.PlanProgress
+	if err := s.cl.Call(s.ctx, op, &p); err != nil {
+		return cmp.Or(result, err)
+	}
+	err = s.printOne(model.ToJSON(p), columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description"))
+	if err != nil || !s.tabular() || s.on("wait") {
+		return cmp.Or(err, result)
+	}
+	lines := []string{"", progressText(p.Rollout)}
+	if p.Waves != (model.Waves{}) {
+		lines = append(lines, "waves: "+p.Waves.String())
+	}
+	for _, e := range p.Errors {
+		var hosts []string
+		for _, f := range p.Failures {
+			if f.Error == e.Error {
+				hosts = append(hosts, f.Environment+"/"+f.Host)
+			}
+		}
+		lines = append(lines, fmt.Sprintf("%d failed (%s): %s", e.Hosts, someHosts(hosts), e.Error))
+	}
+	if p.State == model.RolloutRunning {
+		for _, w := range p.Waiting {
+			lines = append(lines, planWait(w))
+		}
+	}
+	for _, line := range lines {
+		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
+			return err
+		}
+	}
+	s.noteNextSteps(p.Rollout)
+	return nil
+}
+
+func listRolloutHosts(s *session) error {
+	op, err := s.rolloutOp("plans.hosts.list", "")
+	if err != nil {
+		return err
+	}
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE", "wave", "REASON", "reason", "ERROR", "error")
+	return command{list: true, columns: cols}.print(s, op)
+}
+
+func defaultWaves(s *session) error {
+	op := client.Op{Name: "organizations.show"}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+	op.Query.Set("obfuscate", "true")
+	var org model.Organization
+	if len(s.waves()) > 0 {
+		waves := model.Waves{}
+		if batch := s.text("batch"); batch == "" {
+			return usagef("how many hosts are in a wave? give --batch, too")
+		} else if batch != model.BatchAll {
+			failures, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+			waves = model.Waves{Batch: batch, MaxFailures: failures}
+		}
+		op.Name, op.Body = "organizations.update", map[string]any{"waves": waves}
+	}
+	if err := s.cl.Call(s.ctx, op, &org); err != nil {
+		return err
+	}
+	if org.Waves == (model.Waves{}) {
+		org.Waves.Batch = model.BatchAll
+	}
+	return s.printOne(model.ToJSON(org.Waves), columns("BATCH", "batch", "MAX FAILURES", "maxFailures"))
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// followInterval is the time between two reads of a timeline.
+const followInterval = time.Second
+
+func timelineCommand() command {
+	return command{use: "timeline HOST", short: "Show what happened to a host, and why: provisioning, edits, changes, drift", route: "host.timeline.show", send: printTimeline,
+		long: "Show the steps that made the machine of a host, its changes, drift that came and went, and the edits that reached it,\n" +
+			"also those of its environment, organization and applications. The provisioning of a deleted host stays for 30 days.",
+		example: "  muster host timeline web1 --since yesterday\n  muster host timeline web1 --follow\n  muster host timeline web1 --kind drift",
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("follow", false, "keep printing what happens, until interrupted")
+			f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
+			f.String("until", "", "before this time")
+			f.String("kind", "", "only provisioning, edit, change, drift or notice")
+			f.Int("limit", 200, "how many of the newest entries, up to 1000")
+		}}
+}
+
+func printTimeline(s *session, op client.Op) error {
+	setPeriod(&op)
+	printed := map[string]bool{}
+	for first := true; ; first = false {
+		entries, err := client.List[spec.TimelineEntry](s.ctx, s.cl, op)
+		if err != nil && (first || s.ctx.Err() == nil && !isPassing(err)) {
+			return err
+		}
+		if err := s.printEntries(entries, printed); err != nil || !s.on("follow") {
+			return err
+		}
+		select {
+		case <-s.ctx.Done():
+			return nil
+		case <-time.After(followInterval):
+		}
+	}
+}
+
+// printEntries prints the entries of a timeline that were not printed like this before.
+func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]bool) error {
+	docs := []json.RawMessage{}
+	for _, e := range entries {
+		line := timelineLine(e)
+		if printed[e.Time+line] {
+			continue
+		}
+		printed[e.Time+line] = true
+		if !s.tabular() {
+			docs = append(docs, model.ToJSON(e))
+		} else if _, err := fmt.Fprintln(s.w, line); err != nil {
+			return err
+		}
+	}
+	if s.tabular() || len(docs) == 0 && s.on("follow") {
+		return nil
+	}
+	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor", "MESSAGE", "message", "ROLLOUT", "plan"))
+}
+
+func timelineLine(e spec.TimelineEntry) string {
+	lines := strings.Split(strings.TrimSpace(e.Message), "\n")
+	took, text := "", lines[0]
+	if e.Millis > 0 {
+		took = fmt.Sprintf("%.1fs", float64(e.Millis)/1000)
+	}
+	if e.Attempt > 1 {
+		text += fmt.Sprintf(" (attempt %d)", e.Attempt)
+	}
+	if e.Actor != "" && e.Kind != spec.TimelineChange {
+		text += ", by " + e.Actor
+	}
+	if e.Plan != "" && e.Kind == spec.TimelineEdit {
+		text += ", rollout " + e.Plan
+	}
+	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, took, text)
+	for i := range lines {
+		lines[i] = oneLine(lines[i])
+	}
+	return strings.Join(lines, "\n    ")
+}

@@ -1,0 +1,106 @@
+package agents
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, or its host is paused.
+func Withheld(r state.Reader, c *model.Change) string {
+	if h, ok := state.Get[model.HostRow](r, c.HostID); ok && h.Pause != nil {
+		return h.Pause.String()
+	}
+	if c.Plan == "" {
+		return ""
+	}
+	ro, ok := state.Get[model.RolloutRow](r, c.Plan)
+	switch {
+	case !ok:
+	case ro.Halt != "" && (c.Held || ro.Halt != model.RolloutStopped):
+		return "rollout " + ro.ID + " is " + string(ro.Halt)
+	case c.Held:
+		return "waits for its wave of rollout " + ro.ID
+	}
+	return ""
+}
+
+// MaySend reports whether an order should be created for the first open change of an agent's host. A change of a rollout waits for an
+// agent that is offline: an order in the agent's queue could no longer be cancelled or paused before it begins.
+func MaySend(r state.Reader, a *model.Agent) bool {
+	first := FirstOpen(r, a.HostID)
+	if first == nil || Withheld(r, first) != "" {
+		return false
+	}
+	p, known := state.Get[model.Presence](r, a.ID)
+	return first.Plan == "" || !known || p.Up
+}
+
+// DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the result and reason.
+func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
+	state.Delete[model.Change](tx, c.ID)
+	row, ok := editRolloutHost(tx, c)
+	if !ok {
+		return nil
+	}
+	row.Changes = slices.DeleteFunc(row.Changes, func(num int) bool { return num == c.OrderNum })
+	return settle(tx, row, result, reason)
+}
+
+// recordInRollout records that a change has ended.
+func recordInRollout(tx *state.Tx, c *model.Change) error {
+	row, ok := editRolloutHost(tx, c)
+	if !ok {
+		return nil
+	}
+	return settle(tx, row, model.RolloutSucceeded, "")
+}
+
+func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool) {
+	if c.Plan == "" {
+		return nil, false
+	}
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(c.Plan, c.HostID))
+	return row, ok && slices.Contains(row.Changes, c.OrderNum)
+}
+
+// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was cancelled.
+func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+	for _, c := range ChangesOf(tx, row) {
+		switch {
+		case !c.Done:
+			return state.Put(tx, row)
+		case c.Failed() && !c.Cancelled:
+			result, reason = model.RolloutFailed, ""
+		case c.Failed() && result != model.RolloutFailed:
+			result = model.RolloutCancelled
+		}
+	}
+	return EndRolloutHost(tx, row, result, reason)
+}
+
+// EndRolloutHost stores the result of a host in a rollout.
+func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+	row.State, row.Reason, row.Ended = result, Truncate(reason, maxReason), tx.Now()
+	if result == model.RolloutFailed {
+		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok {
+			row.Attempt = ro.Attempt
+		}
+	}
+	return state.Put(tx, row)
+}
+
+// maxReason is the size of the reason for a host's result, in bytes.
+const maxReason = 512
+
+// ChangesOf returns the changes of a host in a rollout that still exist.
+func ChangesOf(r state.Reader, row *model.RolloutHostRow) []*model.Change {
+	var out []*model.Change
+	for _, num := range row.Changes {
+		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(row.HostID, num)); ok {
+			out = append(out, c)
+		}
+	}
+	return out
+}

@@ -1,0 +1,144 @@
+package orchestrate
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// recordEdit stores what RevertEdit needs to undo a transaction. It returns nil unless the transaction edited one application without
+// renaming it, or settings of one owner.
+func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
+	for _, w := range tx.WritesByKind() {
+		switch table, _, _ := strings.Cut(w.Kind, "."); table {
+		case "organization", "environment", "host", "hostgroup", "context":
+			return nil, nil
+		}
+	}
+	e := &model.Edit{}
+	apps, settings := state.Changed[model.ApplicationRow](tx), state.Changed[model.SettingRow](tx)
+	switch {
+	case len(apps) == 1 && len(settings) == 0 && apps[0].Old != nil && apps[0].New != nil && apps[0].Old.Name == apps[0].New.Name:
+		e.AppID = apps[0].New.ID
+	case len(apps) > 0 || len(settings) == 0:
+		return nil, nil
+	}
+	for i, s := range settings {
+		row := cmp.Or(s.New, s.Old)
+		if i > 0 && row.Owner != e.Owner {
+			return nil, nil
+		}
+		e.Owner, e.Keys = row.Owner, append(e.Keys, row.Name)
+	}
+	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
+	var err error
+	e.After = fingerprint(tx, e)
+	e.Undo, err = state.PutList(tx, orgID, undo)
+	return e, err
+}
+
+// describeEdit returns what a transaction edited, in words and without values.
+func describeEdit(tx *state.Tx, e *model.Edit) string {
+	const named = 3
+	if e.AppID == "" {
+		text := "Change setting " + strings.Join(e.Keys[:min(len(e.Keys), named)], ", ")
+		if len(e.Keys) > named {
+			text += fmt.Sprintf(" and %d more", len(e.Keys)-named)
+		}
+		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:] // pairs like environments/Prod
+		for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path, 2))) {
+			pair[0] = strings.TrimSuffix(pair[0], "s")
+			text += " of " + strings.Join(pair, " ")
+		}
+		return text
+	}
+	app := state.Changed[model.ApplicationRow](tx)[0]
+	var files []string
+	for _, f := range app.New.Document.Files {
+		if app.Old.Files[f.Name] != app.New.Files[f.Name] {
+			files = append(files, f.Name)
+		}
+	}
+	if len(files) == 1 {
+		return "Edit file " + files[0] + " of application " + app.New.Name
+	}
+	return "Edit application " + app.New.Name
+}
+
+// fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits are reverted.
+func fingerprint(r state.Reader, e *model.Edit) string {
+	var parts []any
+	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
+		doc, files := a.Document, a.Files
+		if len(a.FileIndexes) > 0 { // they stand for thousands of files
+			doc.Files, files = nil, nil
+		}
+		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
+	}
+	for _, key := range e.Keys {
+		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
+			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema)
+		}
+	}
+	return state.Digest(model.ToJSON(parts))
+}
+
+// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors: Conflict (they
+// were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
+func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
+	if fingerprint(tx, e) != e.After {
+		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
+	}
+	undo, _ := state.Content(tx, orgID, e.Undo)
+	before, err := state.ViewWithUndo(tx.Before(), undo)
+	if err != nil {
+		return fmt.Errorf("read the description before the rollout: %w", err)
+	}
+	if old, ok := state.Get[model.ApplicationRow](before, e.AppID); ok {
+		return restoreApplication(tx, *old)
+	}
+	if err := checkOwner(tx, e.Owner); err != nil {
+		return err
+	}
+	return withHandlers(tx, e.Owner, e.Keys, Trigger{Handlers: true}, func() error {
+		writer := newSettingWriter(tx, e.Owner)
+		var docs []model.Setting
+		for _, name := range e.Keys {
+			key := model.SettingKey(e.Owner.ID, name)
+			old, existed := state.Get[model.SettingRow](before, key)
+			if !existed {
+				state.Delete[model.SettingRow](tx, key)
+				continue
+			}
+			current, _ := state.Get[model.SettingRow](tx, key)
+			docs = append(docs, lookup.SettingDoc(old))
+			if _, err := writer.put(tx, lookup.SettingDoc(old), current); err != nil {
+				return err
+			}
+		}
+		return checkLinkCycles(tx, e.Owner, docs)
+	})
+}
+
+// restoreApplication stores an earlier row of an application as its next version.
+func restoreApplication(tx *state.Tx, old model.ApplicationRow) error {
+	current, err := editApplication(tx, old.OrgID, old.ID)
+	if err != nil {
+		return err
+	}
+	old.Object, old.Lock, old.Thumb, old.LastFile = current.Object, current.Lock, current.Thumb, current.LastFile
+	if bytes.Equal(model.ToJSON(old.Document.Parameters), model.ToJSON(current.Document.Parameters)) {
+		return applyEdit(tx, old.OrgID, old.ID, false, func() error { return putTemplated(tx, &old) })
+	}
+	var keys []string
+	for _, p := range append(current.Document.Parameters, old.Document.Parameters...) {
+		keys = append(keys, p.Key)
+	}
+	return putParameters(tx, &old, keys...)
+}

@@ -1,0 +1,78 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// MergeTasks returns one list with the result of several lists of tasks for one application, the oldest first. A resource gets only its
+// last state, and an action runs once, after the resources.
+func MergeTasks(lists ...[]model.Task) []model.Task {
+	var out []model.Task
+	restarts := map[string][]resourceKey{} // the files for which a task restarts its service, by doneKey
+	early := map[resourceKey]bool{}        // files that a repository needs
+	for _, list := range lists {
+		repeated, verbs := map[string]bool{}, map[resourceKey]string{}
+		repository := slices.IndexFunc(list, func(t model.Task) bool { return t.Collection == model.TypeRepositories && t.Verb == VerbApply })
+		for i := range list {
+			t := &list[i]
+			repeated[doneKey(t)] = true
+			if t.Verb != verbAct {
+				verbs[keyOfTask(t)] = t.Verb
+			}
+			if t.Collection == model.TypeFiles && (i < repository || strings.HasPrefix(t.Resource, aptSettings)) {
+				early[keyOfTask(t)] = true
+			}
+			for _, n := range t.Restart {
+				restarts[doneKey(t)] = append(restarts[doneKey(t)], keyOfTask(&list[n]))
+			}
+		}
+		out = append(slices.DeleteFunc(out, func(t model.Task) bool {
+			verb := verbs[keyOfTask(&t)]
+			return repeated[doneKey(&t)] || verb == VerbRelease || verb != "" && t.Verb != verbAct
+		}), list...)
+	}
+	slices.SortStableFunc(out, func(a, b model.Task) int {
+		order := cmp.Compare(phase(&a, early[keyOfTask(&a)]), phase(&b, early[keyOfTask(&b)]))
+		if order == 0 && a.Verb == VerbApply && a.Collection == model.TypeDirectories {
+			return cmp.Compare(a.Resource, b.Resource) // parents first
+		}
+		return order
+	})
+	numbers := map[resourceKey]int{}
+	for i := range out {
+		t := resetTask(out[i], i)
+		t.Restart = nil
+		for _, file := range restarts[doneKey(&t)] {
+			if n, ok := numbers[file]; ok {
+				t.Restart = append(t.Restart, n)
+			}
+		}
+		slices.Sort(t.Restart)
+		t.Restart = slices.Compact(t.Restart)
+		out[i], numbers[keyOfTask(&t)] = t, i
+	}
+	return out
+}
+
+// phase returns the position of a task's kind in a change.
+func phase(t *model.Task, early bool) int {
+	const first, beforeRepositories, last = "first", "before repositories", "last"
+	kind := t.Collection
+	releasedLast := []string{model.TypeUsers, model.TypeDirectories, model.TypeGroups, model.TypeServices}
+	switch {
+	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast, kind):
+		kind = last
+	case t.Verb != VerbApply:
+		kind = first
+	case early:
+		kind = beforeRepositories
+	}
+	return slices.Index([]string{
+		first, model.TypeGroups, model.TypeUsers, beforeRepositories, model.TypeRepositories, model.TypePackages,
+		model.TypeDirectories, model.TypeFiles, model.TypeServices, last,
+	}, kind)
+}

@@ -1,0 +1,34 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
+	task := func(verb, collection, resource, description string, restart ...int) model.Task {
+		return model.Task{Verb: verb, Collection: collection, Resource: resource, Description: description, Restart: restart}
+	}
+	merged := MergeTasks([]model.Task{
+		task(VerbApply, model.TypePackages, "ngnix", "misspelled package"),
+		task(VerbApply, model.TypeFiles, "/a", "old a"),
+		task(VerbApply, model.TypeFiles, "/b", "b"),
+		task(VerbApply, model.TypeServices, "nginx", "old service", 1, 2),
+		task(verbAct, collectionExecutables, "/b", "run b"),
+	}, []model.Task{
+		task(VerbRelease, model.TypePackages, "ngnix", "release"),
+		task(VerbApply, model.TypePackages, "nginx", "package"),
+		task(VerbApply, model.TypeFiles, "/a", "a"),
+		task(VerbApply, model.TypeServices, "nginx", "service", 2),
+	})
+	var got []string
+	for _, m := range merged {
+		got = append(got, fmt.Sprint(m.OrderNum, " ", m.Description, m.Restart))
+	}
+	if want := []string{"0 release[]", "1 package[]", "2 b[]", "3 a[]", "4 service[2 3]", "5 run b[]"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,42 @@
+package machine
+
+import (
+	"regexp"
+	"testing"
+)
+
+func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
+	r := start(t)
+	const unit = "[Service]\nExecStartPre=/bin/sh -n /etc/shop.sh\nExecStart=/bin/sh /etc/shop.sh\n[Install]\nWantedBy=multi-user.target\n"
+	r.install(`{"name":"shop","services":[{"name":"shop","enabled":true}],"files":[
+		{"name":"unit","path":"/etc/systemd/system/shop.service","mode":"644"},{"name":"conf","path":"/etc/shop.sh","mode":"644"}]}`,
+		"unit", unit, "conf", "exec sleep 10000\n")
+	canary := *r
+	r.boot("web2")
+	token, err := r.site.EnrolToken(t.Context(), 1)
+	r.must(err)
+	r.startAgent(token)
+	r.waitMuster([]string{"host", "show", "web2"}, "READY")
+	r.muster("host", "install", "web2", "shop", "--wait")
+	const observe = "cat /etc/shop.sh; systemctl show shop -p ActiveState -p InvocationID"
+	untouched := r.sh(observe)
+
+	out := r.musterFails("file", "upload", "conf", r.local("broken", "exec sleep (\n"), "--application", "shop", "--canary", host, "--wait")
+	t.Log(out)
+	r.contains(out, "the canary failed", "1 failed, 1 pending", "shop")
+	canary.sh("! systemctl is-active shop")
+	r.expect(observe, untouched)
+	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "jsonpath={.tasks[0].ended}"), "+0000")
+
+	r.muster("rollout", "revert", regexp.MustCompile(`[0-9a-f]{12}`).FindString(out), "--wait")
+	canary.expect("systemctl is-active shop", "active")
+	r.expect(observe, untouched)
+	r.waitMuster([]string{"host", "show", host}, "READY", "IN_SYNC")
+	r.waitMuster([]string{"host", "show", "web2"}, "READY", "IN_SYNC")
+
+	canary.sh("chmod 600 /etc/shop.sh")
+	r.waitDrift(1)
+	r.muster("compliance", "fix", "applications/shop/files/conf", "-q", "app:shop", "--wait")
+	t.Log(r.waitMuster([]string{"host", "timeline", host},
+		"Edit file conf of application shop, by admin", "failed", "reverted rollout", "files/conf has drifted", "files/conf is compliant again"))
+}
