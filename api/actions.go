@@ -14,7 +14,7 @@ import (
 func actionEndpoints() map[string]endpoint {
 	fix := acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 		id := c.query.Get("resource")
-		if name, ok := c.params["id"]; ok {
+		if name, ok := c.params["file"]; ok {
 			id = model.Origin{Application: c.params["app"], Type: c.params["type"], Name: name}.ID()
 		}
 		change, err := orchestrate.FixDrift(tx, at.host, id)

@@ -176,3 +176,21 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 		t.Errorf("%d hosts of rollouts are left, want 2", n)
 	}
 }
+
+func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
+	w := newWaveSite(t, 1)
+	h := waveEnv + "/hosts/h00"
+	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
+	w.play([]exchange{
+		{"PUT", h + "/_resume", "", 409, "muster host power"},
+		{"PUT", h + "/_pause", `{"for": "1h"}`, 200, `"by":"admin"`},
+		{"PUT", h + "/compliance/applications/web/services/nginx/_fix", "", 404, "no compliance error"},
+		{"PUT", h + "/compliance/applications/web/files/site.conf/_fix", "", 200, "paused by admin until"},
+		{"PUT", h + "/compliance/_fix", "", 200, "Reapply applications/web/files/site.conf"},
+	})
+	w.settle()
+	w.expectFiles("h00")
+	w.write("PUT", h+"/_resume", "")
+	w.settle()
+	w.expectFiles("h00", "listen 80;", "listen 80;")
+}

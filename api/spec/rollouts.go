@@ -15,7 +15,7 @@ func rollouts() []Section {
 		{PUT, "{H}/_pause", "hosts.pause", 200, "", "HostAction with for and reason", "Pause"},
 		{PUT, "{H}/_resume", "hosts.resume", 200, "", "empty", "non-empty JSON"},
 		{PUT, "{H}/compliance/_fix", "host.compliance.fix", 200, "resource", "empty", "the change, or non-empty JSON if nothing has drifted"},
-		{PUT, "{H}/compliance/applications/{app}/{type}/{id}/_fix", "host.compliance.resource.fix", 200, "", "empty", "Change"},
+		{PUT, "{H}/compliance/applications/{app}/{type}/{file}/_fix", "host.compliance.resource.fix", 200, "", "empty", "Change"},
 		{GET, "{H}/timeline", "host.timeline.show", 200, "since, until, kind, limit", "", "list of TimelineEntry: the newest entries, the oldest first"},
 	}}}
 }

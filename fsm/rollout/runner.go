@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 	"time"
 
@@ -146,8 +147,7 @@ func overLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
 }
 
-// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice. It always
-// writes the rollout, so that it conflicts with a pause, a cancellation or a revert.
+// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
 	ro, began := s.rollout, time.Now()
 	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
@@ -174,6 +174,9 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason); err != nil {
 			return err
 		}
+	}
+	if !kindOf(ro).reversible && reflect.DeepEqual(old, ro) { // a revert must conflict with each further host that it would miss
+		return nil
 	}
 	return state.Put(tx, ro)
 }

@@ -52,7 +52,8 @@ func rolloutCommand() command {
 	return command{use: "rollout", short: "Writes on their way to many hosts: who changed what, and how far it is", in: []string{"org"},
 		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, a write reaches them in\n" +
 			"waves: a wave begins when the one before has ended, and none begins after too many failures. Hosts that are offline or\n" +
-			"paused join a later wave. Without an ID, a command means the newest rollout for which it is possible.",
+			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
+			"hosts, and pause, resume and cancel the only one for which they are possible.",
 		example: "  muster host install shop -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait\n" +
 			"  muster setting set port 8443 -E Prod --canary web1 --batch 5\n  muster rollout show\n  muster rollout retry --wait",
 		sub: []command{
@@ -138,11 +139,14 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	if err != nil {
 		return op, err
 	}
-	i := slices.IndexFunc(recent, func(ro model.Rollout) bool { return verb == "" || slices.Contains(ro.Actions, verb) })
-	if i < 0 {
+	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool { return verb != "" && !slices.Contains(ro.Actions, verb) })
+	if len(recent) > 1 && verb != "" && verb != "retry" {
+		return op, usagef("which rollout? you can %s %d: give an ID from muster rollout list --state open", verb, len(recent))
+	}
+	if len(recent) == 0 {
 		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list", cmp.Or(verb, "see"))
 	}
-	err = s.fill(&op, []string{recent[i].ID})
+	err = s.fill(&op, []string{recent[0].ID})
 	return op, err
 }
 
