@@ -56,7 +56,7 @@ require (
 	github.com/coder/websocket v1.8.15
 	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8 // indirect
 	github.com/kdomanski/iso9660 v0.4.0 // indirect
-	libvirt.org/go/libvirtxml v1.10009.0 // indirect
+	libvirt.org/go/libvirtxml v1.12008.0 // indirect
 )
 
 require (

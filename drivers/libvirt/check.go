@@ -1,0 +1,118 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// reserve is the free space in bytes that a new machine needs beside its image.
+const reserve = 256 << 20
+
+// Test implements drivers.Tester. It checks pool and network only if the settings differ from the defaults, since
+// hosts may name their own.
+func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
+	_, optionsErr := parseOptions(c.Settings, "")
+	s, err := connect(ctx, c)
+	if err != nil {
+		return findings(err, optionsErr)
+	}
+	defer s.close()
+	var poolErr, networkErr error
+	if s.handle.Pool != "default" {
+		_, poolErr = s.findPool()
+	}
+	if name := s.settings.text(keyNetwork); name != "" && s.settings.text(keyBridge) == "" {
+		networkErr = s.checkNetwork(name, false)
+	}
+	return findings(optionsErr, poolErr, networkErr)
+}
+
+// Check implements drivers.Checker.
+func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (string, []drivers.Finding) {
+	p, settingsErr := newPlan(c, spec)
+	s, err := connect(ctx, c)
+	if err != nil {
+		return "", findings(err, settingsErr)
+	}
+	defer s.close()
+	p.session = s
+	storageErr := p.checkStorage(ctx) // sets the pool
+	if all := findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMAC()); len(all) > 0 {
+		return "", all
+	}
+	return s.handle.String(), nil
+}
+
+func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
+	if p.pool, poolErr = p.openPool(); poolErr == nil {
+		poolErr = cmp.Or(p.pool.refresh(), p.pool.load())
+	}
+	if poolErr != nil {
+		p.pool = &pool{s: p.session, dir: "/"} // enough to check the templates
+	}
+	errs, needed := []error{poolErr}, uint64(reserve)
+	var base *volume
+	if p.image != "" && poolErr == nil {
+		errs = append(errs, p.withBase(func(v *volume) error {
+			base = v
+			return nil
+		}))
+	}
+	downloads := p.installerDownloads()
+	if isURL(p.image) && base == nil {
+		downloads = append(downloads, download{setting: keyImage, url: p.image})
+	}
+	for _, d := range downloads {
+		size, err := p.probe(ctx, d)
+		errs, needed = append(errs, err), needed+size
+	}
+	if p.endpoint.driver != driverLXC {
+		_, err := p.renderDisk(ctx, base)
+		errs = append(errs, err)
+	} else if base != nil {
+		needed += base.allocation
+	}
+	if poolErr == nil && p.pool.free < needed {
+		errs = append(errs, invalid(keyPool, "the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
+			p.handle.Pool, p.pool.free>>20, mebibytes(needed)))
+	}
+	return errors.Join(errs...)
+}
+
+func (p *plan) checkDomain(ctx context.Context) error {
+	doc, err := p.renderDomain(ctx, modeInstalled)
+	if err == nil && p.firstMode() == modeInstall {
+		doc, err = p.renderDomain(ctx, modeInstall)
+	}
+	if err != nil {
+		return err
+	}
+	switch {
+	case p.endpoint.driver == driverLXC && (p.kernel != "" || p.image == "" && p.usesDisk(doc)):
+		err = invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
+	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
+		err = invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)
+	case p.usesSeed():
+		_, err = p.seed(ctx)
+	}
+	return errors.Join(err, p.fitToHypervisor(doc), p.checkNetworks(doc, false))
+}
+
+// checkMAC returns an error if another domain has the address that the settings ask for.
+func (p *plan) checkMAC() error {
+	if p.settings.text(keyMAC) == "" {
+		return nil
+	}
+	var inUse error
+	err := p.eachDomain(func(d *domain) {
+		for _, card := range d.doc.Devices.Interfaces {
+			if card.MAC != nil && card.MAC.Address == p.mac && d.ref.UUID != p.id {
+				inUse = invalid(keyMAC, "%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
+			}
+		}
+	})
+	return cmp.Or(err, inUse)
+}

@@ -1,0 +1,198 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"html"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// Values of the template variable _mode.
+const (
+	modeInstall   = "create"
+	modeInstalled = "define"
+)
+
+var (
+	errNoDomain = drivers.Final(errors.New("the machine does not exist on the platform"))
+	errForeign  = drivers.Final(errors.New("the domain with the machine's UUID lacks Muster's metadata for this machine, so Muster leaves it alone: " +
+		"restore the metadata or delete the domain with virsh"))
+)
+
+// metadata is Muster's element in a domain's XML.
+type metadata struct {
+	Instance     string `xml:"instance,attr"`
+	Cluster      string `xml:"cluster,attr"`
+	Organization string `xml:"organization,attr"`
+	Pool         string `xml:"pool,attr"`
+	Volumes      string `xml:"volumes,attr"` // the owner in their names
+	Mode         string `xml:"mode,attr"`
+	Retries      int    `xml:"retries,attr"` // of the job, when the domain was defined
+}
+
+// element returns the XML. libvirt needs a namespace prefix, which encoding/xml does not write.
+func (m metadata) element() string {
+	escape := html.EscapeString
+	return fmt.Sprintf(`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"/>`,
+		m.Instance, escape(m.Cluster), escape(m.Organization), escape(m.Pool), escape(m.Volumes), m.Mode, m.Retries)
+}
+
+// domain is a domain as it was when it was read.
+type domain struct {
+	ref    virt.Domain
+	doc    *libvirtxml.Domain
+	meta   metadata // zero unless Muster created the domain
+	state  virt.DomainState
+	reason int32
+}
+
+func (d *domain) active() bool { return d.state != virt.DomainShutoff }
+
+// parseDomain parses domain XML. Devices and Metadata of the result are not nil.
+func parseDomain(text string) (doc *libvirtxml.Domain, err error) {
+	defer func() {
+		if recover() != nil { // libvirtxml relies on attributes that a template may lack
+			err = errors.New("an element lacks a required attribute")
+		}
+	}()
+	doc = &libvirtxml.Domain{Devices: &libvirtxml.DomainDeviceList{}, Metadata: &libvirtxml.DomainMetadata{}}
+	if err = doc.Unmarshal(text); err == nil {
+		_, err = doc.Marshal()
+	}
+	return doc, err
+}
+
+func (s *session) domainXML(ref virt.Domain, flags virt.DomainXMLFlags) (*libvirtxml.Domain, error) {
+	text, err := s.rpc.DomainGetXMLDesc(ref, flags)
+	if err != nil {
+		return nil, err
+	}
+	return parseDomain(text)
+}
+
+func (s *session) readDomain(id virt.UUID) (*domain, error) {
+	d := &domain{ref: virt.Domain{UUID: id}} // libvirt finds a domain by its UUID alone
+	state, reason, err := s.rpc.DomainGetState(d.ref, 0)
+	if err == nil {
+		d.doc, err = s.domainXML(d.ref, 0)
+	}
+	if virt.IsNotFound(err) {
+		return nil, errNoDomain
+	}
+	if err != nil {
+		return nil, wrap("read the domain", err)
+	}
+	d.ref.Name, d.state, d.reason = d.doc.Name, virt.DomainState(state), reason
+	var all struct {
+		Ours metadata `xml:"urn:muster:libvirt machine"`
+	}
+	if xml.Unmarshal([]byte("<metadata>"+d.doc.Metadata.XML+"</metadata>"), &all) == nil {
+		if own, err := uuidOf(all.Ours.Instance); err == nil && own == id { // a clone has the metadata of its original
+			d.meta = all.Ours
+		}
+	}
+	return d, nil
+}
+
+// ownDomain returns the domain of the call, errNoDomain or errForeign.
+func (s *session) ownDomain() (*domain, error) {
+	id, err := uuidOf(s.call.Key)
+	if err != nil {
+		return nil, err
+	}
+	d, err := s.readDomain(id)
+	if err == nil && (d.meta.Instance != s.call.Key || d.meta.Organization != s.call.Owner.Organization) {
+		return nil, errForeign
+	}
+	return d, err
+}
+
+// withDomain connects and calls use with the domain of the call.
+func withDomain(ctx context.Context, c drivers.Call, use func(*session, *domain) error) error {
+	s, err := connect(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	d, err := s.ownDomain()
+	if err != nil {
+		return err
+	}
+	return use(s, d)
+}
+
+// eachDomain visits all domains, of any owner.
+func (s *session) eachDomain(visit func(*domain)) error {
+	all, _, err := s.rpc.ConnectListAllDomains(1, 0)
+	for _, ref := range all {
+		if d, err := s.readDomain(ref.UUID); err == nil {
+			visit(d)
+		} else if !errors.Is(err, errNoDomain) {
+			return err
+		}
+	}
+	return wrap("list the domains", err)
+}
+
+func (s *session) define(doc *libvirtxml.Domain) error {
+	text, err := doc.Marshal()
+	if err == nil {
+		_, err = s.rpc.DomainDefineXML(text)
+	}
+	return err
+}
+
+// deleteDomain undefines a domain and then turns it off, so that a late call cannot start it in between.
+func (s *session) deleteDomain(d *domain) error {
+	var flags virt.DomainUndefineFlagsValues
+	if s.endpoint.driver != driverLXC {
+		flags = virt.DomainUndefineManagedSave | virt.DomainUndefineSnapshotsMetadata
+	}
+	if s.endpoint.driver == driverQEMU {
+		flags |= virt.DomainUndefineNvram | virt.DomainUndefineCheckpointsMetadata
+	}
+	undefineErr := s.rpc.DomainUndefineFlags(d.ref, flags)
+	offErr := s.turnOff(d)
+	_, err := s.readDomain(d.ref.UUID)
+	if errors.Is(err, errNoDomain) {
+		return nil
+	}
+	return wrap("delete the domain", cmp.Or(err, undefineErr, offErr, errors.New("it was defined again")))
+}
+
+// diskPath returns the file of a disk, or "".
+func diskPath(d libvirtxml.DomainDisk) string {
+	if d.Source == nil || d.Source.File == nil {
+		return ""
+	}
+	return d.Source.File.File
+}
+
+// mountPath returns the file or folder of a container's file system, or "".
+func mountPath(f libvirtxml.DomainFilesystem) string {
+	switch {
+	case f.Source != nil && f.Source.File != nil:
+		return f.Source.File.File
+	case f.Source != nil && f.Source.Mount != nil:
+		return f.Source.Mount.Dir
+	}
+	return ""
+}
+
+// storagePaths returns the paths of a domain's disks and file systems.
+func storagePaths(doc *libvirtxml.Domain) (paths []string) {
+	for _, d := range doc.Devices.Disks {
+		paths = append(paths, diskPath(d))
+	}
+	for _, f := range doc.Devices.Filesystems {
+		paths = append(paths, mountPath(f))
+	}
+	return paths
+}

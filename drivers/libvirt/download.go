@@ -1,0 +1,233 @@
+package libvirt
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	virt "github.com/digitalocean/go-libvirt"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// download is a file that the node fetches for the hypervisor.
+type download struct{ setting, url, part string }
+
+// publicURL returns a URL without the parts that may hold a secret.
+func publicURL(text string) string {
+	u, err := url.Parse(text)
+	if err != nil {
+		return "URL"
+	}
+	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
+}
+
+// open requests a file from offset on. The status of the response is 200, 206 or 416.
+func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
+	if err != nil || request.URL.Scheme != "http" && request.URL.Scheme != "https" {
+		return nil, invalid(d.setting, "give a URL that begins with http:// or https://")
+	}
+	if offset > 0 {
+		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	client := http.Client{Transport: &http.Transport{DialContext: s.call.Reach.DialContext, DisableKeepAlives: true, DisableCompression: true}}
+	response, err := client.Do(request)
+	fail := unavailable
+	if err != nil {
+		if drivers.IsFinal(err) {
+			fail = invalid
+		}
+		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err)) // err quotes the whole URL
+	}
+	switch code := response.StatusCode; {
+	case code == http.StatusOK, offset > 0 && (code == http.StatusPartialContent || code == http.StatusRequestedRangeNotSatisfiable):
+		return response, nil
+	case code < 500 && code != http.StatusTooManyRequests && code != http.StatusRequestTimeout:
+		fail = invalid
+	}
+	response.Body.Close()
+	return nil, fail(d.setting, "%s answers %d %s", publicURL(d.url), response.StatusCode, http.StatusText(response.StatusCode))
+}
+
+// probe returns the size of a download, or 0 if its server does not say.
+func (s *session) probe(ctx context.Context, d download) (uint64, error) {
+	response, err := s.open(ctx, d, 0)
+	if err != nil {
+		return 0, err
+	}
+	response.Body.Close()
+	return uint64(max(response.ContentLength, 0)), nil
+}
+
+// progress returns a writer that counts bytes and reports them. total is 0 if it is unknown.
+func (s *session) progress(what string, done, total uint64) io.Writer {
+	var last time.Time
+	return writerFunc(func(p []byte) (int, error) {
+		done += uint64(len(p))
+		if time.Since(last) >= time.Second {
+			last = time.Now()
+			amount := fmt.Sprintf("%d MiB", done>>20)
+			if total > 0 {
+				amount = fmt.Sprintf("%d %%", 100*done/total)
+			}
+			s.call.Report(drivers.StepImage, what+": "+amount)
+		}
+		return len(p), nil
+	})
+}
+
+// untilError ends a stream in an orderly way at its first error, so that libvirt keeps what has arrived.
+type untilError struct {
+	r      io.Reader
+	failed atomic.Bool
+}
+
+// Read implements io.Reader.
+func (u *untilError) Read(p []byte) (int, error) {
+	n, err := u.r.Read(p)
+	if err != nil {
+		u.failed.Store(err != io.EOF)
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+func (s *session) fileSize(ref virt.StorageVol) (uint64, error) {
+	_, _, size, err := s.rpc.StorageVolGetInfoFlags(ref, uint32(virt.StorageVolGetPhysical))
+	return size, wrap("read the size of "+ref.Name, err)
+}
+
+// fetch appends to a volume what it lacks of a download, and reports whether it had any data before.
+func (p *plan) fetch(ctx context.Context, d download, name, what string) (resumed bool, err error) {
+	p.call.Report(drivers.StepImage, what)
+	if err := p.pool.touch(name); err != nil {
+		return false, err
+	}
+	offset, err := p.fileSize(p.pool.ofName(name))
+	if err != nil {
+		return false, err
+	}
+	resumed = offset > 0
+	response, err := p.open(ctx, d, offset)
+	if err != nil {
+		return resumed, err
+	}
+	defer response.Body.Close()
+	switch response.StatusCode {
+	case http.StatusRequestedRangeNotSatisfiable:
+		return resumed, nil
+	case http.StatusOK:
+		offset = 0
+	}
+	var total uint64
+	if response.ContentLength > 0 {
+		total = offset + uint64(response.ContentLength)
+	}
+	body := &untilError{r: io.TeeReader(response.Body, p.progress(what, offset, total))}
+	if err := p.rpc.StorageVolUpload(p.pool.ofName(name), body, offset, 0, 0); err != nil {
+		return resumed, wrap(what, err)
+	}
+	if body.failed.Load() {
+		return resumed, unavailable(d.setting, "the download of %s broke off", publicURL(d.url))
+	}
+	return resumed, nil
+}
+
+// fetchInstaller downloads kernel and initrd together, so that they match each other and the mirror.
+func (p *plan) fetchInstaller(ctx context.Context) error {
+	for _, d := range p.installerDownloads() {
+		if err := p.pool.delete(p.part(d.part)); err != nil {
+			return err
+		}
+		if _, err := p.fetch(ctx, d, p.part(d.part), "copying the installer's "+d.part); err != nil {
+			return err
+		}
+	}
+	return p.pool.touch(p.fetchedMarker())
+}
+
+// fetchImage downloads the image and marks it as complete once it is verified.
+func (p *plan) fetchImage(ctx context.Context) error {
+	name, label := p.imageName(p.checksum), path.Base(publicURL(p.image))
+	if v, err := p.pool.completeImage(name); v != nil || err != nil {
+		return err // another call has just finished
+	}
+	if err := p.pool.deleteAll(name + okInfix); err != nil { // of an image that was deleted by hand
+		return err
+	}
+	resumed, err := p.fetch(ctx, download{setting: keyImage, url: p.image}, name, "copying image "+label)
+	if err != nil {
+		return err
+	}
+	if err := p.rpc.StoragePoolRefresh(p.pool.ref, 0); err != nil {
+		return wrap("detect the format of the image", err)
+	}
+	v, err := p.pool.get(name)
+	if v == nil {
+		return cmp.Or(err, errors.New("the image was deleted while it was copied"))
+	}
+	head, err := p.verify(v, label)
+	if err == nil {
+		err = checkFormat(v, head)
+	}
+	if err == nil {
+		return p.pool.touch(name + okInfix + url.QueryEscape(fmt.Sprintf("%.50s", label)))
+	}
+	if !drivers.IsFinal(err) {
+		return err
+	}
+	if resumed {
+		err = errors.New("the resumed download of the image is damaged, and starts again")
+	}
+	return cmp.Or(p.pool.delete(name), err)
+}
+
+// verify reads a volume from the hypervisor, compares its checksum, and returns its first bytes.
+func (p *plan) verify(v *volume, label string) (head []byte, err error) {
+	size, err := p.fileSize(v.ref)
+	if err != nil {
+		return nil, err
+	}
+	sum := p.newHash()
+	keepHead := writerFunc(func(data []byte) (int, error) {
+		head = append(head, data[:min(len(data), 512-len(head))]...)
+		return len(data), nil
+	})
+	if err := p.rpc.StorageVolDownload(v.ref, io.MultiWriter(sum, keepHead, p.progress("verifying image "+label, 0, size)), 0, 0, 0); err != nil {
+		return nil, wrap("verify the image", err)
+	}
+	if actual := hex.EncodeToString(sum.Sum(nil)); actual != p.checksum {
+		return nil, invalid(keyChecksum, "the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
+	}
+	return head, nil
+}
+
+// checkFormat refuses a downloaded image that cannot boot, or that would show the guest other files of the hypervisor.
+func checkFormat(v *volume, head []byte) error {
+	const version, features, externalData = 7, 79, 1 << 2 // offsets and a flag in the header of qcow2
+	for _, magic := range []string{"\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"} {
+		if bytes.HasPrefix(head, []byte(magic)) {
+			return invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
+		}
+	}
+	switch {
+	case v.format == formatRaw:
+		return nil
+	case v.format != formatQCOW2 || len(head) <= features:
+		return invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw", strings.ToUpper(v.format))
+	case v.backing != "" || head[version] >= 3 && head[features]&externalData != 0:
+		return invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
+	}
+	return nil
+}

@@ -1,0 +1,179 @@
+package libvirt
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/digitalocean/go-libvirt/socket"
+)
+
+// Numbers of libvirt's remote protocol.
+const (
+	headerSize    = 28
+	maxPacket     = 8 << 20
+	remoteProgram = 0x20008086
+
+	procAuthList           = 66
+	procOpenConsole        = 201
+	procUpload             = 208
+	procDownload           = 209
+	procScreenshot         = 211
+	procListDomains        = 273
+	procListPools          = 281
+	procListVolumes        = 282
+	procLifecycleEvent     = 318
+	procInterfaceAddresses = 353
+)
+
+// guard passes on only those packets that the one running call expects. A tenant chooses the peer, and go-libvirt
+// trusts it: it panics on a short packet, allocates lists of any announced length, and deadlocks on a second reply.
+type guard struct {
+	net.Conn
+	unread []byte
+
+	mu       sync.Mutex
+	unsent   int           // bytes that remain of the packet being written
+	expected socket.Header // zero when no call runs
+}
+
+// Dial implements socket.Dialer.
+func (g *guard) Dial() (net.Conn, error) { return g, nil }
+
+func parseHeader(packet []byte) (h socket.Header) {
+	_, _ = binary.Decode(packet[4:], binary.BigEndian, &h) // callers have checked the length
+	return h
+}
+
+// Write notes which call is running. go-libvirt begins a write with each packet.
+func (g *guard) Write(p []byte) (int, error) {
+	g.mu.Lock()
+	if g.unsent == 0 && len(p) >= headerSize {
+		g.unsent = int(binary.BigEndian.Uint32(p))
+		if h := parseHeader(p); h.Type == socket.Call {
+			h.Type = socket.Reply
+			g.expected = h
+		}
+	}
+	g.unsent -= len(p)
+	g.mu.Unlock()
+	if _, err := g.Conn.Write(p); err != nil {
+		g.Close() // Read ends the call; after an error here, a reply that has arrived would block for ever
+	}
+	return len(p), nil
+}
+
+// Read returns expected packets, and io.EOF after a malformed one or any error.
+func (g *guard) Read(p []byte) (int, error) {
+	for len(g.unread) == 0 {
+		packet := readPacket(g.Conn)
+		if packet == nil || !wellFormed(parseHeader(packet), packet[headerSize:]) {
+			g.Close()
+			return 0, io.EOF
+		}
+		if g.expects(parseHeader(packet), len(packet) == headerSize) {
+			g.unread = packet
+		}
+	}
+	n := copy(p, g.unread)
+	g.unread = g.unread[n:]
+	return n, nil
+}
+
+// readPacket returns the next packet, or nil.
+func readPacket(r io.Reader) []byte {
+	var size uint32
+	if binary.Read(r, binary.BigEndian, &size) != nil || size < headerSize || size > maxPacket {
+		return nil
+	}
+	packet := make([]byte, size)
+	binary.BigEndian.PutUint32(packet, size)
+	if _, err := io.ReadFull(r, packet[4:]); err != nil {
+		return nil
+	}
+	return packet
+}
+
+func (g *guard) expects(h socket.Header, empty bool) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch want := g.expected; {
+	case h.Program != remoteProgram:
+		return false
+	case h.Type == socket.Message:
+		return h.Procedure == procLifecycleEvent
+	case want.Program == 0 || h.Serial != want.Serial || h.Procedure != want.Procedure:
+		return false
+	case h.Status == socket.StatusError:
+		g.expected = socket.Header{}
+	case h.Type != want.Type:
+		return false
+	case h.Type == socket.Reply && slices.Contains([]uint32{procOpenConsole, procUpload, procDownload, procScreenshot}, h.Procedure):
+		g.expected.Type = socket.Stream
+	case h.Type == socket.Reply || empty:
+		g.expected = socket.Header{}
+	}
+	return true
+}
+
+// wellFormed reports whether the lists in a packet are as long as they announce. Every procedure that the driver
+// calls and that returns a list needs a case here.
+func wellFormed(h socket.Header, payload []byte) bool {
+	x := xdrScanner{rest: payload}
+	switch {
+	case h.Status == socket.StatusError:
+		if x.word() == 0 { // go-libvirt would decode the packet as a result
+			return false
+		}
+		x.skip(8)
+		x.text()
+	case h.Type == socket.Stream:
+		return h.Status == socket.StatusContinue || len(payload) == 0
+	case h.Procedure == procLifecycleEvent:
+		x.skip(4)
+		x.text()
+	case slices.Contains([]uint32{procAuthList, procListDomains, procListPools, procListVolumes}, h.Procedure):
+		x.skip(4 * x.word())
+	case h.Procedure == procInterfaceAddresses:
+		x.list(func() {
+			x.text()
+			x.list(x.text)
+			x.list(func() {
+				x.skip(4)
+				x.text()
+				x.skip(4)
+			})
+		})
+	}
+	return !x.short
+}
+
+// xdrScanner skips over XDR values.
+type xdrScanner struct {
+	rest  []byte
+	short bool // a value went beyond the end
+}
+
+func (x *xdrScanner) skip(n uint64) {
+	if x.short = x.short || n > uint64(len(x.rest)); !x.short {
+		x.rest = x.rest[n:]
+	}
+}
+
+func (x *xdrScanner) word() uint64 {
+	start := x.rest
+	if x.skip(4); x.short {
+		return 0
+	}
+	return uint64(binary.BigEndian.Uint32(start))
+}
+
+func (x *xdrScanner) text() { x.skip((x.word() + 3) &^ 3) }
+
+func (x *xdrScanner) list(element func()) {
+	for n := x.word(); n > 0 && !x.short; n-- {
+		element()
+	}
+}

@@ -1,0 +1,171 @@
+package libvirt
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"github.com/kdomanski/iso9660"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// folderSuffix ends the names of volumes that are folders.
+const folderSuffix = ".d"
+
+func (p *plan) usesSeed() bool {
+	auto := p.handover == "auto" && p.kernel == "" && slices.Contains(p.files, userDataFile)
+	return p.endpoint.driver != driverLXC && (auto || p.handover == "seed")
+}
+
+// handOver writes the token to the pool and refers to it in doc. The XML itself is no place for a secret.
+func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
+	if !p.usesSeed() {
+		return p.pool.addCredentials(doc, p.part(partEnrol), map[string]string{
+			"muster.token": p.spec.Token, "muster.bus": strings.Join(p.spec.Bus, " "),
+		})
+	}
+	image, err := p.seed(ctx)
+	if err != nil {
+		return err
+	}
+	doc.Devices.Disks = append(doc.Devices.Disks, libvirtxml.DomainDisk{ // cloud kernels have no driver for a CD-ROM
+		Driver:   &libvirtxml.DomainDiskDriver{Name: "qemu", Type: formatRaw},
+		Source:   &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: p.pool.path(p.part(partSeed))}},
+		Target:   &libvirtxml.DomainDiskTarget{Dev: "vdz", Bus: "virtio"},
+		ReadOnly: &libvirtxml.DomainDiskReadOnly{},
+	})
+	return p.pool.write(p.part(partSeed), image)
+}
+
+// addCredentials gives a domain system credentials of systemd, from volumes whose names begin with prefix.
+func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials map[string]string) error {
+	names := slices.Sorted(maps.Keys(credentials))
+	write := func(to *pool, prefix string) error {
+		for _, name := range names {
+			if err := to.write(prefix+name, []byte(credentials[name]+"\n")); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if p.s.endpoint.driver != driverLXC {
+		firmware := &libvirtxml.DomainSysInfoFWCfg{}
+		for _, name := range names {
+			firmware.Entry = append(firmware.Entry, libvirtxml.DomainSysInfoEntry{Name: "opt/io.systemd.credentials/" + name, File: p.path(prefix + "-" + name)})
+		}
+		doc.SysInfo = append(doc.SysInfo, libvirtxml.DomainSysInfo{FWCfg: firmware})
+		return write(p, prefix+"-")
+	}
+	folder := prefix + folderSuffix
+	doc.Devices.Filesystems = append(doc.Devices.Filesystems, libvirtxml.DomainFilesystem{
+		Source:   &libvirtxml.DomainFilesystemSource{Mount: &libvirtxml.DomainFilesystemSourceMount{Dir: p.path(folder)}},
+		Target:   &libvirtxml.DomainFilesystemTarget{Dir: "/etc/credstore"},
+		ReadOnly: &libvirtxml.DomainFilesystemReadOnly{},
+	})
+	if err := p.create(newVolume(folder, formatDir)); err != nil {
+		return err
+	}
+	return p.s.inFolder(p.path(folder), func(inside *pool) error { return write(inside, "") })
+}
+
+// seed returns a disk for the data source NoCloud of cloud-init.
+func (p *plan) seed(ctx context.Context) ([]byte, error) {
+	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": hostname(p.spec.Host)}) // texts always encode
+	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
+	// the user's configuration, so no key of that replaces it.
+	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\nmkdir -p /etc/muster-agent\n" +
+		"umask 077\ncat >/etc/muster-agent/token <<'END'\n" + p.spec.Token + "\nEND\n" +
+		"cat >/etc/muster-agent/agent.yaml <<'END'\nbus: [\"" + strings.Join(p.spec.Bus, `", "`) + "\"]\nEND\n" +
+		"systemctl --no-block start muster-agent\n"
+	files := map[string][]byte{"meta-data": meta, "vendor-data": []byte(vendor), userDataFile: []byte("#cloud-config\n{}\n")}
+	for _, name := range []string{userDataFile, "network-config"} {
+		if slices.Contains(p.files, name) {
+			text, err := p.render(ctx, drivers.OfDistribution, name, p.firstMode())
+			if err != nil {
+				return nil, err
+			}
+			files[name] = text
+		}
+	}
+	return isoImage("cidata", files)
+}
+
+func isoImage(label string, files map[string][]byte) ([]byte, error) {
+	writer, err := iso9660.NewWriter() // uses a temporary folder of mode 0700
+	if err != nil {
+		return nil, wrap("create the seed", err)
+	}
+	for name, content := range files {
+		err = cmp.Or(err, writer.AddFile(bytes.NewReader(content), name))
+	}
+	var image bytes.Buffer
+	err = cmp.Or(err, writer.WriteTo(&image, label), writer.Cleanup())
+	return image.Bytes(), wrap("create the seed", err)
+}
+
+// hostname turns the name of a host into one that a machine accepts.
+func hostname(name string) string {
+	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' })
+	name = strings.Join(words, "-")
+	return cmp.Or(strings.Trim(name[:min(len(name), 63)], ".-"), "host")
+}
+
+// CleanUp implements drivers.Cleaner.
+func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
+	s, err := connect(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	p, err := s.openPool()
+	if err != nil {
+		return err
+	}
+	d, err := s.ownDomain()
+	if err == nil {
+		err = s.detachToken(p, d)
+	}
+	if err != nil && !errors.Is(err, errNoDomain) {
+		return err
+	}
+	if gone, err := p.has(goneMarker(c.Key)); err != nil {
+		return err
+	} else if gone { // this call may have defined the domain again
+		return s.deleteMachine(p)
+	}
+	// A container that reboots itself mounts its folder again, so that stays.
+	if exists, err := p.has(s.part(partEnrol + folderSuffix)); err != nil {
+		return err
+	} else if exists {
+		if err := p.emptyFolder(s.part(partEnrol + folderSuffix)); err != nil {
+			return err
+		}
+	}
+	return p.deleteParts(partEnrol+"-", partSeed, partKernel, partInitrd, partMarker)
+}
+
+// detachToken removes what handOver has added from the definition of a domain.
+func (s *session) detachToken(p *pool, d *domain) error {
+	if d.meta.Mode == modeInstall {
+		return errors.New("the installation is not finished")
+	}
+	doc, err := s.domainXML(d.ref, virt.DomainXMLInactive|virt.DomainXMLSecure)
+	if err != nil {
+		return wrap("read the domain", err)
+	}
+	isCredential := func(path string) bool { return strings.HasPrefix(path, p.path(s.part(partEnrol))) }
+	doc.SysInfo = slices.DeleteFunc(doc.SysInfo, func(info libvirtxml.DomainSysInfo) bool {
+		return info.FWCfg != nil && len(info.FWCfg.Entry) > 0 && isCredential(info.FWCfg.Entry[0].File)
+	})
+	doc.Devices.Filesystems = slices.DeleteFunc(doc.Devices.Filesystems, func(f libvirtxml.DomainFilesystem) bool { return isCredential(mountPath(f)) })
+	doc.Devices.Disks = slices.DeleteFunc(doc.Devices.Disks, func(disk libvirtxml.DomainDisk) bool { return diskPath(disk) == p.path(s.part(partSeed)) })
+	return wrap("define the domain without its token", s.define(doc))
+}

@@ -1,0 +1,210 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const (
+	haltTimeout = 5 * time.Minute // of a shutdown, and of the boot that resets an image
+	maxLabel    = 150             // bytes that a file name has left for the name of an image
+)
+
+// Images implements drivers.Imager. It includes the volumes that people have put into the pool and no domain uses.
+func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Image, err error) {
+	found, err := d.Discover(ctx, c)
+	for _, f := range found {
+		if f.Kind != drivers.KindImage || f.Name == incomplete || f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization {
+			continue
+		}
+		if strings.Contains(f.ID, "@") {
+			f.ID = f.Properties["path"]
+		}
+		images = append(images, model.Image{ID: f.ID, Name: f.Name, Size: f.Size, Overlays: f.Overlays, Settings: []model.Setting{}})
+	}
+	return images, err
+}
+
+// ImageParameters implements drivers.Imager.
+func (*Driver) ImageParameters() []model.Parameter { return []model.Parameter{} }
+
+// CreateImage implements drivers.Imager. The machine is off while its disk is copied, and stays as it was otherwise.
+func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Image) error {
+	label := url.QueryEscape(image.Name)
+	if label == "" || len(label) > maxLabel {
+		return drivers.Final(fmt.Errorf("give the image a name of at most %d letters and digits", maxLabel))
+	}
+	return withDomain(ctx, c, func(s *session, d *domain) error {
+		p, err := s.openPool()
+		if err != nil {
+			return err
+		}
+		name := s.imageName(c.Key + label)
+		others, err := p.list(volumeName{imageKey, ownerTag(c.Owner), ""}.String())
+		if err != nil {
+			return err
+		}
+		for _, v := range others {
+			if other, same := strings.CutSuffix(v.Name, okInfix+label); same && other == name {
+				return nil
+			} else if same {
+				return drivers.Final(fmt.Errorf("there is an image %q already: give another name", image.Name))
+			}
+		}
+		if err := s.copyDisk(ctx, p, d, name); err != nil {
+			return err
+		}
+		err = s.during(drivers.StepImage, "removing the machine's identity from the image", haltTimeout, func() error {
+			return s.reset(ctx, p, d, name)
+		})
+		if err = cmp.Or(err, p.refresh(), p.deleteParts(partReset)); err != nil {
+			return cmp.Or(err, p.delete(name))
+		}
+		return p.touch(name + okInfix + label)
+	})
+}
+
+// copyDisk shuts the machine down, copies its disk and starts it again if it was running.
+func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string) error {
+	disk, err := p.get(s.part(partDisk))
+	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
+		return cmp.Or(err, drivers.Final(errors.New("the machine does not run on the disk that Muster created")))
+	}
+	if d.active() {
+		if err := p.touch(s.part(partHalted)); err != nil {
+			return err
+		}
+		if err := s.during(drivers.StepImage, "shutting the machine down", haltTimeout, func() error { return s.halt(ctx, d) }); err != nil {
+			return err
+		}
+	}
+	copyErr := s.during(drivers.StepImage, "copying the disk", cloneTimeout, func() error { return p.clone(name, disk.format, disk) })
+	if refused(copyErr) && !hasCode(copyErr, virt.ErrOperationInvalid) { // that code means that an earlier copy still runs
+		copyErr = drivers.Final(copyErr)
+	} else if copyErr != nil {
+		return copyErr
+	}
+	if halted, err := p.has(s.part(partHalted)); !halted {
+		return cmp.Or(copyErr, err)
+	}
+	d.state = virt.DomainShutoff
+	if err := s.power(d, drivers.Start); err != nil {
+		return err
+	}
+	return cmp.Or(copyErr, p.delete(s.part(partHalted)))
+}
+
+// halt asks a domain to shut down until it is off. A machine that is still booting misses the request.
+func (s *session) halt(ctx context.Context, d *domain) (err error) {
+	for tick, limit := time.Tick(2*time.Second), time.After(haltTimeout); ; {
+		if err := s.power(d, drivers.Stop); err != nil && !refused(err) {
+			return err
+		}
+		if d, err = s.ownDomain(); err != nil || !d.active() {
+			return err
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-limit:
+			return drivers.Final(errors.New("the machine does not shut down: turn it off, then create the image"))
+		}
+	}
+}
+
+// reset boots the image once with the credential muster.reset, upon which a unit of the agent's package deletes the
+// machine's identity and turns it off. libvirt itself cannot change files in a disk.
+func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) error {
+	if s.endpoint.driver == driverTest { // it runs nothing
+		return nil
+	}
+	text, err := s.resetDomain(p, d, image)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, haltTimeout)
+	defer cancel()
+	own, err := connect(ctx, s.call) // libvirt destroys the domain when this connection ends
+	if err != nil {
+		return err
+	}
+	events, err := own.events(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		own.close()
+		for range events {
+		}
+	}()
+	helper, err := own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
+	if refused(err) {
+		return drivers.Final(fmt.Errorf("boot the image: %s", explain(err)))
+	} else if err != nil {
+		return wrap("boot the image", err)
+	}
+	for e := range events {
+		if e.Dom.UUID == helper.UUID && e.Event == int32(virt.DomainEventStopped) {
+			if e.Detail == int32(virt.DomainEventStoppedShutdown) {
+				return nil
+			}
+			return drivers.Final(errors.New("the image was turned off before it had removed its identity"))
+		}
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return drivers.Final(errors.New("the image did not remove its identity: it needs the agent's package and systemd 252 or later"))
+	}
+	return errors.New("the connection to the hypervisor was lost")
+}
+
+// resetDomain returns the XML of a domain like d that has the image as its only storage, and no network.
+func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) {
+	original, err := s.domainXML(d.ref, virt.DomainXMLInactive)
+	if err != nil {
+		return "", wrap("read the domain", err)
+	}
+	doc := &libvirtxml.Domain{
+		Type: original.Type, Name: namePrefix + "reset-" + digest(rand.Text()), Memory: original.Memory, OS: original.OS, CPU: original.CPU, Features: original.Features,
+		Devices: &libvirtxml.DomainDeviceList{
+			Emulator: original.Devices.Emulator, Controllers: original.Devices.Controllers, Videos: original.Devices.Videos,
+			Consoles: []libvirtxml.DomainConsole{{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}}},
+		},
+		VCPU: original.VCPU,
+	}
+	if doc.OS != nil && doc.OS.NVRam != nil {
+		doc.OS.NVRam.NVRam = p.path(s.part(partReset + "-nvram"))
+	}
+	for _, disk := range original.Devices.Disks {
+		if diskPath(disk) == p.path(s.part(partDisk)) {
+			disk.Source.File.File, disk.BackingStore = p.path(image), nil
+			doc.Devices.Disks = append(doc.Devices.Disks, disk)
+		}
+	}
+	for _, f := range original.Devices.Filesystems {
+		if mountPath(f) == p.path(s.part(partDisk)) && f.Source.File != nil && f.Target != nil && f.Target.Dir == "/" {
+			f.Source.File.File = p.path(image)
+			doc.Devices.Filesystems = append(doc.Devices.Filesystems, f)
+		}
+	}
+	if len(storagePaths(doc)) == 0 { // a container without a root would run on the hypervisor's
+		return "", drivers.Final(errors.New("the machine does not boot from the disk that Muster created"))
+	}
+	if err := p.addCredentials(doc, s.part(partReset), map[string]string{"muster.reset": "yes"}); err != nil {
+		return "", err
+	}
+	return doc.Marshal()
+}

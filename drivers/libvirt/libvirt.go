@@ -1,0 +1,127 @@
+// Package libvirt creates virtual machines and containers through libvirt's remote protocol. It keeps no state about
+// machines: each call connects and finds out from the hypervisor what is left to do. DESIGN.md explains how.
+package libvirt
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	virt "github.com/digitalocean/go-libvirt"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// Class is the class name of platforms that use this driver.
+const Class = drivers.ClassPrefix + "LibvirtDriver"
+
+// maxCopies is how many downloads a Driver runs at once.
+const maxCopies = 2
+
+// Driver implements drivers.Driver and its optional interfaces, except Attacher. A node has one.
+type Driver struct {
+	now func() time.Time
+
+	mu      sync.Mutex
+	copying map[string]bool // by organization
+}
+
+// New returns a driver.
+func New() *Driver { return &Driver{now: time.Now, copying: map[string]bool{}} }
+
+// Describe implements drivers.Driver.
+func (*Driver) Describe() drivers.Description {
+	return drivers.Description{
+		Name: "libvirt", Text: "virtual machines (KVM, QEMU) and containers (LXC) on a hypervisor with libvirt",
+		Connection: keyURL, EnrolWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: 5 * time.Minute,
+	}
+}
+
+// beginCopy reports whether an organization may start a download. It gets one at a time, so that no image is written
+// twice at once, and a slow source leaves a place for other organizations.
+func (d *Driver) beginCopy(organization string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.copying[organization] || len(d.copying) >= maxCopies {
+		return false
+	}
+	d.copying[organization] = true
+	return true
+}
+
+func (d *Driver) endCopy(organization string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.copying, organization)
+}
+
+// settingError is a finding in the form of an error.
+type settingError struct{ drivers.Finding }
+
+// Error implements error.
+func (e settingError) Error() string { return e.String() }
+
+// invalid returns a final error that names the setting or file to change.
+func invalid(setting, format string, args ...any) error {
+	return drivers.Final(settingError{drivers.Finding{Setting: setting, Problem: fmt.Sprintf(format, args...)}})
+}
+
+// unavailable returns a temporary error about what a setting names.
+func unavailable(setting, format string, args ...any) error {
+	return settingError{drivers.Finding{Setting: setting, Problem: fmt.Sprintf(format, args...), Temporary: true}}
+}
+
+// findings converts errors, also joined ones, and leaves out nil.
+func findings(errs ...error) []drivers.Finding {
+	var all []drivers.Finding
+	for _, err := range errs {
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			all = append(all, findings(joined.Unwrap()...)...)
+		} else if e, ok := errors.AsType[settingError](err); ok {
+			all = append(all, e.Finding)
+		} else if err != nil {
+			all = append(all, drivers.Finding{Problem: err.Error(), Temporary: !drivers.IsFinal(err)})
+		}
+	}
+	return all
+}
+
+func hasCode(err error, code virt.ErrorNumber) bool {
+	e, ok := errors.AsType[virt.Error](err)
+	return ok && e.Code == uint32(code)
+}
+
+// refused reports whether err is an answer of libvirt, as opposed to a lost connection or a busy daemon.
+func refused(err error) bool {
+	_, ok := errors.AsType[virt.Error](err)
+	return ok && !hasCode(err, virt.ErrOperationTimeout)
+}
+
+// wrap says what failed; nil stays nil.
+func wrap(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
+
+// explain returns the text of libvirt's error with a remedy for common causes. Of an XML error it keeps only the first
+// line, because the others quote the document.
+func explain(err error) string {
+	text := strings.TrimSpace(err.Error())
+	if hasCode(err, virt.ErrXMLDetail) || hasCode(err, virt.ErrXMLError) {
+		text, _, _ = strings.Cut(text, "\n")
+	}
+	text = fmt.Sprintf("%.1000s", strings.ReplaceAll(text, "\n", "; "))
+	switch lower := strings.ToLower(text); {
+	case strings.Contains(text, "KVM") || strings.Contains(text, "'kvm'"):
+		return text + "; on a hypervisor without KVM, set " + keyType + " to qemu"
+	case strings.Contains(lower, "permission denied"):
+		return text + "; check that the permissions of the pool's folder admit QEMU's user, and look for denials of AppArmor or SELinux"
+	case strings.Contains(lower, "filesystem type") || strings.Contains(lower, "failed to mount device"):
+		return text + "; the image of a container is one file system without partitions"
+	}
+	return text
+}

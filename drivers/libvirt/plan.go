@@ -1,0 +1,167 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// plan is what a machine is to become, for one call of Check or Create.
+type plan struct {
+	*session
+	options
+	source
+	spec drivers.Spec
+	id   virt.UUID
+	pool *pool
+}
+
+// newPlan returns a plan without session and pool, also if settings are wrong.
+func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
+	id, keyErr := uuidOf(c.Key)
+	o, optionsErr := parseOptions(c.Settings, c.Key)
+	src, sourceErr := parseSource(spec.Distribution)
+	return &plan{options: o, source: src, spec: spec, id: id}, errors.Join(keyErr, optionsErr, sourceErr)
+}
+
+// firstMode returns the mode in which the machine first starts.
+func (p *plan) firstMode() string {
+	if p.kernel != "" {
+		return modeInstall
+	}
+	return modeInstalled
+}
+
+// forcedType returns the domain type that replaces the template's, or "".
+func (p *plan) forcedType() string {
+	if p.endpoint.driver != driverQEMU {
+		return p.endpoint.driver
+	}
+	if p.domainType == "template" {
+		return ""
+	}
+	return p.domainType
+}
+
+func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string) ([]byte, error) {
+	vars := map[string]any{
+		"_mode": mode, "_libvirt_uuid": formatUUID(p.id), "_path": p.pool.path(p.part(partDisk)),
+		"_network": cmp.Or(p.settings.text(keyNetwork), "default"),
+		keyMemory:  p.memory, keyCPUs: p.cpus, keyCapacity: cmp.Or(p.capacity, defaultCapacity),
+		keyArch: p.arch, keyMAC: p.mac, keyFirmware: p.firmware,
+	}
+	if p.forcedType() != "" {
+		vars["_type"] = p.forcedType()
+	}
+	if p.endpoint.path == "/system" { // SELinux lets libvirt write logs only there
+		vars["_log"] = "/var/log/libvirt/qemu/" + namePrefix + p.call.Key + "-serial.log"
+	}
+	paths := map[string]string{}
+	for _, d := range p.installerDownloads() {
+		paths[d.setting] = p.pool.path(p.part(d.part))
+	}
+	vars["_distribution"] = paths
+	text, err := p.spec.Render(ctx, of, name, vars)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), invalid(name, "%v", err))
+	}
+	return text, nil
+}
+
+// renderDomain renders the domain XML and adds the machine's identity.
+func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domain, error) {
+	text, err := p.render(ctx, drivers.OfPlatform, domainFile, mode)
+	if err != nil {
+		return nil, err
+	}
+	doc, err := parseDomain(string(text))
+	if err != nil {
+		return nil, invalid(domainFile, "the result is not domain XML: %.200s", err)
+	}
+	if doc.OS == nil || doc.OS.Type == nil {
+		return nil, invalid(domainFile, "the element <os> with <type> is missing")
+	}
+	doc.Type, doc.Name, doc.UUID = cmp.Or(p.forcedType(), doc.Type), cmp.Or(doc.Name, p.spec.Host), formatUUID(p.id)
+	doc.Metadata.XML = metadata{
+		Instance: p.call.Key, Cluster: p.call.Owner.Cluster, Organization: p.call.Owner.Organization,
+		Pool: p.handle.Pool, Volumes: p.handle.Owner, Mode: mode, Retries: p.spec.Retries,
+	}.element() + doc.Metadata.XML
+	if len(doc.Devices.Interfaces) > 0 {
+		doc.Devices.Interfaces[0].MAC = &libvirtxml.DomainInterfaceMAC{Address: p.mac}
+	}
+	if mode == modeInstall {
+		doc.OnReboot = "destroy" // or the installer would start again
+	}
+	return doc, nil
+}
+
+// fitToHypervisor leaves the choice of the emulator to libvirt if the template's does not exist, as with the
+// /usr/bin/qemu-kvm of old templates. It returns an error if the hypervisor cannot run such a domain.
+func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
+	if p.endpoint.driver == driverTest { // it has one architecture
+		doc.OS.Type.Arch = ""
+	}
+	if p.endpoint.driver != driverQEMU {
+		return nil
+	}
+	_, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch), optional(doc.OS.Type.Machine), optional(doc.Type), 0)
+	switch {
+	case !refused(err):
+		return wrap("read the hypervisor's capabilities", err)
+	case doc.Devices.Emulator != "":
+		doc.Devices.Emulator = ""
+		return p.fitToHypervisor(doc)
+	}
+	return invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s", doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
+}
+
+func optional(text string) virt.OptString {
+	if text == "" {
+		return nil
+	}
+	return virt.OptString{text}
+}
+
+// usesDisk reports whether a domain uses the disk that Muster creates. A template may bring storage of its own.
+func (p *plan) usesDisk(doc *libvirtxml.Domain) bool {
+	return slices.Contains(storagePaths(doc), p.pool.path(p.part(partDisk)))
+}
+
+// renderDisk renders the volume XML of a virtual machine's disk; base may be nil.
+func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.StorageVolume, error) {
+	if base != nil {
+		least := int(mebibytes(base.capacity))
+		if p.capacity = cmp.Or(p.capacity, least); p.capacity < least {
+			return nil, invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
+		}
+	}
+	text, err := p.render(ctx, drivers.OfPlatform, diskFile, p.firstMode())
+	if err != nil {
+		return nil, err
+	}
+	doc := newVolume("", formatQCOW2)
+	if err := doc.Unmarshal(string(text)); err != nil {
+		return nil, invalid(diskFile, "the result is not volume XML: %.200s", err)
+	}
+	doc.Name, doc.Target.Path = p.part(partDisk), ""
+	if base == nil {
+		return doc, nil
+	}
+	if doc.Target.Format.Type != formatQCOW2 {
+		return nil, invalid(diskFile, "a disk on top of an image needs the format qcow2")
+	}
+	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{Path: base.path, Format: &libvirtxml.StorageVolumeTargetFormat{Type: base.format}}
+	return doc, nil
+}
+
+func mebibytes(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
+
+// fetchedMarker returns the name of the volume that says that this attempt has downloaded the installer.
+func (p *plan) fetchedMarker() string { return p.part(fmt.Sprint(partFetched, "-", p.spec.Retries)) }

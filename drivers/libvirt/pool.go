@@ -1,0 +1,217 @@
+package libvirt
+
+import (
+	"bytes"
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+)
+
+// Formats of volumes.
+const (
+	formatRaw   = "raw"
+	formatQCOW2 = "qcow2"
+	formatDir   = "dir"
+)
+
+// pool is a storage pool whose volumes are files.
+type pool struct {
+	s      *session
+	ref    virt.StoragePool
+	dir    string
+	free   uint64 // bytes, when the pool was last refreshed
+	active bool
+}
+
+// volume describes a volume. Sizes are in bytes.
+type volume struct {
+	ref                   virt.StorageVol
+	path, format, backing string
+	capacity, allocation  uint64
+	modified              string // seconds since 1970
+}
+
+// findPool returns the pool of the handle without starting it.
+func (s *session) findPool() (*pool, error) {
+	ref, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
+	if hasCode(err, virt.ErrNoStoragePool) {
+		return nil, invalid(keyPool, "the pool %q does not exist: name another, or create it with: "+
+			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; virsh pool-autostart %[1]s", s.handle.Pool)
+	}
+	if err != nil {
+		return nil, wrap("find the pool", err)
+	}
+	p := &pool{s: s, ref: ref}
+	return p, p.load()
+}
+
+// openPool returns the pool of the handle, and starts it if necessary.
+func (s *session) openPool() (*pool, error) {
+	p, err := s.findPool()
+	if err != nil || p.active {
+		return p, err
+	}
+	if err := s.rpc.StoragePoolCreate(p.ref, 0); err != nil {
+		return nil, unavailable(keyPool, "the pool %q does not start: %s", p.ref.Name, explain(err))
+	}
+	return p, p.load()
+}
+
+func (p *pool) load() error {
+	var doc libvirtxml.StoragePool
+	text, err := p.s.rpc.StoragePoolGetXMLDesc(p.ref, 0)
+	if err = cmp.Or(err, doc.Unmarshal(text)); err != nil {
+		return wrap("read the pool", err)
+	}
+	if !slices.Contains([]string{"dir", "fs", "netfs"}, doc.Type) || doc.Target == nil {
+		return invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs", p.ref.Name, doc.Type)
+	}
+	state, _, _, free, err := p.s.rpc.StoragePoolGetInfo(p.ref)
+	p.dir, p.free, p.active = doc.Target.Path, free, state != uint8(virt.StoragePoolInactive)
+	return wrap("read the pool", err)
+}
+
+// refresh makes libvirt read the folder again. libvirt refuses while it creates a volume, which is no error here.
+func (p *pool) refresh() error {
+	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil && !refused(err) {
+		return wrap("refresh the pool", err)
+	}
+	return nil
+}
+
+// inFolder calls use with a pool over a folder of the hypervisor, which is temporary unless there is one already.
+func (s *session) inFolder(dir string, use func(*pool) error) error {
+	name := namePrefix + digest(dir)
+	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
+	if refused(err) {
+		var text string
+		if text, err = (&libvirtxml.StoragePool{Type: "dir", Name: name, Target: &libvirtxml.StoragePoolTarget{Path: dir}}).Marshal(); err == nil {
+			ref, err = s.rpc.StoragePoolCreateXML(text, 0)
+		}
+	}
+	if err != nil {
+		return wrap("open the folder "+dir, err)
+	}
+	err = use(&pool{s: s, ref: ref, dir: dir, active: true})
+	if ref.Name == name {
+		err = cmp.Or(err, wrap("close the folder "+dir, s.rpc.StoragePoolDestroy(ref)))
+	}
+	return err
+}
+
+func (p *pool) path(name string) string { return path.Join(p.dir, name) }
+
+// list returns the volumes whose names begin with prefix, sorted by name.
+func (p *pool) list(prefix string) ([]virt.StorageVol, error) {
+	all, _, err := p.s.rpc.StoragePoolListAllVolumes(p.ref, 1, 0)
+	all = slices.DeleteFunc(all, func(v virt.StorageVol) bool { return !strings.HasPrefix(v.Name, prefix) })
+	slices.SortFunc(all, func(a, b virt.StorageVol) int { return cmp.Compare(a.Name, b.Name) })
+	return all, wrap("list the volumes", err)
+}
+
+func (p *pool) has(name string) (bool, error) {
+	_, err := p.s.rpc.StorageVolLookupByName(p.ref, name)
+	if hasCode(err, virt.ErrNoStorageVol) {
+		return false, nil
+	}
+	return err == nil, wrap("find the volume "+name, err)
+}
+
+func (p *pool) ofName(name string) virt.StorageVol {
+	return virt.StorageVol{Pool: p.ref.Name, Name: name, Key: p.path(name)}
+}
+
+// get returns nil if the volume does not exist.
+func (p *pool) get(name string) (*volume, error) { return p.s.getVolume(p.ofName(name)) }
+
+func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
+	text, err := s.rpc.StorageVolGetXMLDesc(ref, 0)
+	if hasCode(err, virt.ErrNoStorageVol) {
+		return nil, nil
+	}
+	doc := newVolume("", formatRaw) // a hypervisor may leave out any element
+	doc.BackingStore, doc.Target.Timestamps = &libvirtxml.StorageVolumeBackingStore{}, &libvirtxml.StorageVolumeTargetTimestamps{}
+	if err = cmp.Or(err, doc.Unmarshal(text)); err != nil {
+		return nil, wrap("read the volume "+ref.Name, err)
+	}
+	return &volume{
+		ref: ref, path: doc.Target.Path, format: doc.Target.Format.Type, backing: doc.BackingStore.Path,
+		capacity: doc.Capacity.Value, allocation: doc.Allocation.Value, modified: doc.Target.Timestamps.Mtime,
+	}, nil
+}
+
+// newVolume describes an empty volume that only its owner can read.
+func newVolume(name, format string) *libvirtxml.StorageVolume {
+	doc := &libvirtxml.StorageVolume{
+		Name: name, Capacity: &libvirtxml.StorageVolumeSize{}, Allocation: &libvirtxml.StorageVolumeSize{},
+		Target: &libvirtxml.StorageVolumeTarget{
+			Format:      &libvirtxml.StorageVolumeTargetFormat{Type: format},
+			Permissions: &libvirtxml.StorageVolumeTargetPermissions{Mode: "0600"},
+		},
+	}
+	if format == formatDir {
+		doc.Target.Permissions.Mode = "0700"
+	}
+	return doc
+}
+
+// create creates a volume unless it exists.
+func (p *pool) create(doc *libvirtxml.StorageVolume) error {
+	text, err := doc.Marshal()
+	if err != nil {
+		return err
+	}
+	if _, err = p.s.rpc.StorageVolCreateXML(p.ref, text, 0); refused(err) {
+		if exists, err := p.has(doc.Name); exists || err != nil { // libvirt's drivers differ in their code for this
+			return err
+		}
+	}
+	return wrap("create the volume "+doc.Name, err)
+}
+
+// touch creates an empty volume unless it exists.
+func (p *pool) touch(name string) error { return p.create(newVolume(name, formatRaw)) }
+
+// clone replaces a volume by a copy of source that depends on no other volume.
+func (p *pool) clone(name, format string, source *volume) error {
+	doc := newVolume(name, format)
+	doc.Capacity.Value = source.capacity
+	text, err := doc.Marshal()
+	if err = cmp.Or(err, p.delete(name)); err != nil {
+		return err
+	}
+	_, err = p.s.rpc.StorageVolCreateXMLFrom(p.ref, text, source.ref, 0)
+	return wrap("copy "+source.ref.Name, err)
+}
+
+// write replaces a small volume.
+func (p *pool) write(name string, content []byte) error {
+	if err := p.delete(name); err != nil {
+		return err
+	}
+	if err := p.touch(name); err != nil || p.s.endpoint.driver == driverTest { // which stores no content
+		return err
+	}
+	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.ofName(name), bytes.NewReader(content), 0, 0, 0))
+}
+
+// delete deletes a volume if it exists.
+func (p *pool) delete(name string) error {
+	if err := p.s.rpc.StorageVolDelete(p.ofName(name), 0); !hasCode(err, virt.ErrNoStorageVol) {
+		return wrap("delete the volume "+name, err)
+	}
+	return nil
+}
+
+// deleteAll deletes the volumes whose names begin with prefix.
+func (p *pool) deleteAll(prefix string) error {
+	all, err := p.list(prefix)
+	for _, v := range all {
+		err = cmp.Or(err, p.delete(v.Name))
+	}
+	return err
+}

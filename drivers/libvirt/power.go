@@ -1,0 +1,221 @@
+package libvirt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// Status implements drivers.Driver.
+func (*Driver) Status(ctx context.Context, c drivers.Call) (m drivers.Machine, err error) {
+	err = withDomain(ctx, c, func(s *session, d *domain) error {
+		m = s.machine(d)
+		return nil
+	})
+	switch {
+	case errors.Is(err, errNoDomain):
+		return drivers.Machine{Handle: c.Handle, State: drivers.Gone}, nil
+	case errors.Is(err, errForeign):
+		return drivers.Machine{Handle: c.Handle, State: drivers.Failed, Reason: err.Error()}, nil
+	}
+	return m, err
+}
+
+func (s *session) machine(d *domain) drivers.Machine {
+	m := drivers.Machine{Handle: s.handle.String(), Properties: map[string]string{"libvirt.domain": d.doc.Name}}
+	m.State, m.Reason = d.status()
+	if len(d.doc.Devices.Interfaces) == 0 || d.doc.Devices.Interfaces[0].MAC == nil {
+		return m
+	}
+	mac := d.doc.Devices.Interfaces[0].MAC.Address
+	m.Properties["mac.eth0"] = mac
+	if address := s.address(d, mac); address != "" {
+		m.Properties["ip.eth0"] = address
+	} else if m.State == drivers.Running && d.doc.Type == "kvm" {
+		m.Reason = "KVM may not work on this hypervisor, for example inside another virtual machine: try " + keyType + " = qemu"
+	}
+	return m
+}
+
+// address returns the IPv4 address of a network card, or "". It is only information, so errors do not count.
+func (s *session) address(d *domain, mac string) string {
+	if !d.active() {
+		return ""
+	}
+	for _, source := range []virt.DomainInterfaceAddressesSource{virt.DomainInterfaceAddressesSrcLease, virt.DomainInterfaceAddressesSrcArp} {
+		cards, _ := s.rpc.DomainInterfaceAddresses(d.ref, uint32(source), 0)
+		for _, card := range cards {
+			for _, a := range card.Addrs {
+				if ip, err := netip.ParseAddr(a.Addr); err == nil && ip.Is4() && slices.Contains(card.Hwaddr, mac) {
+					return ip.String()
+				}
+			}
+		}
+	}
+	return ""
+}
+
+func (d *domain) status() (state drivers.State, reason string) {
+	switch d.state {
+	case virt.DomainShutoff:
+		return drivers.Stopped, map[virt.DomainShutoffReason]string{
+			virt.DomainShutoffCrashed: "it crashed",
+			virt.DomainShutoffFailed:  "it failed to start",
+			virt.DomainShutoffSaved:   "its memory was saved on the hypervisor",
+		}[virt.DomainShutoffReason(d.reason)]
+	case virt.DomainPaused:
+		switch virt.DomainPausedReason(d.reason) {
+		case virt.DomainPausedStartingUp:
+			return drivers.Starting, ""
+		case virt.DomainPausedShuttingDown:
+			return drivers.Running, ""
+		case virt.DomainPausedUser:
+			return drivers.Paused, ""
+		case virt.DomainPausedIoerror:
+			return drivers.Paused, "its disk cannot be written, usually because the pool is full: free some space, then resume it"
+		}
+		return drivers.Paused, "the hypervisor paused it: virsh domstate --reason says why"
+	case virt.DomainPmsuspended:
+		return drivers.Paused, "it suspended itself"
+	case virt.DomainCrashed:
+		return drivers.Failed, "it crashed"
+	}
+	return drivers.Running, ""
+}
+
+// Power implements drivers.Power.
+func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
+	return withDomain(ctx, c, func(s *session, d *domain) error { return s.power(d, a) })
+}
+
+func (s *session) power(d *domain, a drivers.Action) (err error) {
+	want := drivers.Running
+	switch a {
+	case drivers.Start, drivers.Resume:
+		if a == drivers.Resume || d.active() {
+			err = s.resume(d)
+		} else if err = s.checkNetworks(d.doc, true); err == nil {
+			err = s.rpc.DomainCreate(d.ref)
+		}
+	case drivers.Pause:
+		want, err = drivers.Paused, s.rpc.DomainSuspend(d.ref)
+	case drivers.Stop:
+		if want, err = drivers.Stopped, s.resume(d); err == nil {
+			err = s.rpc.DomainShutdown(d.ref)
+		}
+	case drivers.Off:
+		want, err = drivers.Stopped, s.turnOff(d)
+	case drivers.Reboot:
+		want, err = "", s.rpc.DomainReboot(d.ref, 0)
+	default:
+		return drivers.Final(fmt.Errorf("there is no power action %q", a))
+	}
+	if !refused(err) {
+		return wrap(string(a), err)
+	}
+	// libvirt's drivers differ in their codes for an action that was done already.
+	d, readErr := s.ownDomain()
+	if readErr != nil {
+		return readErr
+	}
+	if state, _ := d.status(); state == want {
+		return nil
+	}
+	if a == drivers.Stop { // a container refuses while it boots or shuts down
+		return wrap(string(a), err)
+	}
+	return drivers.Final(fmt.Errorf("%s: %s", a, explain(err)))
+}
+
+func (s *session) resume(d *domain) error {
+	switch d.state {
+	case virt.DomainRunning, virt.DomainShutdown:
+		return nil
+	case virt.DomainPmsuspended:
+		return s.rpc.DomainPmWakeup(d.ref, 0)
+	}
+	return s.rpc.DomainResume(d.ref)
+}
+
+func (s *session) turnOff(d *domain) error {
+	if s.endpoint.driver == driverLXC && d.state == virt.DomainPaused {
+		_ = s.rpc.DomainResume(d.ref) // frozen processes cannot be killed; the next request reports a failure
+	}
+	return s.rpc.DomainDestroy(d.ref)
+}
+
+// checkNetworks calls checkNetwork for the networks of a domain.
+func (s *session) checkNetworks(doc *libvirtxml.Domain, start bool) (err error) {
+	for _, card := range doc.Devices.Interfaces {
+		if card.Source != nil && card.Source.Network != nil {
+			err = errors.Join(err, s.checkNetwork(card.Source.Network.Network, start))
+		}
+	}
+	return err
+}
+
+// checkNetwork returns an error unless a network is active or the settings name it. With start it starts that one.
+func (s *session) checkNetwork(name string, start bool) error {
+	network, err := s.rpc.NetworkLookupByName(name)
+	if hasCode(err, virt.ErrNoNetwork) {
+		return invalid(keyNetwork, "the network %q does not exist: name another, or set %s", name, keyBridge)
+	}
+	if err != nil {
+		return wrap("find the network", err)
+	}
+	if active, err := s.rpc.NetworkIsActive(network); active != 0 || err != nil {
+		return wrap("read the network", err)
+	}
+	if name != s.settings.text(keyNetwork) {
+		return invalid(keyNetwork, "the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
+	}
+	if start {
+		if err := s.rpc.NetworkCreate(network); err != nil {
+			return unavailable(keyNetwork, "the network %q does not start: %s", name, explain(err))
+		}
+	}
+	return nil
+}
+
+// Watch implements drivers.Watcher.
+func (*Driver) Watch(ctx context.Context, c drivers.Call) (<-chan drivers.Event, error) {
+	s, err := connect(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	changes, err := s.events(ctx)
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	events := make(chan drivers.Event)
+	go func() {
+		defer close(events)
+		defer s.close()
+		for change := range changes {
+			events <- drivers.Event{Key: fmt.Sprintf("%X", change.Dom.UUID[:])}
+		}
+	}()
+	return events, nil
+}
+
+// events subscribes to the lifecycle events of all domains. The caller reads until the channel is closed.
+func (s *session) events(ctx context.Context) (<-chan virt.DomainEventLifecycleMsg, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() { // go-libvirt misses a connection that is lost while it subscribes
+		defer cancel()
+		select {
+		case <-ctx.Done():
+		case <-s.rpc.Disconnected():
+		}
+	}()
+	events, err := s.rpc.LifecycleEvents(ctx)
+	return events, wrap("subscribe to events", err)
+}

@@ -1,0 +1,133 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"time"
+
+	virt "github.com/digitalocean/go-libvirt"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// connectTimeout bounds the time until the daemon's first answer.
+const connectTimeout = 45 * time.Second
+
+// handle holds what identifies the objects of a machine, so that later changes of settings do not lose them.
+type handle struct {
+	URL   string `json:"url"`
+	Pool  string `json:"pool"`
+	Key   string `json:"key"`
+	Owner string `json:"owner"` // as in the names of volumes
+}
+
+// String returns the handle as it is stored.
+func (h handle) String() string {
+	text, _ := json.Marshal(h) // texts always encode
+	return string(text)
+}
+
+// Place implements drivers.Watcher.
+func (*Driver) Place(text string) string {
+	var h handle
+	_ = json.Unmarshal([]byte(text), &h) // Watch reports a wrong handle
+	return h.URL
+}
+
+// session is the connection of one call. It runs one request at a time.
+type session struct {
+	rpc      *virt.Libvirt
+	tunnel   dialFunc
+	close    context.CancelFunc
+	call     drivers.Call
+	settings settings
+	endpoint endpoint
+	handle   handle
+}
+
+// connect opens a session that ends with ctx, which is the only way to interrupt a request.
+func connect(ctx context.Context, c drivers.Call) (*session, error) {
+	s := &session{call: c, settings: c.Settings}
+	if err := s.locate(); err != nil {
+		return nil, err
+	}
+	ctx, s.close = context.WithCancel(ctx)
+	defer time.AfterFunc(connectTimeout, s.close).Stop()
+	conn, tunnel, err := s.endpoint.dial(ctx, c)
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	s.rpc, s.tunnel = virt.NewWithDialer(&guard{Conn: conn}), tunnel
+	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
+		return s, nil
+	}
+	s.close()
+	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
+		return nil, invalid(keyURL, "%v: add the user who connects to the group libvirt", err)
+	}
+	if refused(err) {
+		return nil, invalid(keyURL, "libvirt refuses it: %s", explain(err))
+	}
+	return nil, unavailable(keyURL, "libvirtd does not answer, or has closed the connection")
+}
+
+// locate sets handle and endpoint from the call's handle, or else from its settings.
+func (s *session) locate() (err error) {
+	configured := cmp.Or(s.settings.text(keyURL), defaultURL)
+	s.handle = handle{URL: configured, Pool: cmp.Or(s.settings.text(keyPool), "default"), Owner: ownerTag(s.call.Owner)}
+	if s.call.Handle != "" && json.Unmarshal([]byte(s.call.Handle), &s.handle) != nil {
+		return drivers.Final(errors.New("the machine was not created by the libvirt driver"))
+	}
+	s.handle.Key = s.call.Key
+	if s.endpoint, err = parseEndpoint(s.handle.URL); err != nil {
+		return err
+	}
+	if current, err := parseEndpoint(configured); err == nil && current.host == s.endpoint.host && current.transport == viaSSH {
+		s.endpoint.user = current.user // a credential, like the key
+	}
+	if s.endpoint.driver == driverTest && s.handle.Pool == "default" {
+		s.handle.Pool = "default-pool"
+	}
+	return nil
+}
+
+// receive runs a request that streams to w. If w fails it ends the session, since go-libvirt cannot abort a stream.
+func (s *session) receive(w io.Writer, request func(io.Writer) error) error {
+	var failed error
+	err := request(writerFunc(func(p []byte) (int, error) {
+		if failed == nil {
+			if _, failed = w.Write(p); failed != nil {
+				s.close()
+			}
+		}
+		return len(p), nil
+	}))
+	return cmp.Or(failed, err)
+}
+
+type writerFunc func([]byte) (int, error)
+
+// Write implements io.Writer.
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// during reports a step again and again while work runs, which has no progress of its own. After limit it lets the
+// call's time limit pass.
+func (s *session) during(step drivers.Step, text string, limit time.Duration, work func() error) error {
+	s.call.Report(step, text)
+	done := make(chan error)
+	go func() { done <- work() }()
+	for tick, end := time.Tick(10*time.Second), time.After(limit); ; {
+		select {
+		case err := <-done:
+			return err
+		case <-tick:
+			s.call.Report(step, text)
+		case <-end:
+			return <-done
+		}
+	}
+}
