@@ -54,9 +54,9 @@ require github.com/expr-lang/expr v1.18.1
 
 require (
 	github.com/coder/websocket v1.8.15
-	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8 // indirect
-	github.com/kdomanski/iso9660 v0.4.0 // indirect
-	libvirt.org/go/libvirtxml v1.12008.0 // indirect
+	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8
+	github.com/kdomanski/iso9660 v0.4.0
+	libvirt.org/go/libvirtxml v1.12008.0
 )
 
 require (

@@ -3,7 +3,10 @@
 package drivertest
 
 import (
+	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -22,10 +25,17 @@ type Subject struct {
 	Patience time.Duration
 	// Keeps says that machines outlive Destroy: they belong to somebody else.
 	Keeps bool
+	// Cut makes the connection to the platform break once, after the n-th message from now. The function that it returns
+	// withdraws that, and reports whether it has happened. nil: the driver has no connection.
+	Cut func(n int) (happened func() bool)
 }
 
-func (s Subject) call(key, handle string) drivers.Call {
-	c := drivers.Call{Key: key, Handle: handle, Epoch: 1, Term: 1}
+// call returns a call with an instance id that is derived from name.
+func (s Subject) call(name, handle string) drivers.Call {
+	c := drivers.Call{Handle: handle, Epoch: 1, Term: 1, Owner: drivers.Owner{Cluster: "cluster", Organization: "organization"}}
+	if name != "" {
+		c.Key = fmt.Sprintf("%.16X", sha256.Sum256([]byte(name)))
+	}
 	if s.Call != nil {
 		c = s.Call(c)
 	}
@@ -49,17 +59,20 @@ func Run(t *testing.T, s Subject) {
 		t.Run("images", func(t *testing.T) { s.images(t, im) })
 	}
 	t.Run("refuse", s.refuse)
+	if s.Cut != nil {
+		t.Run("cuts", s.cuts)
+	}
 }
 
 // made makes a machine that runs.
 func (s Subject) made(t *testing.T, key, host string) drivers.Machine {
 	t.Helper()
-	m, err := s.Driver.Create(t.Context(), s.call(key, ""), s.Spec(host))
+	m, err := Create(t.Context(), s.Driver, s.call(key, ""), s.Spec(host))
 	if err != nil {
 		t.Fatalf("create %s: %v", key, err)
 	}
 	t.Cleanup(func() {
-		if err := s.Driver.Destroy(t.Context(), s.call(key, m.Handle)); err != nil && t.Context().Err() == nil {
+		if err := s.Driver.Destroy(context.WithoutCancel(t.Context()), s.call(key, m.Handle)); err != nil {
 			t.Errorf("destroy %s: %v", key, err)
 		}
 	})
@@ -116,12 +129,16 @@ func (s Subject) create(t *testing.T) {
 }
 
 func (s Subject) destroy(t *testing.T) {
-	for name, call := range map[string]drivers.Call{"never made": s.call("dt-never", ""), "with a handle": s.call("dt-never-2", "nothing")} {
+	handle := "nothing"
+	if checker, ok := s.Driver.(drivers.Checker); ok {
+		handle, _ = checker.Check(t.Context(), s.call("dt-never-2", ""), s.Spec("h"))
+	}
+	for name, call := range map[string]drivers.Call{"never made": s.call("dt-never", ""), "with a handle": s.call("dt-never-2", handle)} {
 		if err := s.Driver.Destroy(t.Context(), call); err != nil {
 			t.Errorf("destroy a machine that was %s: %v", name, err)
 		}
 	}
-	m, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h"))
+	m, err := Create(t.Context(), s.Driver, s.call("dt-gone", ""), s.Spec("h"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -214,7 +214,12 @@ func (h *Hypervisor) RunInContainer(ctx context.Context, domain, script string) 
 		return "", err
 	}
 	const enter = `exec nsenter -t $(cat /proc/$0/task/$0/children) -m -p -n -u -i sh -ec "$1"`
-	return run(ctx, "nsenter", "-t", fmt.Sprint(h.cmd.Process.Pid), "-m", "-p", "sh", "-c", enter, controller, script)
+	return h.Run(ctx, enter, controller, script)
+}
+
+// Run runs a shell script with the daemon's mounts and processes. args begin with $0.
+func (h *Hypervisor) Run(ctx context.Context, script string, args ...string) (string, error) {
+	return run(ctx, append([]string{"nsenter", "-t", fmt.Sprint(h.cmd.Process.Pid), "-m", "-p", "sh", "-ec", script}, args...)...)
 }
 
 // Close kills the daemon with its machines and deletes its files.

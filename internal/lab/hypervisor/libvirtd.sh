@@ -24,8 +24,10 @@ for path in run etc var/lib var/log var/cache; do
 	mkdir -p "$dir/$path/libvirt" "/$path/libvirt"
 	mount --bind "$dir/$path/libvirt" "/$path/libvirt"
 done
-mkdir -p "$cache/capabilities" /var/cache/libvirt/qemu/capabilities /var/lib/libvirt/images
+mkdir -p "$cache/capabilities" /var/cache/libvirt/qemu/capabilities /var/lib/libvirt/images /var/log/libvirt/qemu
 mount --bind "$cache/capabilities" /var/cache/libvirt/qemu/capabilities # probing QEMU takes seconds
+# libvirt probes QEMU again for every request if it finds KVM that QEMU's user may not open. Guests here use none.
+[ ! -e /dev/kvm ] || { touch /run/kvm && chmod 0 /run/kvm && mount --bind /run/kvm /dev/kvm; }
 ip link set lo up
 
 cd /etc/libvirt

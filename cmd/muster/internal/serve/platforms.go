@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/free"
+	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -14,7 +15,7 @@ const platformAllowHelp = "what platforms may use besides public addresses: priv
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
-	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}}
+	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New()}
 }
 
 // machines returns the drivers of this server.
