@@ -70,6 +70,9 @@ func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
 	if w.Inputs == "" || w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin {
 		return false
 	}
+	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && i.Gone {
+		return false // a person decides whether a deleted machine comes back
+	}
 	return j.cfg.inputs(r, w) != w.Inputs
 }
 

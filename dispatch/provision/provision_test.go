@@ -202,7 +202,7 @@ func (w *fixture) enrol(instance string) {
 	w.do(func(tx *state.Tx) error {
 		_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{
 			TokenID: w.fake.tokens[instance], AgentID: "agent-" + instance, PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "any",
-			Facts: map[string]string{"os": "debian"},
+			Facts: map[string]string{"os": "debian", model.MachineIDProperty: "same"},
 		})
 		return err
 	})
@@ -251,6 +251,7 @@ func (l *leader) Update(ctx context.Context, fn func(tx *state.Tx) error) error 
 func (w *fixture) queries() provision.DriverQueries {
 	return provision.DriverQueries{
 		Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}}, ClusterID: "here", View: w.db.View,
+		Addresses: func() (string, []string) { return "http://192.0.2.9:8000", []string{"amqps://192.0.2.9:5671"} },
 		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
 			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
 			return id, err

@@ -23,6 +23,7 @@ func uncovered() map[string]string {
 		"hosts.run":                         "needs hosts that match -q: TestSelectorBecomesAnAction",
 		"host.compliance.resource.fix":      "muster compliance fix asks for it as host.compliance.fix",
 		"host.instance.timeline.show":       "used by muster host provision --wait",
+		"platforms.machines.delete":         "muster platform clean, for each orphan in the list",
 		"links.show":                        "an address for machines without a login; muster host link makes it",
 		"login.show":                        "for browsers",
 		"login.code":                        "for browsers",

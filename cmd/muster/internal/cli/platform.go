@@ -28,7 +28,6 @@ func platformCommands(name string) []command {
 			example: "  muster platform clean lab --dry-run -O acme\n  muster platform clean lab --yes",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("yes", false, "do not ask")
-				f.Bool("dry-run", false, "only list what would be deleted")
 			}},
 		{use: "adopt ID", short: "Make an orphaned machine that of a host", route: "host.instance.adopt", extra: 1, columns: instanceColumns(),
 			long: "The host needs the machine's platform and must have no machine. You can start, stop and destroy the machine at once.\n" +

@@ -1,0 +1,62 @@
+package api_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const orphanID = "0123456789ABCDEF0123456789ABCDEF"
+
+func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
+	s := newSite(t, withMachines).seed().seedMachines()
+	at := inAcme + "/environments/Dev/hosts/"
+	s.play([]exchange{
+		{"PUT", at + "new/instance/_adopt", "", 400, "give the id"},
+		{"PUT", at + "new/instance/_adopt?machine=x", "", 409, "not an orphan"},
+		{"PUT", at + "idle/instance/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
+		{"PUT", at + "new/instance/_adopt?machine=" + orphanID, "", 200, "muster host reenrol"},
+		{"PUT", at + "old/instance/_adopt?machine=" + orphanID, "", 409, "not an orphan"},
+		{"PUT", at + "new/instance/_reboot", "", 202, ""},
+		{"PUT", at + "new/instance/_reboot", "", 409, "at step reboot"},
+		{"PUT", at + "stopped/instance/_reboot", "", 409, "must be RUNNING"},
+		{"DELETE", inAcme + "/platforms/vms/machines/lost", "", 204, ""},
+		{"DELETE", inAcme + "/platforms/vms", "", 409, ""},
+	})
+}
+
+func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
+	s := newSite(t, withMachines).seed().seedMachines()
+	at := inAcme + "/environments/Dev/hosts/"
+	reader, neighbour := s.user("reader", model.GroupReadonly, "acme"), s.user("neighbour", model.GroupUsers, "acme/Dev/idle")
+	s.join("reader", model.GroupNoAccess, "acme/Dev/gold")
+	var instance model.Instance
+	params := map[string]string{"org": "acme", "env": "Dev", "host": "new", "plat": "vms"}
+	s.call(s.admin, client.Op{Name: "host.instance.set", Params: params, Body: struct{}{}}, &instance)
+	s.update(func(tx *state.Tx) error {
+		return orchestrate.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
+	})
+	for name, c := range map[string]struct{ shown, hidden string }{
+		"host.instance.timeline.show": {"the installer has failed", "no disk"}, "platforms.machines.list": {"idle", "gold"},
+	} {
+		var all, some []byte
+		s.call(s.admin, client.Op{Name: name, Params: params}, &all)
+		s.call(reader, client.Op{Name: name, Params: params}, &some)
+		if !strings.Contains(string(all), c.hidden) || !strings.Contains(string(some), c.shown) || strings.Contains(string(some), c.hidden) {
+			t.Errorf("%s: the administrator gets %s, the reader %s", name, all, some)
+		}
+	}
+	s.play([]exchange{
+		{"DELETE", at + "new/instance/", "", 204, ""},
+		{"DELETE", at + "new", "", 204, ""},
+		{"GET", at + "new/instance/timeline", "", 200, `"step":"destroy"`},
+		{"GET", at + "never/instance/timeline", "", 404, "no host"},
+	})
+	if err := neighbour.Call(t.Context(), client.Op{Name: "host.instance.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
+		t.Errorf("the user of another host reads the timeline of a deleted one: %v", err)
+	}
+}
