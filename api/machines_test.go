@@ -87,7 +87,7 @@ func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.Platform
 	return all, nil
 }
 
-func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformRow, string) error {
+func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformRow, string, bool) error {
 	return nil
 }
 

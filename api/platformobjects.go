@@ -22,7 +22,7 @@ type Platforms interface {
 	// Objects lists the machines, disks and images of a platform.
 	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
 	// DeleteOrphan deletes an object that nothing uses from a platform.
-	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string) error
+	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error
 	// Orphan returns a machine that a host can adopt.
 	Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error)
 }
@@ -32,8 +32,10 @@ const consoleLines = 20
 
 func platformObjectEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"platforms.machines.list":   reading(auth.Read, noSecrets, listPlatformObjects),
-		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, audit: auditedAfter, run: deleteOrphan},
+		"platforms.machines.list": reading(auth.Read, noSecrets, listPlatformObjects),
+		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, prepare: deleteOrphan, write: func(*call, *state.Tx, scope) (any, error) {
+			return nil, nil // the transaction holds the audit record
+		}},
 		"host.instance.adopt": {need: auth.Operate, secrets: noSecrets, prepare: findOrphan, write: func(c *call, tx *state.Tx, at scope) (any, error) {
 			return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
 		}},
@@ -56,7 +58,7 @@ func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at sco
 		err = ask(ctx, view, at)
 	}
 	c.refusal = err
-	if c.query.Get("dry_run") == "true" {
+	if c.onlyTries() { // the rest of a dry run computes
 		return c.admit(c.charged)
 	}
 	return nil
@@ -132,15 +134,21 @@ func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 	})), err
 }
 
-func deleteOrphan(c *call, view *state.View, at scope) (any, error) {
-	p, err := namedPlatform(c, view, at)
-	if err != nil {
-		return nil, err
-	}
-	if c.srv.cfg.Platforms == nil {
-		return nil, model.Errorf(model.Conflict, "this server has no drivers")
-	}
-	return nil, c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"])
+func deleteOrphan(c *call) error {
+	return askPlatform(c, func(_ context.Context, view *state.View, at scope) error {
+		p, err := namedPlatform(c, view, at)
+		if err != nil {
+			return err
+		}
+		if c.srv.cfg.Platforms == nil {
+			return model.Errorf(model.Conflict, "this server has no drivers")
+		}
+		return c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"], c.onlyTries())
+	})
+}
+
+func (c *call) onlyTries() bool {
+	return c.query.Has("dry_run") && !strings.EqualFold(c.query.Get("dry_run"), "false")
 }
 
 // deletedHostTimeline returns the timeline of the last deleted host with a name, or nil.

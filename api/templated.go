@@ -70,7 +70,7 @@ func imageEndpoints() map[string]endpoint {
 			defer cancel()
 			images, err := c.srv.cfg.Machines.Images(ctx, r, row)
 			if err != nil {
-				return nil, &model.Error{Code: model.Unavailable, Messages: []string{"the platform's images cannot be listed: " + err.Error()}}
+				return nil, &model.Error{Code: model.Conflict, Messages: []string{"the platform's images cannot be listed: " + err.Error()}}
 			}
 			return list(images), nil
 		}),

@@ -393,7 +393,10 @@ func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
 			{drivers.Found{ID: "used image", Kind: drivers.KindImage, Owner: us, Overlays: 1}, false, false},
 		} {
 			h.set(func() { h.objects = []drivers.Found{c.found} })
-			deleteErr := w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID)
+			deleteErr := w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID, false)
+			if calls := h.count("delete"); (w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID, true) == nil) != c.deletes || h.count("delete") != calls {
+				w.t.Errorf("%s: the dry run differs, or deletes", c.found.ID)
+			}
 			_, adoptErr := w.queries().Orphan(w.t.Context(), w.db.Local(), p, w.host, c.found.ID)
 			if (deleteErr == nil) != c.deletes || (adoptErr == nil) != c.adopts {
 				w.t.Errorf("%s: delete: %v; adopt: %v", c.found.ID, deleteErr, adoptErr)

@@ -103,7 +103,7 @@ func hostOf(r state.Reader, orgID, instanceID string) string {
 func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 	for _, dist := range lookup.All[model.DistributionRow](r, orgID) {
 		all, _ := settings(r, lookup.OwnerOf(dist)) // it fails only for an owner that does not exist
-		if name := textOf(all["image"]); name == f.ID || name == f.Name || strings.HasSuffix(name, "/"+f.ID) {
+		if name := textOf(all["image"]); name == f.ID || strings.HasSuffix(name, "/"+f.ID) {
 			return true
 		}
 	}
@@ -133,7 +133,7 @@ func (d DriverQueries) Objects(ctx context.Context, r state.Reader, p *model.Pla
 }
 
 // DeleteOrphan deletes an object from a platform. Errors: NotFound, Conflict (it is no orphan, or the platform refuses).
-func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string) error {
+func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error {
 	inv, err := d.discover(ctx, r, p, "")
 	if err != nil {
 		return err
@@ -148,6 +148,8 @@ func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *mode
 		return model.Errorf(model.Conflict, "the %s %q is %s: only orphans are deleted", o.doc.Kind, o.doc.Name, o.doc.Status)
 	case !ok:
 		return model.Errorf(model.Conflict, "the driver of platform %q cannot delete orphans: use the platform's own tools", p.Name)
+	case dryRun:
+		return nil
 	}
 	if err := deleter.Delete(ctx, inv.call, o.found); err != nil {
 		return platformError(p, err)

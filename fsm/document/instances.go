@@ -111,6 +111,9 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	if doc.Waiting == "" {
 		doc.Waiting = machineWaits(r, i)
 	}
+	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
+		doc.Step = w.Stage
+	}
 	if doc.Properties == nil {
 		doc.Properties = []model.Property{}
 	}

@@ -44,6 +44,7 @@ type Instance struct {
 	Properties   []Property    `json:"properties"`
 	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
 	Waiting      string        `json:"waiting,omitempty"`      // why the agent gets no orders, or what provisioning waits for
+	Step         string        `json:"step,omitempty"`         // of the work on the machine, while there is any
 	Reason       string        `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
 	Error        string        `json:"error,omitempty"`        // last error of the machine, if any
 }

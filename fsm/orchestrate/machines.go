@@ -136,8 +136,20 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 	if !ok || !w.Provisions() {
 		return errHasInstance(h)
 	}
-	if err := checkIdle(tx, h, i); err != nil {
-		return err
+	if !w.Failed {
+		return model.Errorf(model.Conflict, "host %q has an instance already: its provisioning is in progress since %s, at step %s", h.Name, model.FormatTime(w.Begun), w.Stage)
+	}
+	return retryWork(tx, w)
+}
+
+// retryWork is restartWork on a person's request, which also repeats an installation that has not succeeded.
+func retryWork(tx *state.Tx, w *model.MachineWork) error {
+	if w.Failed {
+		w.Retries++
+		w.Begun, w.Actor = tx.Now(), tx.Actor()
+		if w.Installer != "done" {
+			w.Installer = ""
+		}
 	}
 	return restartWork(tx, w)
 }
@@ -157,13 +169,9 @@ func restartWork(tx *state.Tx, w *model.MachineWork) error {
 	if !failed {
 		return state.Put(tx, w)
 	}
-	w.Retries++
 	w.Since = time.Time{}
 	if w.Step != model.StepCheck { // the driver continues with what it finds
 		w.Step = model.StepCall
-	}
-	if w.Installer != "done" {
-		w.Installer = ""
 	}
 	if err := beginStage(tx, w, firstStage(w)); err != nil {
 		return err
@@ -377,7 +385,7 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	if err != nil {
 		return nil, err
 	}
-	return w, restartWork(tx, w)
+	return w, retryWork(tx, w)
 }
 
 // AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a host has it).

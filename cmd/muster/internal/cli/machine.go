@@ -164,7 +164,7 @@ type machine struct {
 }
 
 // working reports whether a driver is working on the machine.
-func (m machine) working() bool { return m.instance.Waiting != "" }
+func (m machine) working() bool { return m.instance.Step != "" }
 
 // failure returns the machine's permanent error, nil if there is none.
 func (m machine) failure() error {
