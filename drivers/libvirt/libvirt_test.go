@@ -1,0 +1,180 @@
+package libvirt
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"image/png"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/digitalocean/go-libvirt/socket"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+// Tests with a real libvirtd are in internal/lab/provisioning.
+
+func callWith(key, value string) drivers.Call {
+	return drivers.Call{Settings: settings{key: json.RawMessage(strconv.Quote(value))}}
+}
+
+func TestDriverHasTheOptionalInterfaces(t *testing.T) {
+	_, ok := any(New()).(interface {
+		drivers.Tester
+		drivers.Checker
+		drivers.Cleaner
+		drivers.Defaulter
+		drivers.Power
+		drivers.Watcher
+		drivers.Consoler
+		drivers.Outputter
+		drivers.Screener
+		drivers.Dialer
+		drivers.Imager
+		drivers.Discoverer
+		drivers.Deleter
+	})
+	if !ok {
+		t.Error("an interface is missing")
+	}
+}
+
+func TestWrongSettingIsNamed(t *testing.T) {
+	for _, c := range []struct{ key, value, want string }{
+		{keyURL, "qemu:///system", "libvirt.connectUrl: the libvirt socket belongs to the server"},
+		{keyURL, "test:///etc/passwd", "--platform-allow"},
+		{keyURL, "hypervisor", "only qemu, lxc and test"},
+		{keyURL, "qemu+tcp://h/system", "only the transports"},
+		{keyURL, "qemu+ssh:///system", "need a host"},
+		{keyURL, "qemu://system", "the path is not /system"},
+		{keyURL, "qemu://h/system?no_verify=1", "no parameter but socket"},
+		{keyURL, "qemu+ssh://root:hunter2@h/system", "no password"},
+		{keyURL, "qemu:///session", "?socket="},
+		{keyURL, "qemu://h/system", "libvirt.caCert: "},
+		{keyURL, "qemu+ssh://h/system", "libvirt.sshKey: "},
+		{keyMemory, "2G", "vm_memory: give a positive"},
+		{keyCPUs, "0", "vm_nvirtcpus: give a positive"},
+		{keyType, "xen", "libvirt.type: give one of template, kvm, qemu"},
+		{keyMAC, "01:00:00:00:00:01", "vm_mac: give a unicast"},
+		{keyBridge, "br0'/><disk", "vm_bridge: give a name"},
+	} {
+		if got := fmt.Sprint(New().Test(t.Context(), callWith(c.key, c.value))); !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%s = %s: %s", c.key, c.value, got)
+		}
+	}
+}
+
+func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
+	d := New()
+	if got := fmt.Sprint(d.beginCopy("a"), d.beginCopy("a"), d.beginCopy("b"), d.beginCopy("c")); got != "true false true false" {
+		t.Error(got)
+	}
+	if d.endCopy("a"); !d.beginCopy("c") {
+		t.Error("a finished download keeps its place")
+	}
+}
+
+// fakeDaemon returns a call to a peer that answers the first request with what answer returns, and then waits.
+func fakeDaemon(t *testing.T, answer func() []byte) drivers.Call {
+	path := t.TempDir() + "/s"
+	listener, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { listener.Close() })
+	go func() {
+		if conn, err := listener.Accept(); err == nil {
+			defer conn.Close()
+			readPacket(conn)
+			conn.Write(answer())
+			readPacket(conn)
+		}
+	}()
+	c := callWith(keyURL, "test:///default?socket="+path)
+	c.Reach.Local = true
+	return c
+}
+
+func words(all ...uint32) []byte {
+	data, _ := binary.Append(nil, binary.BigEndian, all)
+	return data
+}
+
+func authReply(methods uint32) []byte {
+	return words(32, remoteProgram, 1, procAuthList, socket.Reply, 1, socket.StatusOK, methods)
+}
+
+func TestHostileFakeDaemonOnlyFailsTheCall(t *testing.T) {
+	for name, answer := range map[string][]byte{
+		"short packet": words(4, 0, 0, 0, 0, 0, 0),
+		"huge packet":  words(1<<32-1, 0, 0, 0, 0, 0, 0),
+		"huge list":    authReply(1<<31 - 1),
+		"many replies": bytes.Repeat(authReply(0), 100),
+	} {
+		if found := New().Test(t.Context(), fakeDaemon(t, func() []byte { return answer })); len(found) != 1 || !found[0].Temporary {
+			t.Errorf("%s: %v", name, found)
+		}
+	}
+}
+
+func TestHungFakeDaemonIsLeftWithTheContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c := fakeDaemon(t, func() []byte {
+		cancel()
+		return nil
+	})
+	if _, err := New().Status(ctx, c); err == nil || drivers.IsFinal(err) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestScreenshotOfOlderLibvirtIsConverted(t *testing.T) {
+	data := toPNG([]byte("P6\n2 1\n255\n\n \t\x01\x02\x03"))
+	if picture, err := png.Decode(bytes.NewReader(data)); err != nil || fmt.Sprint(picture.At(0, 0)) != "{10 32 9 255}" {
+		t.Fatalf("%v, %v", picture, err)
+	}
+	if toPNG(data[:len(data)-1]) != nil {
+		t.Error("a partial picture is accepted")
+	}
+}
+
+func FuzzPackets(f *testing.F) {
+	f.Add(authReply(0))
+	f.Add(words(44, remoteProgram, 1, procInterfaceAddresses, socket.Reply, 1, socket.StatusOK, 1, 0, 0, 0))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		ours, theirs := net.Pipe()
+		go func() {
+			theirs.Write(data)
+			theirs.Close()
+		}()
+		if passed, _ := io.ReadAll(&guard{Conn: ours}); len(passed) > 0 && parseHeader(passed).Type != socket.Message {
+			t.Errorf("passed an answer without a call: %x", passed)
+		}
+	})
+}
+
+func FuzzTexts(f *testing.F) {
+	f.Add("qemu+ssh://root@h:22/system?socket=/s")
+	f.Add("<domain><devices><disk type='file'/><interface/></devices></domain>")
+	f.Add("P6\n1 1\n255\nabc")
+	f.Add(volumeName{imageKey, ownerTag(drivers.Owner{}), "a.ok.b"}.String())
+	f.Fuzz(func(t *testing.T, text string) {
+		if e, err := parseEndpoint(text); err == nil && e.host == "" && e.transport != viaUnix {
+			t.Errorf("remote without a host: %+v", e)
+		}
+		if n, ours := parseVolumeName(text); ours && n.String() != text {
+			t.Errorf("parsed as %s", n)
+		}
+		if doc, err := parseDomain(text); err == nil {
+			storagePaths(doc)
+		}
+		toPNG([]byte(text))
+	})
+}
