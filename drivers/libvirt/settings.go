@@ -63,7 +63,7 @@ func (*Driver) Defaults() drivers.Defaults {
 	const (
 		text   = `{"type":"string"}`
 		secret = `{"type":"string","secret":true}`
-		number = `{"type":["integer","string"],"minimum":1,"pattern":"^[0-9]*$"}`
+		number = `{"type":"integer","minimum":1}`
 	)
 	oneOf := func(values string) string { return `{"type":"string","enum":[` + values + `]}` }
 	d := drivers.Defaults{Files: map[string][]byte{domainFile: []byte(domainTemplate), diskFile: []byte(diskTemplate)}}

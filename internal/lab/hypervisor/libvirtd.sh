@@ -20,6 +20,7 @@ else
 fi
 
 mount -t tmpfs -o mode=755 none /run
+mkdir /run/lock
 for path in run etc var/lib var/log var/cache; do
 	mkdir -p "$dir/$path/libvirt" "/$path/libvirt"
 	mount --bind "$dir/$path/libvirt" "/$path/libvirt"

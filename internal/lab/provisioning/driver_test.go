@@ -160,18 +160,24 @@ func TestDiskWithoutItsDomainIsReusedAndDeleted(t *testing.T) {
 
 func TestMachineWithAFullDiskIsPausedWithTheReason(t *testing.T) {
 	r := newRig(t, "qemu")
-	// The boot sector writes to the second disk through the BIOS. Every write to that disk finds no space.
-	image := make([]byte, 2<<20)
-	copy(image, "\xb8\x01\x03\xb9\x01\x00\xba\x81\x00\xcd\x13\xf4\xeb\xfd")
-	copy(image[510:], "\x55\xaa")
-	r.must(os.WriteFile(r.Pool+"/writer.img", image, 0o644))
-	r.distribution["image"] = "writer.img"
-	_, err := r.Run(t.Context(), "mkdir /run/full; mount -t tmpfs -o size=4k,mode=755 none /run/full; cd /run/full; echo >filler; truncate -s 8M disk")
+	r.useBlankImage()
+	_, err := r.Run(t.Context(), "mkdir /run/small; mount -t tmpfs -o size=1G,mode=755 none /run/small")
 	r.must(err)
-	r.addDevices("<disk type='file'><source file='/run/full/disk'/><target dev='vdb'/></disk>")
+	r.virsh("pool-create-as small dir --target /run/small")
+	r.settings["libvirt.pool"], r.distribution["image"] = "small", hypervisor.PoolPath+"/blank.img"
 	c := r.create("web1")
+	r.must(r.driver.Power(t.Context(), c, drivers.Off))
+
+	_, err = r.Run(t.Context(), "mount -o remount,size=1M /run/small; ! cat /dev/zero >/run/small/filler")
+	r.must(err)
+	image := make([]byte, 2<<20) // its boot sector writes to the disk through the BIOS
+	copy(image, "\xb8\x01\x03\xb9\x01\x00\xba\x80\x00\xcd\x13\xf4\xeb\xfd")
+	copy(image[510:], "\x55\xaa")
+	r.must(os.WriteFile(r.Pool+"/blank.img", image, 0o644))
+	r.must(r.driver.Power(t.Context(), c, drivers.Start))
 	r.wait(func() error {
 		m, err := r.driver.Status(t.Context(), c)
 		return lacks(fmt.Sprint(m, err), "paused", "the pool is full")
 	})
+	r.must(r.driver.Destroy(t.Context(), c))
 }

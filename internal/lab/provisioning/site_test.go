@@ -41,8 +41,8 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 	r.must(err)
 	r.t.Cleanup(func() {
 		if r.t.Failed() {
-			out, _ := s.try("muster host timeline web1; muster host console web1 | tail -30")
-			r.t.Logf("%s\n%s", out, s.site.Nodes[0].Tail())
+			out, _ := s.try("muster host timeline web1; muster host console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
+			r.t.Log(out)
 		}
 		_ = s.site.Stop()
 	})
