@@ -95,6 +95,8 @@ func (p *plan) checkDomain(ctx context.Context) error {
 		err = invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
 	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
 		err = invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)
+	case p.endpoint.driver == driverLXC && p.usesDisk(doc) && len(p.pool.path(p.disk())) > maxLoopPath:
+		err = invalid(keyPool, "containers need a pool whose path has at most %d characters", maxLoopPath-1-len(p.disk()))
 	case p.usesSeed():
 		_, err = p.seed(ctx)
 	}

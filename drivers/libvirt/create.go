@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/url"
 	"path"
 	"strconv"
 	"strings"
@@ -141,7 +143,7 @@ func (p *plan) ensureDisk(ctx context.Context) (created bool, err error) {
 
 func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, err error) {
 	// libvirt lists a volume while it still writes it, so only the marker says that it is complete.
-	name, marker := p.part(partDisk), p.part(partCopied+"-"+digest(p.image+p.checksum))
+	name, marker := p.disk(), p.part(partCopied+"-"+digest(p.image+p.checksum))
 	exists, diskErr := p.pool.has(name)
 	if complete, err := p.pool.has(marker); exists && complete || err != nil || diskErr != nil {
 		return false, cmp.Or(diskErr, err)
@@ -151,6 +153,9 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	}
 	err = p.during(drivers.StepDisk, "creating the disk", cloneTimeout, func() error {
 		if p.endpoint.driver == driverLXC && base != nil { // the kernel cannot mount an overlay of qcow2
+			if err := p.pool.touch(p.part(partDisk)); err != nil {
+				return err
+			}
 			return p.pool.clone(name, formatRaw, base)
 		}
 		doc, err := p.renderDisk(ctx, base)
@@ -186,7 +191,7 @@ func (p *plan) launch(ctx context.Context, mode, name string) (m drivers.Machine
 	if err = cmp.Or(err, p.checkMAC()); err != nil { // of two machines that are defined at once, one sees the other
 		return m, err
 	}
-	p.call.Report(drivers.StepStart, "starting the domain "+doc.Name)
+	p.call.Report(drivers.StepStart, "starting the domain "+doc.Name+busWarning(p.spec.Bus))
 	if err := p.power(dom, drivers.Start); err != nil {
 		return m, err
 	}
@@ -197,6 +202,16 @@ func (p *plan) launch(ctx context.Context, mode, name string) (m drivers.Machine
 		return p.installing(dom, "the installer is running"), nil
 	}
 	return p.machine(dom), nil
+}
+
+// busWarning returns a remark if all addresses of the bus are on the loopback, which a machine does not share.
+func busWarning(bus []string) string {
+	for _, address := range bus {
+		if u, err := url.Parse(address); err == nil && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+			return ""
+		}
+	}
+	return "; its agent cannot reach a bus on the loopback: start the server with --advertise or --public-bus-url"
 }
 
 func (p *plan) defineAs(doc *libvirtxml.Domain, name string) error {

@@ -70,6 +70,9 @@ func (s *session) deleteMachine(p *pool) error {
 	if err := cmp.Or(s.deleteOwnDomain(), p.refresh()); err != nil {
 		return err
 	}
+	if err := cmp.Or(p.delete(s.loopPart(partDisk)), p.delete(s.loopPart(partReset))); err != nil {
+		return err
+	}
 	if err := p.deleteParts(""); err != nil {
 		return err
 	}

@@ -39,7 +39,9 @@ func (s *session) discover() (found []drivers.Found, err error) {
 	}
 	volumes, err := s.allVolumes()
 	overlays, labels := map[string]int{}, map[string]string{} // by path
+	sizes := map[string]int64{}                               // by name
 	for _, v := range volumes {
+		sizes[v.ref.Name] = int64(v.allocation)
 		overlays[v.backing]++
 		if image, label, ok := strings.Cut(v.path, okInfix); ok {
 			labels[image], _ = url.QueryUnescape(label)
@@ -54,13 +56,15 @@ func (s *session) discover() (found []drivers.Found, err error) {
 			f.ID += "@" + v.ref.Pool
 		}
 		switch n, ours := parseVolumeName(v.ref.Name); {
-		case ours && (strings.HasPrefix(n.part, partMarker) || strings.Contains(n.part, okInfix)), !ours && v.ref.Pool != s.handle.Pool:
+		case ours && (strings.HasPrefix(n.part, partMarker) || strings.Contains(n.part, okInfix)),
+			isLoopName(v.ref.Name), !ours && v.ref.Pool != s.handle.Pool:
 			continue
 		case ours && n.key == imageKey:
 			f.Kind, f.Name, f.Owner = drivers.KindImage, cmp.Or(labels[v.path], incomplete), s.ownerOf(n)
 			f.Overlays += attached[v.path]
 		case ours:
 			f.Key, f.Owner = n.key, s.ownerOf(n)
+			f.Size += sizes[n.loopName()]
 		case attached[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):
 			f.Kind = drivers.KindImage
 		}

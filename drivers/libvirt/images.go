@@ -64,22 +64,35 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 				return drivers.Final(fmt.Errorf("there is an image %q already: give another name", image.Name))
 			}
 		}
-		if err := s.copyDisk(ctx, p, d, name); err != nil {
+		if err := s.writeImage(ctx, p, d, name); err != nil {
+			_ = p.delete(name) // or it stays as an incomplete image
 			return err
-		}
-		err = s.during(drivers.StepImage, "removing the machine's identity from the image", haltTimeout, func() error {
-			return s.reset(ctx, p, d, name)
-		})
-		if err = cmp.Or(err, p.refresh(), p.deleteParts(partReset)); err != nil {
-			return cmp.Or(err, p.delete(name))
 		}
 		return p.touch(name + okInfix + label)
 	})
 }
 
+// writeImage copies the machine's disk to a volume, without the machine's identity.
+func (s *session) writeImage(ctx context.Context, p *pool, d *domain, name string) error {
+	draft := name
+	if s.endpoint.driver == driverLXC {
+		draft = s.loopPart(partReset)
+		defer p.delete(draft) // or Destroy does
+	}
+	if err := s.copyDisk(ctx, p, d, draft); err != nil {
+		return err
+	}
+	return s.during(drivers.StepImage, "removing the machine's identity from the image", cloneTimeout, func() error {
+		if err := cmp.Or(s.reset(ctx, p, d, draft), p.refresh(), p.deleteParts(partReset)); err != nil || draft == name {
+			return err
+		}
+		return p.clone(name, formatRaw, &volume{ref: p.ofName(draft)})
+	})
+}
+
 // copyDisk shuts the machine down, copies its disk and starts it again if it was running.
 func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string) error {
-	disk, err := p.get(s.part(partDisk))
+	disk, err := p.get(s.disk())
 	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
 		return cmp.Or(err, drivers.Final(errors.New("the machine does not run on the disk that Muster created")))
 	}
@@ -189,13 +202,13 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 		doc.OS.NVRam.NVRam = p.path(s.part(partReset + "-nvram"))
 	}
 	for _, disk := range original.Devices.Disks {
-		if diskPath(disk) == p.path(s.part(partDisk)) {
+		if diskPath(disk) == p.path(s.disk()) {
 			disk.Source.File.File, disk.BackingStore = p.path(image), nil
 			doc.Devices.Disks = append(doc.Devices.Disks, disk)
 		}
 	}
 	for _, f := range original.Devices.Filesystems {
-		if mountPath(f) == p.path(s.part(partDisk)) && f.Source.File != nil && f.Target != nil && f.Target.Dir == "/" {
+		if mountPath(f) == p.path(s.disk()) && f.Source.File != nil && f.Target != nil && f.Target.Dir == "/" {
 			f.Source.File.File = p.path(image)
 			doc.Devices.Filesystems = append(doc.Devices.Filesystems, f)
 		}

@@ -16,12 +16,14 @@ import (
 //
 //	muster-KEY.OWNER.PART            belongs to a machine
 //	muster-KEY.gone                  the machine was destroyed
+//	muster-DIGEST.fs                 a file system of a container; see loopName
 //	muster-image.OWNER.ID            a base image
 //	muster-image.OWNER.ID.ok.LABEL   the image is complete
 const (
 	namePrefix = "muster-"
 	imageKey   = "image"
 	goneSuffix = ".gone"
+	loopSuffix = ".fs"
 	okInfix    = ".ok."
 )
 
@@ -68,6 +70,31 @@ func goneMarker(key string) string { return namePrefix + key + goneSuffix }
 // part returns the name of a volume of the call's machine.
 func (s *session) part(part string) string {
 	return volumeName{s.call.Key, s.handle.Owner, part}.String()
+}
+
+// maxLoopPath is the length of the longest path that libvirt attaches to a loop device.
+const maxLoopPath = 63
+
+// loopName returns a name that is short enough for a loop device. The volume n stays empty and says whose that is.
+func (n volumeName) loopName() string {
+	_, organization, _ := strings.Cut(n.owner, "-")
+	return namePrefix + digest(n.key+organization+n.part) + loopSuffix
+}
+
+func isLoopName(name string) bool {
+	return strings.HasPrefix(name, namePrefix) && strings.HasSuffix(name, loopSuffix)
+}
+
+func (s *session) loopPart(part string) string {
+	return volumeName{s.call.Key, ownerTag(s.call.Owner), part}.loopName()
+}
+
+// disk returns the name of the volume that holds the machine's disk.
+func (s *session) disk() string {
+	if s.endpoint.driver == driverLXC {
+		return s.loopPart(partDisk)
+	}
+	return s.part(partDisk)
 }
 
 // imageName returns the name of the volume for an image with the given origin.

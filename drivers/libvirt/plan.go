@@ -52,7 +52,7 @@ func (p *plan) forcedType() string {
 
 func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string) ([]byte, error) {
 	vars := map[string]any{
-		"_mode": mode, "_libvirt_uuid": formatUUID(p.id), "_path": p.pool.path(p.part(partDisk)),
+		"_mode": mode, "_libvirt_uuid": formatUUID(p.id), "_path": p.pool.path(p.disk()),
 		"_network": cmp.Or(p.settings.text(keyNetwork), "default"),
 		keyMemory:  p.memory, keyCPUs: p.cpus, keyCapacity: cmp.Or(p.capacity, defaultCapacity),
 		keyArch: p.arch, keyMAC: p.mac, keyFirmware: p.firmware,
@@ -131,7 +131,7 @@ func optional(text string) virt.OptString {
 
 // usesDisk reports whether a domain uses the disk that Muster creates. A template may bring storage of its own.
 func (p *plan) usesDisk(doc *libvirtxml.Domain) bool {
-	return slices.Contains(storagePaths(doc), p.pool.path(p.part(partDisk)))
+	return slices.Contains(storagePaths(doc), p.pool.path(p.disk()))
 }
 
 // renderDisk renders the volume XML of a virtual machine's disk; base may be nil.
@@ -150,7 +150,7 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	if err := doc.Unmarshal(string(text)); err != nil {
 		return nil, invalid(diskFile, "the result is not volume XML: %.200s", err)
 	}
-	doc.Name, doc.Target.Path = p.part(partDisk), ""
+	doc.Name, doc.Target.Path = p.disk(), ""
 	if base == nil {
 		return doc, nil
 	}

@@ -131,7 +131,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	if a == drivers.Stop { // a container refuses while it boots or shuts down
 		return wrap(string(a), err)
 	}
-	return drivers.Final(fmt.Errorf("%s: %s", a, explain(err)))
+	return drivers.Final(fmt.Errorf("libvirt refuses the action %q: %s", a, explain(err)))
 }
 
 func (s *session) resume(d *domain) error {

@@ -106,7 +106,7 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 		return pool.completeImage(p.imageName(p.checksum))
 	}
 	name, get := path.Base(p.image), pool.get
-	if n, ours := parseVolumeName(name); ours {
+	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
 		if n.key != imageKey || !p.owns(n) {
 			return nil, invalid(keyImage, "%s is not an image of this organization", name)
 		}

@@ -177,7 +177,8 @@ func (r *rig) inPool(pattern string) []string {
 
 // leftovers returns an error if there is a domain, a volume of a machine, or a temporary pool.
 func (r *rig) leftovers() error {
-	volumes, domains, pools := r.inPool("muster-[0-9A-F]*.*.*"), r.virsh("list", "--all", "--name"), r.virsh("pool-list", "--name")
+	volumes := append(r.inPool("muster-[0-9A-F]*.*.*"), r.inPool("*.fs")...)
+	domains, pools := r.virsh("list", "--all", "--name"), r.virsh("pool-list", "--name")
 	if len(volumes) > 0 || domains != "" || pools != "default" {
 		return fmt.Errorf("there are the volumes %q, domains %q and pools %q", volumes, domains, pools)
 	}

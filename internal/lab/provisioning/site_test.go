@@ -238,7 +238,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s.untilInside("web1", "cat /etc/motd", "this is web1")
 	s.waitForCleanUp()
 	t.Log(s.sh("muster host timeline web1", "check", "enrol"))
-	if domains, disks := s.virsh("list --all --name"), s.inPool("*.disk"); domains != "web1" || len(disks) != 1 {
+	if domains, disks := s.virsh("list --all --name"), s.inPool("*.fs"); domains != "web1" || len(disks) != 1 {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
 	s.sh("muster host destroy web1")
