@@ -93,7 +93,7 @@ function Topbar() {
       }
       <button class="search" onClick=${() => openScreenDialog("palette")}><${Icon} name="search" />Search<kbd aria-hidden="true">/</kbd></button>
       <span class="live ${status}" role="status">${{ live: "Live", connecting: "Connecting" }[status] ?? `Stale: as of ${clock(since)}`}</span>
-      <${Menu} class="avatar" label=${username.slice(0, 2).toUpperCase()} name="Signed in as ${username}" items=${accountItems} />
+      <${Menu} class="avatar" label=${html`<span data-initials=${username.slice(0, 2)}></span>`} name="Signed in as ${username}" items=${accountItems} />
     </header>
   `;
 }

@@ -1,0 +1,135 @@
+package web
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp/kb"
+)
+
+func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
+	m := startMachines(lab.Organization(t, "Screen reader"), "web1", "web2")
+	p := m.Open("{O}")
+	p.See("All 2 hosts are in sync")
+	p.Settle()
+	p.Eval(`(window.said = "", new MutationObserver(() => said += announcement.textContent + "\n")
+		.observe(announcement, { subtree: true, childList: true, characterData: true }))`)
+	m.edit("web1")
+	m.block("web2")
+	change := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/hosts/_run", `{"q": "name:web2", "action": "reapply"}`))
+
+	const host = "/hosts/Production/web1/"
+	for _, screen := range [][2]string{
+		{"", "2 causes on 2 hosts"},
+		{"/changes/" + change.ID, "1 host with this error"},
+		{"/changes", "1 failed"},
+		{"/hosts?q=-state:offline&sort=-name", "site.conf drifted"},
+		{"/drift?group=host&open=Production/web1", "512m"},
+		{host + "applications", "/etc/nginx/site.conf"},
+		{host + "changes", "nginx"},
+		{host + "facts", "osVersion"},
+		{host + "files", "listen 80;"},
+		{host + "log", "content differs"},
+		{host + "drift", "512m"},
+	} {
+		p.Visit("{O}" + screen[0])
+		p.See(screen[1])
+		p.Axe()
+		p.Click("Command")
+		runShownCommand(p, "")
+		p.Press(kb.Escape)
+		checkReflow(p)
+	}
+	p.Wait(`said.includes("1 host failed, 1 host drifted") && said.includes("1 of 1 host done, 1 failed")`)
+	p.Wait(`document.querySelector(".del [aria-label=removed]") && document.querySelector(".add [aria-label=added]")`)
+	for _, key := range []string{"/", "?"} {
+		p.Press(key)
+		p.Wait(`document.querySelector("dialog")`)
+		p.Axe()
+		p.Click("Close")
+	}
+
+	p.Resize(320, 640)
+	p.Click("Menu")
+	p.Click("Hosts")
+	p.Click("Select web1")
+	p.Click("Change setting")
+	p.Fill("Key", "port")
+	p.Fill("Value", "many")
+	p.Wait(`document.querySelector("dialog [role=alert]")?.innerText.includes("integer")`)
+	p.Axe()
+	p.Click("Cancel")
+	p.Click("Reapply")
+	submit(p)
+	m.waitHosts("state:in-sync", 1)
+}
+
+// checkReflow checks that the page does not scroll sideways at 200 % zoom, which halves its width, and at 320 pixels.
+func checkReflow(p *Page) {
+	p.t.Helper()
+	for _, width := range []int64{640, 320, 1440} {
+		p.Resize(width, 900)
+		if p.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
+			p.t.Errorf("%s scrolls sideways at %d pixels", p.Eval("location.pathname"), width)
+		}
+	}
+}
+
+// runShownCommand runs the command line of the open popover or dialog in a shell.
+func runShownCommand(p *Page, more string) {
+	p.t.Helper()
+	const shown = `document.querySelector(":is(dialog, :popover-open) .command code")?.textContent`
+	p.Wait(shown)
+	line := strings.Replace(p.Eval(shown), "PATH", "/etc/nginx/site.conf", 1) + more
+	home, s := p.t.TempDir(), p.server
+	must(p.t, os.WriteFile(home+"/password", []byte(s.Password), 0o600))
+	shell := exec.Command("sh", "-c", line)
+	shell.Env = []string{"PATH=" + lab.Bin(p.t), "HOME=" + home, "MUSTER_API=" + s.URL + "/api", "MUSTER_USER=" + s.User, "MUSTER_PASSWORD_FILE=" + home + "/password"}
+	if out, err := shell.CombinedOutput(); err != nil {
+		p.t.Errorf("%s: %v\n%s", line, err, out)
+	}
+}
+
+func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
+	s := lab.Organization(t, "Actions")
+	s.Do("POST", "{O}/environments/", `{"name": "Staging area"}`)
+	s.Do("POST", "{O}/platforms/", `{"name": "cloud", "driver": {"className": "simulated"}}`)
+	s.Do("POST", "{O}/applications/", siteApplication)
+	s.Do("POST", "{O}/applications/", `{"name": "it's new"}`)
+	s.Do("POST", "{E}/hosts/", `{"name": "web1", "platform": "cloud", "applications": ["web"]}`)
+	s.Do("POST", "{E}/hosts/web1/instance/", "{}")
+	s.waitHosts("state:in-sync", 1)
+	p := s.Open("{O}/hosts")
+	p.Click("Select web1")
+	for i, action := range [][]string{
+		{"Reapply"},
+		{"Run handler", "Application", "web", "Handler", "restart"},
+		{"Install application", "Application", "it's new"},
+		{"Change setting", "Key", "port", "Value", "81"},
+		{"Apply configuration"},
+		{"Uninstall application", "Application", "web"},
+		{"Label", "Label", "tier"},
+		{"Move", "To environment", "Staging area"},
+		{"Pause changes", "Duration", "1h"},
+		{"Resume changes"},
+		{"Power", "Action", "Shut down"},
+		{"Delete machines", "Type", "web1"},
+	} {
+		if i > 3 {
+			p.Click("More actions")
+		}
+		p.Click(action[0])
+		for fields := action[1:]; len(fields) > 0; fields = fields[2:] {
+			p.Fill(fields[0], fields[1])
+		}
+		p.See("Plan: ")
+		runShownCommand(p, " --dry-run")
+		if action[0] != "Delete machines" {
+			p.Click("Cancel")
+		}
+	}
+	submit(p)
+	waitText(p, "td.host-state", "Not provisioned")
+}

@@ -1,0 +1,246 @@
+package web
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/lab/site"
+)
+
+func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
+	s := lab.Organization(t, "First run").NewUser("newcomer", "{O}/groups/admin")
+	p := s.Browser()
+	p.Go("/")
+	p.Fill("User name", s.User)
+	p.Fill("Password", "not the password")
+	p.Press(kb.Enter)
+	p.See("The user name or the password is wrong")
+	inspect(p, "sign-in")
+	p.Fill("Password", s.Password)
+	p.Press(kb.Enter)
+	p.Eval("window.sameDocument = true")
+
+	p.Click("Create command")
+	p.See("Waiting for an agent")
+	inspect(p, "guide-command")
+	terminal := site.NewProcess("terminal", filepath.Join(t.TempDir(), "log"), "sh", "-c", p.Eval(`document.querySelector(".guide .command code").innerText`))
+	must(t, terminal.Start())
+	t.Cleanup(terminal.Kill)
+	p.See("is connected")
+	p.Click("Create example")
+	p.See("Hello from agent-")
+	p.Click("Install example")
+	p.Click("Edit it for me")
+	submit(p)
+	waitText(p, ".diff .add b", "Somebody added this line.")
+	inspect(p, "guide")
+	p.Click("Reapply")
+	submit(p)
+	p.See("The file is as expected again")
+	p.Click("Go to the overview")
+	p.See("Your host is in sync")
+	p.Wait("window.sameDocument")
+}
+
+func TestEditedFileShowsEverywhereUntilItIsReapplied(t *testing.T) {
+	m := startMachines(lab.Organization(t, "Drift"), "web1", "web2")
+	expected := m.read("web1")
+	p := m.Open("{O}/hosts/Production/web1/drift")
+	overview := p.Tab("{O}")
+	p.See("No drift")
+	overview.See("All 2 hosts are in sync")
+
+	m.edit("web1")
+	waitText(p, ".diff .del, .diff .add", "8 − client_max_body_size 8m;|8 + client_max_body_size 512m;")
+	waitText(p, ".sidebar .count.drift, .head .status", "1|Drifted")
+	overview.See("1 of 2 hosts are in sync", "site.conf differs from its template")
+	must(t, os.WriteFile(m.file("web1"), []byte(strings.Replace(expected, " 8m;", " 1g;", 1)), 0o644))
+	waitText(p, ".diff .add b", "client_max_body_size 1g;")
+
+	p.Click("Reapply")
+	p.See("Plan: 1 host will change")
+	waitText(p, "dialog .diff .add b", "client_max_body_size 8m;")
+	submit(p)
+	p.See("No drift")
+	waitText(p, ".sidebar .count.drift, .head .status", "In sync")
+	overview.See("All 2 hosts are in sync", "Nothing needs attention")
+	if got := m.read("web1"); got != expected {
+		t.Errorf("the machine has:\n%s", got)
+	}
+}
+
+func TestFilterStaysWhenItsLastHostRecovers(t *testing.T) {
+	m := startMachines(lab.Organization(t, "Recovery"), "web1", "web2")
+	m.block("web2")
+	m.Do("PUT", "{E}/hosts/web2/compliance/_rebuild", nil)
+	p := m.Open("{O}/hosts")
+	p.Click("Failed")
+	waitText(p, "td.host-name", "web2")
+	p.Press("j") // the rows are now held in place
+
+	m.unblock("web2")
+	m.Do("PUT", "{E}/hosts/web2/compliance/_rebuild", nil)
+	m.waitHosts("state:in-sync", 2)
+	p.See("No matches")
+	waitText(p, ".query .tag, .facets [aria-current]", "state:failed|Failed 0")
+	p.Click("Clear")
+	waitText(p, "td.host-name", "web1|web2")
+
+	p.Fill("Filter hosts", "stat:failed")
+	p.Wait(`document.querySelector(".hint").innerText.includes("state")`)
+	p.Fill("Filter hosts", "web1")
+	p.Click("Save view")
+	p.Fill("Name", "first one")
+	submit(p)
+	waitText(p, ".query .tag, td.host-name", `group:"first one"|web1`)
+}
+
+func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
+	m := startMachines(lab.Organization(t, "Offline"), "web1")
+	m.Do("POST", "{O}/applications/", `{"name": "cache", "directories": [{"name": "data", "path": "/srv/cache"}]}`)
+	p := m.Open("{O}/hosts/Production/web1")
+	m.power(drivers.Off, "web1")
+	p.Wait(`/Offline since \d\d:\d\d\. The data below is from that time/.test(probe.text())`)
+	p.Click("Install application")
+	p.Fill("Application", "cache")
+	p.See("web1 is offline. The change waits for the agent.")
+	submit(p)
+	p.See("Waits for the agent of web1")
+	p.Click("View change")
+	p.Click("Cancel remaining hosts")
+	p.See("Running steps finish first")
+	submit(p)
+	waitText(p, ".head .status", "Cancelled")
+
+	// Changes of a host keep their order, so the install would have run before this one.
+	m.power(drivers.Start, "web1")
+	p.Click("Open host")
+	p.Click("css:.tabs a[href$=applications]")
+	p.Click("Run handler")
+	p.Click("restart")
+	submit(p)
+	p.See("Succeeded: 1 of 1 host")
+	if _, err := os.Stat(m.roots["web1"] + "/srv/cache"); !os.IsNotExist(err) {
+		t.Errorf("the cancelled install has run: %v", err)
+	}
+}
+
+func TestEightTabsStayLiveAndSignOutTogether(t *testing.T) {
+	s := lab.Organization(t, "Tabs")
+	profile := s.Open("{O}/hosts")
+	profile.Do(chromedp.Navigate("about:blank"))
+	var tabs []*Page
+	for range 8 {
+		tab := profile.Tab("{O}/hosts")
+		tab.See("No hosts yet")
+		tabs = append(tabs, tab)
+	}
+	for _, name := range []string{"before-close", "after-close"} {
+		s.Do("POST", "{E}/hosts/", map[string]string{"name": name})
+		for _, tab := range tabs {
+			tab.See(name, "Live")
+		}
+		tabs[0].Close() // the first one has started the stream
+		tabs = tabs[1:]
+	}
+	for _, tab := range tabs[2:] {
+		tab.Close()
+	}
+	tabs[0].Click("Signed in as")
+	tabs[0].Click("Sign out")
+	waitText(tabs[1], "h1", "Sign in")
+}
+
+func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
+	m := startMachines(lab.Organization(t, "Keyboard"), "db1", "web1", "web2", "web3", "web4")
+	m.edit("web2", "web3", "web4")
+	m.waitHosts("state:drifted", 3)
+	p := m.Open("{O}")
+	p.Press("gh")
+	waitFocus(p, "h1", "Hosts")
+	p.Press("fweb")
+	waitText(p, "[aria-busy=false] td.host-name", "web2|web3|web4|web1")
+	p.Press(kb.Enter + "j" + kb.Enter)
+	waitFocus(p, "h1", "web3")
+	p.Press("]")
+	waitFocus(p, "h1", "web4")
+	p.Press("[")
+	waitFocus(p, "h1", "web3")
+	p.See("512m")
+	tabTo(p, "Reapply")
+	p.Press(kb.Enter)
+	waitFocus(p, "dialog [aria-disabled=false]", "Reapply")
+	p.Press(kb.Escape)
+	waitFocus(p, "main button", "Reapply")
+	p.Wait(`!document.querySelector("dialog")`)
+	p.Press(kb.Enter)
+	waitFocus(p, "dialog [aria-disabled=false]", "Reapply")
+	p.Press(kb.Enter)
+	p.See("No drift")
+	p.Wait(`!document.querySelector("dialog")`)
+
+	p.Press(kb.Escape)
+	waitFocus(p, `[aria-rowindex="3"]`, "web3")
+	waitFocus(p, "tr", "In sync")
+	p.See("1 row changed, sort again")
+	p.Press(kb.ArrowDown, chromedp.ModifierShift)
+	waitText(p, "[aria-selected=true] .host-name", "web3|web4")
+
+	p.Press("/")
+	waitFocus(p, "dialog input", "")
+	p.Press("db1" + kb.Enter)
+	waitFocus(p, "h1", "db1")
+}
+
+func tabTo(p *Page, text string) {
+	p.t.Helper()
+	for range 40 {
+		if p.Press(kb.Tab); p.Eval("document.activeElement.innerText") == text {
+			return
+		}
+	}
+	p.t.Fatalf("the Tab key does not reach %q", text)
+}
+
+func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
+	hosts := []string{"web1", "web2", "web3"}
+	m := startMachines(lab.Organization(t, "Waves"), hosts...)
+	m.block("web2")
+	m.power(drivers.Off, "web2")
+	p := m.Open("{O}/hosts")
+	p.See("web3")
+	p.Click("Select all")
+	p.Click("Change setting")
+	p.Fill("Key", "port")
+	p.Fill("Value", "8443")
+	p.Click("Rollout: all hosts at once")
+	p.Fill("Batch", "1")
+	p.Fill("Canary", "web2")
+	p.See("web2 first, in batches of 1", "listen 8443;")
+	inspect(p, "plan")
+	submit(p)
+	p.Click("View change")
+	for _, step := range [][2]string{{"Pause", "Paused"}, {"Resume", "Running"}} {
+		p.Click(step[0])
+		submit(p)
+		waitText(p, ".head .status", step[1])
+	}
+	m.power(drivers.Start, "web2")
+	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
+
+	m.unblock("web2")
+	p.Click("Revert")
+	submit(p)
+	p.See("View reverted change")
+	waitText(p, ".head .status", "Succeeded")
+	if i := slices.IndexFunc(hosts, func(host string) bool { return !strings.Contains(m.read(host), "listen 80;") }); i >= 0 {
+		t.Errorf("%s has:\n%s", hosts[i], m.read(hosts[i]))
+	}
+}

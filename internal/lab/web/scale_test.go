@@ -1,0 +1,146 @@
+package web
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/lab/fleetseed"
+	"github.com/muster-hq/muster/internal/lab/site"
+)
+
+const (
+	largeFleet = 10_000
+	shownNames = `[...document.querySelectorAll("td.host-name")].map((cell) => cell.innerText).join("|")`
+)
+
+func startLargeFleet(t testing.TB) *Server {
+	s, nodes := lab.Site(t, site.Config{Nodes: 1})
+	s.CreateOrganization("Large")
+	must(t, fleetseed.EditSite(t.Context(), nodes, lab.Bin(t), func(store state.Updater) error {
+		return fleetseed.Seed(t.Context(), store, s.Org, largeFleet)
+	}))
+	return s
+}
+
+func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
+	s := startLargeFleet(t)
+	p := s.Open("{O}/hosts?sort=name")
+	p.See("10,000")
+	p.Press("f")
+	typed := ""
+	for _, letter := range strings.Split("web fra", "") {
+		p.Press(letter)
+		typed += letter
+		p.Wait(fmt.Sprintf(`document.querySelector('[aria-busy=false] [aria-rowcount="%d"]')`, seededWith(typed)+1))
+	}
+	other := s.Open(p.Eval("location.pathname + location.search"))
+	waitText(other, "td.host-name", p.Eval(shownNames))
+	other.Close()
+
+	// The 500 drifted hosts follow the 200 failed ones. Without machines they belong at the end of the list.
+	p.Visit("{O}/hosts")
+	p.Wait(`document.querySelector('[aria-rowcount="10001"]')`)
+	p.Eval("scrollTo(0, 300 * 32)")
+	p.Click(`css:[aria-rowindex="305"] input`)
+	p.Press("JJ", chromedp.ModifierShift)
+	waitText(p, "[aria-selected=true] .host-state", "Drifted|Drifted|Drifted")
+	const place = `[scrollY, document.activeElement.dataset.row, [...document.querySelectorAll("[aria-selected=true]")].map((row) => row.dataset.row), ` + shownNames + "]"
+	before := p.Eval(place)
+	s.Do("POST", "{O}/hosts/_run", `{"q": "state:drifted", "action": "forget"}`)
+	p.See("Not provisioned 500", "rows changed, sort again")
+	waitText(p, "[aria-selected=true] .host-state", "Not provisioned|Not provisioned|Not provisioned")
+	if after := p.Eval(place); after != before {
+		t.Errorf("scroll position, focus, selection and rows were\n%s\nand are\n%s", before, after)
+	}
+	p.Eval("scrollTo(0, 5000 * 32)")
+	p.Wait(`document.querySelector('[aria-rowindex="5005"]')`)
+	waitFocus(p, `[aria-rowindex="307"]`, "")
+	p.Eval(`document.querySelector('[aria-rowindex="5005"] input').dispatchEvent(new MouseEvent("click", { shiftKey: true }))`)
+	p.See("4,702 selected")
+}
+
+// seededWith counts the seeded hosts whose names contain all words of a query.
+func seededWith(query string) (n int) {
+	for i := range largeFleet {
+		if !slices.ContainsFunc(strings.Fields(query), func(word string) bool { return !strings.Contains(fleetseed.Name(i), word) }) {
+			n++
+		}
+	}
+	return n
+}
+
+func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
+	s, nodes := lab.Site(t, site.Config{Nodes: 3})
+	s.CreateOrganization("Many")
+	hosts := numberedHosts("web", 214)
+	m := startMachines(s, hosts...)
+	p := s.Open("{O}/hosts")
+	reapplyAndRetry(p, m, hosts)
+
+	// The last host is off, so the change cannot end before the leader does. The node of the page dies with it.
+	before := s.lastChanges()
+	m.power(drivers.Off, hosts[213])
+	change := decodeAs[struct{ ID string }](t, s.Do("POST", "{O}/hosts/_run?batch=40", `{"q": "*", "action": "set", "key": "port", "value": 8443}`))
+	p.Visit("{O}/changes/" + change.ID)
+	p.Wait(`document.querySelector(".grid .succeeded")`)
+	p.Eval(`(window.statuses = [], setInterval(() => statuses.push(document.querySelector(".topbar > [role=status]").innerText), 50))`)
+	leader, err := nodes.Leader(t.Context())
+	must(t, err)
+	killed := slices.Compact([]*site.Node{nodes.Nodes[leader], nodes.Nodes[0]})
+	for _, node := range killed {
+		node.Kill()
+	}
+	p.Wait(`statuses.includes("Connecting")`)
+	for _, node := range killed {
+		must(t, node.Start())
+	}
+	m.power(drivers.Start, hosts[213])
+	waitText(p, ".topbar > [role=status], .progress .keys", "Live|214 of 214 214 succeeded")
+	checkOneMoreChange(s, before, hosts)
+}
+
+func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
+	broken := []string{hosts[37], hosts[88], hosts[201]}
+	m.edit(hosts...)
+	m.block(broken...)
+	p.See("Drifted 214")
+	p.Click("css:tbody input")
+	p.Click("Select all 214")
+	p.Click("Reapply")
+	p.See("Plan: 214 hosts will change")
+	p.Click("All 214 selected hosts")
+	p.See(strings.Join(hosts, ", "))
+	submit(p)
+	p.Click("View change")
+	waitText(p, ".progress .keys", "214 of 214 211 succeeded 3 failed")
+	p.See("3 hosts with this error")
+	p.Wait(`document.querySelectorAll(".grid .succeeded").length === 211`)
+
+	before := m.lastChanges()
+	m.unblock(broken...)
+	p.Click("Retry 3 failed hosts")
+	p.See("Plan: 3 hosts will change")
+	submit(p)
+	waitText(p, ".progress .keys", "214 of 214 214 succeeded")
+	checkOneMoreChange(m.Server, before, broken)
+}
+
+// checkOneMoreChange checks that the named hosts got exactly one change since before, and the others none.
+func checkOneMoreChange(s *Server, before map[string]int, changed []string) {
+	s.t.Helper()
+	for _, host := range changed {
+		before[host]++
+	}
+	after := s.lastChanges()
+	for host, want := range before {
+		if after[host] != want {
+			s.t.Errorf("the last change of %s has the number %d, want %d", host, after[host], want)
+		}
+	}
+}

@@ -1,0 +1,47 @@
+// Checks the pure functions of the interface. It gets a function that imports a module, and returns what has failed.
+async (load) => {
+  const modules = ["api", "query", "router", "text", "parts/diff", "parts/host-grid", "screens/host-action", "screens/host-facts", "screens/palette"];
+  const ui = Object.assign({}, ...(await Promise.all(modules.map(load))));
+  const failures = [];
+  const check = (compute, want) => {
+    const got = JSON.stringify(compute());
+    if (got !== JSON.stringify(want)) failures.push(`${compute}: ${got}, want ${JSON.stringify(want)}`);
+  };
+
+  check(() => ui.splitQuery(' a  env:"b c" (d or e) { f > 1 } "open end'), ["a", 'env:"b c"', "(d or e)", "{ f > 1 }", '"open end']);
+  check(() => ui.parseTerm('-label.x:a,"b,c"'), { negated: true, key: "label.x", values: ["a", "b,c"] });
+  for (const name of ["a b", 'a"b', "a\\", "*", "a,b", "(", "é:"]) check(() => ui.valuesOf(`x ${ui.term("k", name)} y`, "k"), [name]);
+  check(() => ui.toggleValue("web state:failed", "state", "drifted"), "state:failed,drifted web");
+  check(() => ui.toggleValue("web state:failed", "state", "failed"), "web");
+  check(() => ui.toggleValue("a or b", "state", "failed"), "state:failed (a or b)");
+  const matches = (query) => ui.matcher(query)({ name: "Web 1", by: ["ops", "dev"] });
+  check(() => ["", "WEB by:dev", "by:", "-by:ops", "by:op", "web x"].map(matches), [true, true, true, false, false, false]);
+
+  const now = new Date(2030, 5, 10, 12).getTime();
+  const ago = (seconds) => ui.timeText(now - seconds * 1000, now);
+  check(() => [59, 60, 86399, 86400, 365 * 86400, -120].map(ago), ["just now", "1 min ago", "23 h ago", "9 Jun", "10 Jun 2029", "in 2 min"]);
+  check(() => [0, 1, 1234567].map((n) => ui.count(n, "host")), ["0 hosts", "1 host", "1,234,567 hosts"]);
+  check(() => ["agent offline", "site.conf drifted"].map(ui.sentence), ["Agent offline", "site.conf drifted"]);
+  check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' -O 'b c' --all`);
+  check(() => ui.csv([["=1+1", 'a,"b"', -1, undefined]]), `'=1+1,"a,""b""",-1,\n`);
+
+  check(() => ui.match("/o/:org/hosts/:env/:host/:tab?", ui.hostURL("a b", "?#", "é")), { org: "a b", env: "?#", host: "é" });
+  check(() => ["/o", "/o/a/b", "/o/%E0"].map((path) => ui.match("/o/:org", path)), [null, null, null]);
+  check(() => ui.withQuery("/a?b=1&c=2", { b: "", d: "x:y &z", e: 0 }), "/a?c=2&d=x:y+%26z&e=0");
+  check(() => ui.resultURL({ type: "host", path: "/organizations/a/environments/b%20c/hosts/d" }), "/o/a/hosts/b%20c/d");
+  check(() => JSON.stringify(ui.parseJSON('{"a":[3.10,9007199254740993,1.5]}')), '{"a":[3.10,9007199254740993,1.5]}');
+  check(() => ["8080", "3.10", "true", "[1]", "a"].map(ui.settingValue), [8080, "3.10", true, [1], "a"]);
+  check(() => ui.flatten({ a: [1, { b: null }] }).map(Object.values), [["a.0", "1"], ["a.1.b", "null"]]);
+
+  const lines = ui.parseDiff("--- a\n+++ b\n@@ -3,2 +3,3 @@\n same\n--- old\n+++ new\n+more\n@@ -9 +10 @@\n-last\n");
+  check(
+    () => lines.map(({ kind, before, after, text }) => [kind, before, after, text].join()),
+    ["gap,,,2 unchanged lines", ",3,3,same", "del,4,,-- old", "add,,4,++ new", "add,,5,more", "gap,,,4 unchanged lines", "del,9,,last"],
+  );
+  check(() => ui.sideBySide(lines.slice(1, 5)).map((line) => line.text), ["same", "same", "-- old", "++ new", null, "more"]);
+
+  const squares = ui.squares(Array.from({ length: 10_000 }, (_, i) => ({ state: i === 9998 ? "failed" : "succeeded" })));
+  check(() => [squares.length, squares.at(-2).state, squares.at(-1).state], [2000, "succeeded", "failed"]);
+  check(() => ui.squares([]), []);
+  return failures.join("\n");
+};
