@@ -38,6 +38,9 @@ func readBundle(static fs.FS) (*bundle, error) {
 		}
 		content, err := fs.ReadFile(static, name)
 		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(content))
+		if ext := path.Ext(name); (ext == ".js" || ext == ".css") && path.Dir(name) != "vendor" {
+			content = trimSource(content)
+		}
 		b.files[name] = newFile(name, content)
 		if path.Ext(name) == ".css" && !slices.Contains(b.styles, name) {
 			b.styles = append(b.styles, name)
@@ -54,6 +57,26 @@ func readBundle(static fs.FS) (*bundle, error) {
 	}
 	b.gallery, err = b.renderPage("gallery.js")
 	return b, err
+}
+
+// trimSource removes indentation and the comments that begin a line, which are a seventh of the compressed size. Line numbers stay.
+// It does not parse, so no line of a template literal may begin with significant space, // or /*.
+func trimSource(source []byte) []byte {
+	var out []byte
+	inComment := false
+	for line := range bytes.Lines(source) {
+		line = bytes.TrimLeft(line, " ")
+		if inComment || bytes.HasPrefix(line, []byte("/*")) {
+			var ended bool
+			_, line, ended = bytes.Cut(line, []byte("*/"))
+			inComment = !ended
+		}
+		if inComment || bytes.HasPrefix(line, []byte("//")) {
+			line = []byte("\n")
+		}
+		out = append(out, line...)
+	}
+	return out
 }
 
 // renderPage returns the page that runs a module.
