@@ -11,7 +11,7 @@ let visitedList = []; // the links of the list from which the user opened an ite
 
 /** shortcuts lists {group, keys, text, run}. If run returns false, the browser handles the key. */
 export const shortcuts = [
-  { group: "Everywhere", keys: ["/", "Ctrl K"], text: "Search, go to or do anything", run: () => openScreenDialog("palette") },
+  { group: "Everywhere", keys: ["/", "Ctrl K"], text: "Search, go to or do anything", run: openPalette },
   { group: "Everywhere", keys: ["Escape"], text: "Go back one step", run: back },
   { group: "Everywhere", keys: ["?"], text: "Show all shortcuts", run: () => openScreenDialog("shortcuts") },
   ...["Overview", "Hosts", "Drift", "Changes", "Applications", "Settings"].map(goTo),
@@ -24,6 +24,20 @@ export const shortcuts = [
   { group: "In lists", keys: ["["], text: "Open the previous item", run: () => openNeighbour(-1) },
   { group: "In lists", keys: ["]"], text: "Open the next item", run: () => openNeighbour(1) },
 ];
+
+/** openPalette opens the palette, and keeps for it what the user types while it loads. */
+function openPalette() {
+  const typed = { text: "" };
+  const loading = new AbortController();
+  const keep = (event) => {
+    if (document.querySelector("dialog[open]") || event.key.length > 1) return;
+    typed.text += event.key;
+    event.preventDefault();
+  };
+  addEventListener("keydown", keep, { capture: true, signal: loading.signal });
+  addEventListener("focusin", () => loading.abort(), { once: true });
+  openScreenDialog("palette", { typed });
+}
 
 function goTo(label) {
   const run = () => {

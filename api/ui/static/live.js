@@ -79,7 +79,9 @@ function openPort() {
   }
   const url = new URL("stream.js", import.meta.url).href;
   const policy = globalThis.trustedTypes?.createPolicy("muster", { createScriptURL: () => url });
-  return new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" }).port;
+  const worker = new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" });
+  worker.onerror = () => dispatchEvent(new Event("muster:outdated")); // its file has not loaded
+  return worker.port;
 }
 
 function receive({ data }) {

@@ -33,9 +33,18 @@ export const maySomewhere = (action, org) => rightsIn(org).some((right) => right
 
 const rightsIn = (org) => account.value?.rights.filter((right) => right.organization === org) ?? [];
 
+/** readEvenStale reads what the node has if it finds no leader, so that the page also opens while the cluster is in trouble. */
+async function readEvenStale(request) {
+  try {
+    return await send({ ...request, signal: AbortSignal.timeout(4000) });
+  } catch {
+    return send({ ...request, query: { consistency: "stale" } });
+  }
+}
+
 /** loadAccount reads the account and its rights again. */
 export async function loadAccount() {
-  const { data, headers } = await send({ path: "/account" });
+  const { data, headers } = await readEvenStale({ path: "/account" });
   const before = account.peek();
   if (before && before.uuid !== data.uuid) return location.assign("/"); // nothing of another user stays on the page
   signInNeeded.value = false;
@@ -50,7 +59,7 @@ export async function loadAccount() {
 /** startSession finds out who is signed in. */
 export async function startSession() {
   tabs.onmessage = ({ data }) => (data === "out" ? location.assign("/") : loadAccount());
-  const { data } = await send({ path: "/login", anonymous: true });
+  const { data } = await readEvenStale({ path: "/login", anonymous: true });
   loginMethods.value = data;
   if (!data.session) return void (account.value = null);
   await loadAccount();

@@ -22,7 +22,7 @@ export function Dialog({ title, onClose, wide, class: kind = "", children }) {
   useLayoutEffect(() => {
     const dialog = element.current;
     dialog.showModal();
-    (dialog.querySelector("input:not([readonly]), select, textarea") ?? dialog.querySelector(".primary"))?.focus();
+    (dialog.querySelector("input:not([readonly]), select, textarea") ?? dialog.querySelector(".primary:not(.danger)"))?.focus();
     return () => dialog.close();
   }, []);
   const closed = ({ target }) => target.isConnected && (onClose ? onClose() : target.showModal());

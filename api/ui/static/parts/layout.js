@@ -1,6 +1,7 @@
 import { html, useEffect, useRef } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
 import { useFleet, useOpenChanges } from "../fleet.js";
-import { connection } from "../live.js";
+import { connection, useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { organization, route, sections } from "../routes.js";
 import { account, organizations, signOut } from "../session.js";
@@ -27,7 +28,8 @@ function useStateAnnouncement({ total, states }) {
 function Sidebar({ onClose }) {
   const org = organization.value;
   const fleet = useFleet(org);
-  const counts = { Hosts: fleet.total, Drift: fleet.states.drifted, Changes: useOpenChanges(org).data?.count };
+  const drift = useData(org && orgPath(org, "compliance", "") + "?limit=1", { on: ["compliance", "group"] }).data;
+  const counts = { Hosts: fleet.total, Drift: drift?.hosts, Changes: useOpenChanges(org).data?.count };
   const groups = Object.groupBy(sections(org), (section) => section.group);
   useStateAnnouncement(fleet);
   const link = ({ label, href }) => html`

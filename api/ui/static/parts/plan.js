@@ -82,7 +82,7 @@ function groupsOf(plan) {
   const tasksOf = (host) => [...(host.machine ?? []), ...(host.changes ?? []).flatMap((change) => change.tasks)];
   const equal = Map.groupBy(plan.hosts ?? [], (host) => JSON.stringify(tasksOf(host)));
   const groups = [...equal.values()].map((hosts) => ({ hosts: hosts.map((host) => host.host), tasks: tasksOf(hosts[0]) }));
-  return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a));
+  return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a) || b.hosts.length - a.hosts.length);
 }
 
 /** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */

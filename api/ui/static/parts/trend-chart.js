@@ -13,7 +13,7 @@ export function TrendChart({ points, current }) {
   const y = (value) => height - (value / top) * (height - 10);
   const from = points.length ? x(points[0].time) : width - 6;
   const steps = points.map((point) => `H${x(point.time)}V${y(point.value)}`).join("");
-  const line = `M${from} ${y(values[0])}${steps}H${width - 6}V${y(current)}H${width}`;
+  const line = `M${from} ${from > 0 ? height : y(values[0])}${steps}H${width - 6}V${y(current)}H${width}`;
   const label = `Drifted hosts in the last 24 hours: between ${Math.min(...values)} and ${Math.max(...values)}, now ${current}`;
   return html`
     <figure class="plot">

@@ -9,7 +9,7 @@ import { button, textColumn, timeColumn } from "../parts/admin.js";
 import { download, showFailure } from "../parts/admin-form.js";
 import { CopyButton } from "../parts/copy.js";
 import { ErrorMessage } from "../parts/error.js";
-import { toCSV } from "../parts/list.js";
+import { toCSV } from "../parts/list-controls.js";
 import { Card, EmptyState, Facts, Page } from "../parts/page.js";
 import { QueryField } from "../parts/query-field.js";
 import { SiteTabs } from "../parts/quota.js";

@@ -96,8 +96,8 @@ function HostTable({ title, rows, current, retry }) {
     row.state === "running" ? html`<span class="status running">${row.step}</span>` : sentence(row.reason ?? row.step);
   const columns = [
     { title, class: "truncate", width: 200, value: (row) => row.host, href: (row) => urlWith({ host: hostKey(row) }) },
-    { title: "Step", class: "muted truncate", cell: step },
-    { title: "Duration", class: "num muted", width: 76, value: took },
+    { title: "Step", class: "muted truncate optional", cell: step },
+    { title: "Duration", class: "num muted optional", width: 76, value: took },
     { title: "", class: "num", width: 64, cell: button },
   ];
   return html`

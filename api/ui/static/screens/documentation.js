@@ -5,7 +5,7 @@ import { param, setParams } from "../router.js";
 import { count } from "../text.js";
 import { textColumn } from "../parts/admin.js";
 import { ErrorMessage } from "../parts/error.js";
-import { NoMatches } from "../parts/list.js";
+import { NoMatches } from "../parts/list-controls.js";
 import { Card, Page } from "../parts/page.js";
 import { QueryField } from "../parts/query-field.js";
 import { Table } from "../parts/table.js";

@@ -8,7 +8,8 @@ import { command, count, csv, number, sentence } from "../text.js";
 import { CopyButton } from "../parts/copy.js";
 import { Facets } from "../parts/facets.js";
 import { Icon } from "../parts/icon.js";
-import { NoMatches, SortAgain, useSteadyOrder } from "../parts/list.js";
+import { useSteadyOrder } from "../parts/list.js";
+import { NoMatches, SortAgain } from "../parts/list-controls.js";
 import { Card, CardHeader, EmptyState, Page } from "../parts/page.js";
 import { FileDiff, parseResource } from "../parts/resource.js";
 import { openScreenDialog } from "../parts/screen.js";
@@ -35,7 +36,7 @@ async function driftCSV(org, q) {
 function Difference({ org, difference, opened }) {
   const [open, setOpen] = useState(opened);
   const { resource, hosts, message, count: total } = difference;
-  const isFile = parseResource(resource).type === "files";
+  const isFile = parseResource(resource).type === "files" && difference.sync === "DRIFTED";
   const link = ({ environment, name }) =>
     html`<a class="link" href=${withQuery(hostURL(org, environment, name, "drift"), { resource })}>${name}</a>`;
   return html`
@@ -123,7 +124,7 @@ export default function Drift({ org }) {
   const { steady, moved, setHover } = useSteadyOrder(data?.items ?? [], (item) => item.id, [q, sort, group, loading].join());
   const facets = hostFacets(data?.facets).filter((facet) => facet.key !== "state");
   const columns = columnsOf(org, group);
-  const note = data?.errors > 0 && `${count(data.errors, "resource")} on ${count(data.hosts, "host")}`;
+  const note = data?.errors > 0 && `${count(data.errors, "difference")} on ${count(data.hosts, "host")}`;
   const header = html`
     <${Page} title="Drift" note=${note} command=${command("drift", { org, by: param("group") }, q.startsWith("-") && "--", q)}>
       ${note && html`<${CopyButton} label="Copy as CSV" text=${() => driftCSV(org, q)} />`}

@@ -91,6 +91,10 @@ function Configure({ org, host }) {
 
 function CauseDrift({ org, host }) {
   const { environment: env, name } = host;
+  const properties = useData(hostPath(org, env, name, "instance", ""), { on: [] }).data?.properties;
+  if (properties?.some(({ key }) => key === "simulated")) {
+    return html`<p class="padded">This machine is simulated. Edit <code>machines/*/root${greeting}</code> in the folder of muster dev.</p>`;
+  }
   const edit = () =>
     confirmWrite({
       title: "Edit the file with a script",
@@ -110,7 +114,13 @@ function CauseDrift({ org, host }) {
 function Repair({ org, host }) {
   const { environment: env, name } = host;
   const request = { method: "PUT", path: hostPath(org, env, name, "compliance", "_fix") };
-  const reapply = () => confirmWrite({ title: `Reapply on ${name}`, verb: "Reapply", request });
+  const reapply = () =>
+    confirmWrite({
+      title: `Reapply on ${name}`,
+      verb: "Reapply",
+      request,
+      command: command("compliance", "fix", { host: name, org, env }),
+    });
   return html`
     <div class="detail">
       <p><${HostStatus} status="drifted" /> The agent has noticed the edit.</p>

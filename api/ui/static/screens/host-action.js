@@ -38,7 +38,10 @@ const actions = {
   fix: {
     verb: "Reapply",
     text: "Writes the expected state of drifted resources to the machine again.",
-    words: ({ resource }) => ["compliance", "fix", resource],
+    fields: ({ values }) =>
+      values.resource ? [] : [{ name: "all", label: "Also resources that have not drifted", type: "checkbox", optional: true }],
+    body: ({ resource, all }) => (all ? { action: "reapply" } : { resource }),
+    words: ({ resource, all }) => (all ? ["host", "reapply"] : ["compliance", "fix", resource]),
   },
   reapply: {
     verb: "Apply configuration",

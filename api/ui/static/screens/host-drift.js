@@ -1,4 +1,4 @@
-import { html } from "../vendor/preact.js";
+import { html, useState } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
@@ -6,12 +6,14 @@ import { may } from "../session.js";
 import { count, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Icon } from "../parts/icon.js";
+import { write } from "../parts/notification.js";
 import { Card, EmptyState } from "../parts/page.js";
+import { usePlan } from "../parts/plan.js";
 import { FileDiff, parseResource } from "../parts/resource.js";
 import { Time } from "../parts/time.js";
 
 const icons = { services: "changes", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
-const unlisted = ["path", "name", "creationTime", "modificationTime", "sha256", "content", "size"];
+const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
 
 /** describe joins a resource that is not in sync with its compliance error, if it has one. */
 function describe(resource, errors) {
@@ -54,14 +56,40 @@ function Attributes({ expected, actual }) {
   `;
 }
 
-function Detail({ org, env, host, summary, act, item }) {
+/** Reapply has its plan beside its button; the diff is above. */
+function Reapply({ host, path, item, online, children }) {
+  const request = { method: "PUT", path: `${path}/compliance/_fix`, query: { resource: item.id } };
+  const { plan, error } = usePlan(request);
+  const [saving, setSaving] = useState(false);
+  const [failure, setFailure] = useState(undefined);
+  const tasks = plan?.hosts.flatMap((entry) => entry.changes).flatMap((change) => change.tasks) ?? [];
+  const steps = tasks.map((task) => task.description + (task.error ? ` (would fail: ${task.error}).` : "."));
+  const ready = steps.length > 0 && !saving;
+  async function reapply() {
+    if (!ready) return;
+    setSaving(true);
+    setFailure(undefined);
+    await write(request, `Reapply ${item.name} on ${host}`).catch(setFailure);
+    setSaving(false);
+  }
+  return html`
+    <div class="footer-actions">
+      <button class="btn primary" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined} onClick=${reapply}><span>Reapply</span></button>
+      ${children}
+      <span class="muted" role="status">${plan && `Plan: ${steps.join(" ") || "nothing to do."}`} ${!online && "It waits for the agent."}</span>
+      <${ErrorMessage} error=${failure ?? error} />
+    </div>
+  `;
+}
+
+function Detail({ org, env, host, path, summary, act, item }) {
   const { id, found, notApplied, application, name } = item;
   const everywhere = useData(found && withQuery(orgPath(org, "compliance", ""), { resource: id }), { on: ["compliance"] });
   const others = everywhere.data?.items[0]?.hosts - 1;
   const isFile = item.type === "files";
   const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
   const online = summary.agent === "online";
-  const repair = () => (found ? act("fix", { resource: id }) : act("reapply"));
+  const edit = isFile && may("design", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
   return html`
     <div class="split-detail">
       <div class="detail">
@@ -82,16 +110,8 @@ function Detail({ org, env, host, summary, act, item }) {
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
       </div>
-      ${
-        act &&
-        html`
-        <div class="footer-actions">
-          <button class="btn primary" onClick=${repair}>${found ? "Reapply" : "Apply configuration"}</button>
-          ${isFile && may("design", org) && html`<a class="btn" href=${definition}>Edit template</a>`}
-          <span class="muted">${online ? "You see the plan first." : "It will wait for the agent."}</span>
-        </div>
-      `
-      }
+      ${act && found && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${edit}<//>`}
+      ${act && !found && html`<div class="footer-actions"><button class="btn primary" onClick=${() => act("reapply")}>Apply configuration</button>${edit}</div>`}
     </div>
   `;
 }

@@ -16,10 +16,18 @@ function Result({ result }) {
   return state && html`<${Status} kind=${changeKind(state)}>${sentence(state)}<//>`;
 }
 
-/** HostLog shows the timeline of a host: provisioning, edits, changes, drift and notices, newest first. */
+/** HostLog shows the timeline of a host: provisioning, edits, changes, drift, notices and its agent, newest first. */
 export default function HostLog({ org, env, host, path }) {
   const source = useData(withQuery(`${path}/timeline`, { limit, until: param("until") }), { keep: true });
-  const rows = source.data?.items.map((entry, id) => ({ ...entry, id })).reverse();
+  const entries = source.data?.items;
+  const since = entries?.length === limit ? new Date(entries[0].time).toISOString() : "";
+  const lines =
+    useData(withQuery(`${path}/other/`, { text: "agent", order: "newest", limit, since, until: param("until") })).data?.items ?? [];
+  const rows = entries
+    ?.concat(lines.map((line) => ({ time: line.timestamp, kind: "agent", message: line.message })))
+    .sort((a, b) => Date.parse(a.time) - Date.parse(b.time))
+    .map((entry, id) => ({ ...entry, id }))
+    .reverse();
   const href = ({ change, plan }) =>
     change === undefined ? plan && orgURL(org, "changes", plan) : withQuery(hostURL(org, env, host, "changes"), { change });
   const columns = [
@@ -31,7 +39,7 @@ export default function HostLog({ org, env, host, path }) {
   ];
   return html`
     <${List} source=${source} rows=${rows} columns=${columns} noun="event" empty=${html`<${EmptyState} text="Nothing has happened yet." />`}>
-      ${rows?.length === limit && html`<a class="more" href=${urlWith({ until: new Date(rows.at(-1).time).toISOString() })}>Go to older events</a>`}
+      ${since && html`<a class="more" href=${urlWith({ until: since })}>Go to older events</a>`}
     <//>
   `;
 }

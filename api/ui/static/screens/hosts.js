@@ -2,7 +2,7 @@ import { html, useLayoutEffect, useRef, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { hostStates } from "../fleet.js";
 import { useData } from "../live.js";
-import { term } from "../query.js";
+import { term, valuesOf } from "../query.js";
 import { hostURL, param, remember, setParams, urlWith } from "../router.js";
 import { may, maySomewhere } from "../session.js";
 import { command, number, sentence } from "../text.js";
@@ -10,7 +10,7 @@ import { CopyButton } from "../parts/copy.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Facets, facetTerms } from "../parts/facets.js";
 import { readHosts, useHostRows, useSelection, windowOffset } from "../parts/host-rows.js";
-import { NoMatches, SelectionBar, SortAgain, toCSV } from "../parts/list.js";
+import { NoMatches, SelectionBar, SortAgain, toCSV } from "../parts/list-controls.js";
 import { Menu } from "../parts/menu.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { QueryField } from "../parts/query-field.js";
@@ -141,6 +141,7 @@ export default function Hosts({ org }) {
   const selecting = selection.all || selection.chosen.size > 0;
   const list = useHostRows(org, { q, sort, offset }, hover || focus || selecting, visit?.order);
   const { order, answer } = list;
+  const nameLength = useRef(12);
   const view = useRef(q + sort);
   usePosition(order.rows.length > 0, visit);
   useLayoutEffect(() => {
@@ -187,8 +188,11 @@ export default function Hosts({ org }) {
       </section>
     `;
   }
+  const oneEnvironment = answer?.facets.environment?.length === 1 || valuesOf(q, "environment").length === 1;
+  const shown = columns.filter((column) => column.title !== "Environment" || !oneEnvironment);
+  nameLength.current = Math.max(nameLength.current, ...order.rows.map((row) => row.name.length));
   const table = html`
-    <${VirtualTable} label="Hosts" columns=${columns} rows=${order.rows} offset=${order.offset} total=${list.total ?? 0} sort=${sort || "state"}
+    <${VirtualTable} label="Hosts" columns=${shown} rows=${order.rows} offset=${order.offset} total=${list.total ?? 0} sort=${sort || "state"}
       selection=${operates ? selection : undefined} initialFocus=${visit} onScroll=${(first) => setOffset(windowOffset(first))}
       editURL=${(row) => hostURL(org, row.environment, row.name, "settings")}>
       <${SortAgain} changed=${list.changed} onClick=${list.sortAgain} />
@@ -199,7 +203,7 @@ export default function Hosts({ org }) {
     <${HostQuery} org=${org} facets=${facets} error=${list.error} warnings=${answer?.warnings} />
     <div class="with-facets">
       <${Facets} facets=${facets} />
-      <section class="card list hosts" aria-busy=${Boolean(list.loading)} onClick=${rememberRow}
+      <section class="card list hosts" aria-busy=${Boolean(list.loading)} style=${{ "--name-length": nameLength.current }} onClick=${rememberRow}
         onPointerEnter=${() => setHover(true)} onPointerLeave=${() => setHover(false)}
         onfocusin=${({ target }) => setFocus(Boolean(target.closest("tbody, .sort-again")))}
         onfocusout=${({ relatedTarget }) => setFocus(Boolean(relatedTarget?.closest("tbody, .sort-again")))}>

@@ -6,6 +6,7 @@ import { preferences } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
 import { may } from "../session.js";
 import { command, count, number, sentence } from "../text.js";
+import { Activity } from "../parts/activity.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, usePage } from "../parts/page.js";
 import { parseResource } from "../parts/resource.js";
@@ -53,7 +54,9 @@ function useCauses(org) {
   const others = "state:failed,offline,not-applied";
   const drift = useData(withQuery(orgPath(org, "compliance", ""), { limit: maxCauses }), onHosts).data;
   const rest = useData(fleetPath(org, { q: others, group: "reason", limit: 1 }), onHosts).data;
+  const waiting = useData(fleetPath(org, { q: "state:updating agent:offline", group: "agent", limit: 1 }), onHosts).data;
   if (!drift || !rest) return {};
+  const stuck = waiting?.groups?.map((group) => ({ ...group, value: "a change waits for an offline agent" })) ?? [];
   const drifted = drift.items.map((item) => ({
     ...item,
     status: "drifted",
@@ -62,7 +65,7 @@ function useCauses(org) {
     firstHost: item.differences[0].hosts[0].name,
     review: withQuery(orgURL(org, "drift"), { open: item.id }),
   }));
-  const reasons = (rest.groups ?? []).map((group) => {
+  const reasons = [...(rest.groups ?? []), ...stuck].map((group) => {
     const status = Object.keys(hostStates).find((state) => group.states[state]);
     const q = `state:${Object.keys(group.states)} ${group.q}`;
     const review =
@@ -70,13 +73,17 @@ function useCauses(org) {
     return { ...group, id: group.value, status, q, review, cause: sentence(group.value), hosts: group.count, firstHost: group.hosts[0] };
   });
   const rank = (cause) => Object.keys(hostStates).indexOf(cause.status);
-  return { causes: [...reasons, ...drifted].sort((a, b) => rank(a) - rank(b) || b.hosts - a.hosts), total: reasons.length + drift.total };
+  return {
+    causes: [...reasons, ...drifted].sort((a, b) => rank(a) - rank(b) || b.hosts - a.hosts),
+    total: reasons.length + drift.total,
+    waiting: waiting?.total,
+  };
 }
 
 function Attention({ org, states }) {
-  const { causes, total } = useCauses(org);
+  const { causes, total, waiting = 0 } = useCauses(org);
   const needy = ["failed", "drifted", "offline", "not-applied"];
-  const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), 0);
+  const hosts = needy.reduce((sum, state) => sum + (states[state] ?? 0), waiting);
   const hostsLink = (row) => html`<a href=${hostsURL(org, row.q)}>${row.hosts === 1 ? row.firstHost : count(row.hosts, "host")}</a>`;
   const cause = (row) =>
     html`<a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>`;
@@ -97,7 +104,7 @@ function Attention({ org, states }) {
     <${Card} title="Needs attention" note=${total > 0 && `${count(total, "cause")} on ${count(hosts, "host")}`}
       actions=${link(orgURL(org, "drift"), "All drift")}>
       ${total > 0 && html`<${Table} label="Causes" rows=${causes.slice(0, maxCauses)} columns=${columns} />`}
-      ${total > maxCauses && html`<a class="more" href=${hostsURL(org, `state:${needy}`)}>View all ${count(hosts, "host")}</a>`}
+      ${total > maxCauses && html`<a class="more" href=${hostsURL(org, `state:${needy} or agent:offline`)}>View all ${count(hosts, "host")}</a>`}
       ${total === 0 && html`<p class="padded muted">Nothing needs attention.</p>`}
     <//>
   `;
@@ -154,23 +161,10 @@ function RunningChanges({ org }) {
   `;
 }
 
-function Activity({ org }) {
-  const records = useData(withQuery(orgPath(org, "audit", ""), { order: "newest", read: false, limit: 8 })).data?.items;
-  const entry = (record) => html`
-    <li key=${record.cursor}>
-      <${Time} value=${record.timestamp} form="clock" />
-      <span><b>${record.username}</b> ${record.message}</span>
-    </li>
-  `;
-  return html`
-    <${Card} title="Recent activity" actions=${link(orgURL(org, "audit"), "Audit log")}><ol class="activity">${records?.map(entry)}</ol><//>
-  `;
-}
-
 /** Overview answers: is anything wrong, what is running, and what happened? Without hosts it is the guide, until the user leaves that. */
 export default function Overview({ org }) {
   const fleet = useFleet(org);
-  const guided = fleet.total === 0 || (fleet.total <= 3 && preferences.value.guide === org);
+  const guided = fleet.total === 0 || (fleet.total === 1 && preferences.value.guide === org);
   if (guided && may("operate", org)) return html`<${Screen} file="guide" props=${{ org }} />`;
   return html`
     <${ErrorMessage} error=${fleet.error} />

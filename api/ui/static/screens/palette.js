@@ -57,9 +57,9 @@ function commands(org) {
 }
 
 /** Palette finds objects, screens and actions by name. */
-export default function Palette({ onClose }) {
+export default function Palette({ typed, onClose }) {
   const org = organization.value;
-  const [text, setText] = useState("");
+  const [text, setText] = useState(typed?.text ?? "");
   const [active, setActive] = useState(0);
   const [entered, setEntered] = useState(false);
   const [known] = useState(() => commands(org));

@@ -64,8 +64,9 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 	}
 	installer := in.installer(r, address)
 	if in.cfg.scratch != "" && !installer.HasPackages() {
-		return scratchLine(in.cfg.scratch, installer.Bus, token), []string{
-			"muster dev has no agent packages, so the line runs an agent on this machine until Ctrl-C. Its files are below " + in.cfg.scratch + "/agent-*/root",
+		_, bus := in.addresses()
+		return scratchLine(in.cfg.scratch, bus, token), []string{
+			"this server has no agent packages, so the line runs an agent on its own machine until Ctrl-C. Its files are below " + in.cfg.scratch + "/agent-*/root",
 		}
 	}
 	line, err := installer.Line(token)

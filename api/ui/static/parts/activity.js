@@ -1,0 +1,68 @@
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { orgURL } from "../router.js";
+import { Card } from "./page.js";
+import { Time } from "./time.js";
+
+const nouns = {
+  applicationkeys: "key",
+  enroltokens: "an enrolment token",
+  hostgroups: "host group",
+  instance: "the machine",
+  notifications: "channel",
+  plans: "a change",
+  selectors: "view",
+};
+const pastTense = {
+  cancel: "cancelled",
+  clone: "cloned",
+  fix: "reapplied",
+  pause: "paused",
+  rebuild: "applied the configuration of",
+  restart: "restarted",
+  resume: "resumed",
+  retry: "retried",
+  revert: "reverted",
+  run: "ran",
+  start: "started",
+  stop: "shut down",
+  update: "reapplied",
+};
+
+/** describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other messages stay. */
+export function describeRecord(message) {
+  const [, verb, path] = message.match(/^([a-z_]+) ([a-z]+\/.*)$/) ?? [];
+  if (!path) return [`– ${message}`];
+  const levels = [];
+  for (const parts = path.split("/"); parts.length > 0;) {
+    const type = parts.shift();
+    const single = ["instance", "platform", "distribution"].includes(type);
+    if (type !== "compliance" && type !== "content") levels.push({ type, name: single ? undefined : parts.shift() });
+  }
+  const { type, name } = levels.pop();
+  const noun = nouns[type] ?? (name ? type.replace(/s$/, "") : type);
+  const owner = levels.find((level) => level.type === "hosts") ?? levels.findLast((level) => level.name);
+  const place = owner && `${{ environments: "in", hosts: "on" }[owner.type] ?? "of"} ${owner.name}`;
+  return [`${pastTense[verb] ?? verb} ${noun}`, /^an? /.test(noun) ? undefined : name, place];
+}
+
+/** Activity lists the newest writes of an organization in words. */
+export function Activity({ org }) {
+  const records = useData(withQuery(orgPath(org, "audit", ""), { order: "newest", read: false, limit: 8 })).data?.items;
+  const audit = orgURL(org, "audit");
+  const entry = (record) => {
+    const [what, name, place] = describeRecord(record.message);
+    return html`
+      <li key=${record.cursor}>
+        <${Time} value=${record.timestamp} form="clock" />
+        <a href=${withQuery(audit, { q: record.request })}>${record.username} ${what} <b>${name}</b> ${place}</a>
+      </li>
+    `;
+  };
+  return html`
+    <${Card} title="Recent activity" actions=${html`<a class="link" href=${audit}>Audit log</a>`}>
+      <ol class="activity">${records?.map(entry)}</ol>
+    <//>
+  `;
+}
