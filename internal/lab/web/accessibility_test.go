@@ -45,7 +45,7 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 	p.Wait(`said.includes("1 host failed, 1 host drifted") && said.includes("1 of 1 host done, 1 failed")`)
 	p.Wait(`document.querySelector(".del [aria-label=removed]") && document.querySelector(".add [aria-label=added]")`)
 	for _, key := range []string{"/", "?"} {
-		p.Press(key)
+		typeKeys(p, key)
 		p.Wait(`document.querySelector("dialog")`)
 		p.Axe()
 		p.Click("Close")

@@ -18,7 +18,7 @@ import (
 )
 
 // loadedKB is the compressed size of the scripts and style sheets that the page has loaded.
-const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|css)$/.test(r.name)).reduce((sum, r) => sum + r.encodedBodySize, 0) / 1024`
+const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|css)$/.test(r.name)).reduce((sum, r) => sum + r.encodedBodySize, 0) / 1000`
 
 // BenchmarkBudgets prints what the interface costs with 10,000 hosts, and fails above a budget. Times are processor time of the
 // page's main thread, but for that from commit to pixel.
@@ -81,7 +81,7 @@ func measureInteractions(p *Page) {
 		withinBudget(p.t, what+", slowest 5 %", times[rounds*95/100], 80, "ms")
 	}
 	keys := strings.Split("web fra"+strings.Repeat(kb.Backspace, 7), "")
-	p.Press("f")
+	typeKeys(p, "f")
 	measure("type a letter of a filter", func(i int) { p.Press(keys[i%len(keys)]) })
 	measure("sort", func(int) { p.Eval(`document.querySelector("th.host-name button").click()`) })
 	measure("select all", func(int) { p.Eval(`document.querySelector("th input").click()`) })

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -64,10 +65,8 @@ func TestEditedFileShowsEverywhereUntilItIsReapplied(t *testing.T) {
 	must(t, os.WriteFile(m.file("web1"), []byte(strings.Replace(expected, " 8m;", " 1g;", 1)), 0o644))
 	waitText(p, ".diff .add b", "client_max_body_size 1g;")
 
+	p.See("Plan: Update file site.conf")
 	p.Click("Reapply")
-	p.See("Plan: 1 host will change")
-	waitText(p, "dialog .diff .add b", "client_max_body_size 8m;")
-	submit(p)
 	p.See("No drift")
 	waitText(p, ".sidebar .count.drift, .head .status", "In sync")
 	overview.See("All 2 hosts are in sync", "Nothing needs attention")
@@ -165,7 +164,7 @@ func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
 	p := m.Open("{O}")
 	p.Press("gh")
 	waitFocus(p, "h1", "Hosts")
-	p.Press("fweb")
+	typeKeys(p, "fweb")
 	waitText(p, "[aria-busy=false] td.host-name", "web2|web3|web4|web1")
 	p.Press(kb.Enter + "j" + kb.Enter)
 	waitFocus(p, "h1", "web3")
@@ -173,18 +172,17 @@ func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
 	waitFocus(p, "h1", "web4")
 	p.Press("[")
 	waitFocus(p, "h1", "web3")
-	p.See("512m")
-	tabTo(p, "Reapply")
+	p.See("512m", "Same drift on 2 more hosts")
+	tabTo(p, "Install application")
 	p.Press(kb.Enter)
-	waitFocus(p, "dialog [aria-disabled=false]", "Reapply")
+	waitFocus(p, "dialog select", "")
 	p.Press(kb.Escape)
-	waitFocus(p, "main button", "Reapply")
 	p.Wait(`!document.querySelector("dialog")`)
-	p.Press(kb.Enter)
-	waitFocus(p, "dialog [aria-disabled=false]", "Reapply")
+	waitFocus(p, "main button", "Install application")
+	tabTo(p, "Reapply")
+	waitFocus(p, "[aria-disabled=false]", "Reapply")
 	p.Press(kb.Enter)
 	p.See("No drift")
-	p.Wait(`!document.querySelector("dialog")`)
 
 	p.Press(kb.Escape)
 	waitFocus(p, `[aria-rowindex="3"]`, "web3")
@@ -193,10 +191,19 @@ func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
 	p.Press(kb.ArrowDown, chromedp.ModifierShift)
 	waitText(p, "[aria-selected=true] .host-name", "web3|web4")
 
-	p.Press("/")
+	typeKeys(p, "/db1")
 	waitFocus(p, "dialog input", "")
-	p.Press("db1" + kb.Enter)
+	p.Press(kb.Enter)
 	waitFocus(p, "h1", "db1")
+}
+
+// typeKeys types letters as a keyboard does: unlike with Press, a letter that a shortcut takes is not inserted as well.
+func typeKeys(p *Page, letters string) {
+	p.t.Helper()
+	for _, letter := range strings.Split(letters, "") {
+		_, err := chromedp.Call(p.Ctx, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: letter, Text: letter})
+		must(p.t, err)
+	}
 }
 
 func tabTo(p *Page, text string) {

@@ -16,11 +16,10 @@ func runScript(t *testing.T, p *Page, file string) {
 	}
 }
 
-func TestModulesAndParts(t *testing.T) {
-	p := lab.Dev(t, "--ui-dir", repository+"/api/ui/static").Browser()
-	p.Go("/ui/parts.html")
-	p.See("Plan: 2 hosts will change")
-	inspect(p, "parts")
+func TestModules(t *testing.T) {
+	p := lab.Organization(t, "Modules").Browser()
+	p.Go("/")
+	p.See("Sign in")
 	t.Run("pure functions", func(t *testing.T) { runScript(t, p, "functions.js") })
 	t.Run("live store ends equal to a fresh read", func(t *testing.T) { runScript(t, p, "store.js") })
 }

@@ -32,7 +32,7 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	s := startLargeFleet(t)
 	p := s.Open("{O}/hosts?sort=name")
 	p.See("10,000")
-	p.Press("f")
+	typeKeys(p, "f")
 	typed := ""
 	for _, letter := range strings.Split("web fra", "") {
 		p.Press(letter)
@@ -108,7 +108,6 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
 	broken := []string{hosts[37], hosts[88], hosts[201]}
 	m.edit(hosts...)
-	m.block(broken...)
 	p.See("Drifted 214")
 	p.Click("css:tbody input")
 	p.Click("Select all 214")
@@ -116,6 +115,7 @@ func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
 	p.See("Plan: 214 hosts will change")
 	p.Click("All 214 selected hosts")
 	p.See(strings.Join(hosts, ", "))
+	m.block(broken...)
 	submit(p)
 	p.Click("View change")
 	waitText(p, ".progress .keys", "214 of 214 211 succeeded 3 failed")

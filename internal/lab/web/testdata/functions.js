@@ -1,6 +1,17 @@
 // Checks the pure functions of the interface. It gets a function that imports a module, and returns what has failed.
 async (load) => {
-  const modules = ["api", "query", "router", "text", "parts/diff", "parts/host-grid", "screens/host-action", "screens/host-facts", "screens/palette"];
+  const modules = [
+    "api",
+    "query",
+    "router",
+    "text",
+    "parts/activity",
+    "parts/diff",
+    "parts/host-grid",
+    "screens/host-action",
+    "screens/host-facts",
+    "screens/palette",
+  ];
   const ui = Object.assign({}, ...(await Promise.all(modules.map(load))));
   const failures = [];
   const check = (compute, want) => {
@@ -19,7 +30,10 @@ async (load) => {
 
   const now = new Date(2030, 5, 10, 12).getTime();
   const ago = (seconds) => ui.timeText(now - seconds * 1000, now);
-  check(() => [59, 60, 86399, 86400, 365 * 86400, -120].map(ago), ["just now", "1 min ago", "23 h ago", "9 Jun", "10 Jun 2029", "in 2 min"]);
+  check(
+    () => [59, 60, 86399, 86400, 365 * 86400, -120].map(ago),
+    ["just now", "1 min ago", "23 h ago", "9 Jun", "10 Jun 2029", "in 2 min"],
+  );
   check(() => [0, 1, 1234567].map((n) => ui.count(n, "host")), ["0 hosts", "1 host", "1,234,567 hosts"]);
   check(() => ["agent offline", "site.conf drifted"].map(ui.sentence), ["Agent offline", "site.conf drifted"]);
   check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' -O 'b c' --all`);
@@ -31,7 +45,16 @@ async (load) => {
   check(() => ui.resultURL({ type: "host", path: "/organizations/a/environments/b%20c/hosts/d" }), "/o/a/hosts/b%20c/d");
   check(() => JSON.stringify(ui.parseJSON('{"a":[3.10,9007199254740993,1.5]}')), '{"a":[3.10,9007199254740993,1.5]}');
   check(() => ["8080", "3.10", "true", "[1]", "a"].map(ui.settingValue), [8080, "3.10", true, [1], "a"]);
-  check(() => ui.flatten({ a: [1, { b: null }] }).map(Object.values), [["a.0", "1"], ["a.1.b", "null"]]);
+  check(
+    () => ui.flatten({ a: [1, { b: null }] }).map(Object.values),
+    [
+      ["a.0", "1"],
+      ["a.1.b", "null"],
+    ],
+  );
+
+  check(() => ui.describeRecord("created environments/Prod/settings/port"), ["created setting", "port", "in Prod"]);
+  check(() => ui.describeRecord("fix environments/Prod/hosts/content/compliance"), ["reapplied host", "content", "in Prod"]);
 
   const lines = ui.parseDiff("--- a\n+++ b\n@@ -3,2 +3,3 @@\n same\n--- old\n+++ new\n+more\n@@ -9 +10 @@\n-last\n");
   check(
