@@ -26,11 +26,11 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	old := r.provision("web1")
 	r.enrol("web1")
 	r.run("host reboot web1 --wait")
-	r.virsh("test", "suspend "+old)
+	r.virsh("test", "suspend "+uuid(old))
 	r.waitInstance("web1", "PAUSED")
-	r.virsh("test", "destroy "+old)
+	r.virsh("test", "destroy "+uuid(old))
 	r.waitInstance("web1", "STOPPED")
-	r.virsh("test", "undefine "+old)
+	r.virsh("test", "undefine "+uuid(old))
 	deleted := time.Now()
 	r.waitInstance("web1", "deleted on the platform")
 	t.Logf("reported after %s", time.Since(deleted))
@@ -41,12 +41,12 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 		t.Error("the new machine has the id of the deleted one")
 	}
 
-	r.virsh("test", "destroy "+second) // before its agent has enrolled
+	r.virsh("test", "destroy "+uuid(second)) // before its agent has enrolled
 	r.waitInstance("web1", "stopped before its agent enrolled")
 	r.run("host provision web1")
 	r.waitInstance("web1", awaitsAgent)
-	r.virsh("test", "destroy "+second)
-	r.virsh("test", "undefine "+second)
+	r.virsh("test", "destroy "+uuid(second))
+	r.virsh("test", "undefine "+uuid(second))
 	r.waitInstance("web1", "deleted on the platform")
 	r.run("host destroy web1")
 	r.run("host delete web1")
@@ -155,7 +155,7 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 	}
 	running, stopped := r.provision("web1"), r.provision("web2")
 	r.enrol("web1")
-	r.virsh("test", "destroy "+stopped)
+	r.virsh("test", "destroy "+uuid(stopped))
 	r.waitInstance("web2", "ERROR")
 
 	use(strangeCertificate, strangeKey)
@@ -192,7 +192,7 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 
 	all, offered := r.run("platform machines lab"), r.run("platform clean lab --dry-run")
 	t.Logf("\n%s\n%s", all, offered)
-	for _, line := range []string{`kept +used +production/kept`, `\bneeded +orphan`, `unneeded +orphan`, `stranger +foreign`, `test +foreign`} {
+	for _, line := range []string{`kept +machine +used +production/`, `\bneeded +machine +orphan`, `unneeded +machine +orphan`, `stranger +machine +foreign`, `test +machine +foreign`} {
 		if row := regexp.MustCompile(line); !row.MatchString(all) || row.MatchString(offered) != strings.HasSuffix(line, "orphan") {
 			t.Errorf("%q is missing, or wrongly offered for deletion", line)
 		}
@@ -201,7 +201,6 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 		t.Error("the objects of another organization are listed")
 	}
 	r.addHost("needed", "lab", nil)
-	uuid := func(id string) string { return r.virsh("test", "domuuid "+r.virsh("test", "domname "+id)) }
 	r.refused("platform adopt --host needed "+uuid(foreign), "is foreign")
 	r.refused("platform adopt --host needed "+uuid(neighbours), "has nothing with the id")
 	r.refused("platform clean lab", "not confirmed")
@@ -259,6 +258,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	connect("test:///default?socket=/run/absent") // so that all jobs begin at the same moment
 	r.forHosts(hosts, client.Op{Name: "host.instance.set", Body: struct{}{}})
 	connect("test:///default")
+	began := time.Now()
 	var ids []string
 	reached := func(machines int, steps ...string) func([]model.Machine) bool {
 		return func(work []model.Machine) bool {
@@ -285,7 +285,9 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	}
 	r.waitForWork("all machines to run", reached(hosts, "enrol"))
 	r.wantOnly("test", ids...)
+	t.Logf("%d machines run after %s", len(ids), time.Since(began))
 	r.forHosts(hosts, client.Op{Name: "host.instance.delete"})
 	r.waitForWork("the destruction", noWork)
 	r.wantOnly("test")
+	t.Logf("nothing is left after %s", time.Since(began))
 }

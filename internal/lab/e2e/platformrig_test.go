@@ -22,6 +22,7 @@ import (
 	"github.com/digitalocean/go-libvirt/socket/dialers"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
@@ -92,6 +93,11 @@ func (r *platformRig) virsh(driver, line string) string {
 	return out
 }
 
+// uuid returns the UUID of an instance's domain.
+func uuid(id string) string {
+	return strings.ToLower(id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:])
+}
+
 // domains returns the sorted UUIDs of the domains as instance ids, without the one that the test driver starts with.
 func (r *platformRig) domains(driver string) []string {
 	r.t.Helper()
@@ -149,7 +155,9 @@ func (r *platformRig) provision(host string) string {
 func (r *platformRig) enrol(host string) {
 	r.t.Helper()
 	file := filepath.Join(r.dir, host+".token")
-	err := os.WriteFile(file, []byte(r.run("host token "+host)), 0o600)
+	var token spec.EnrolToken
+	r.call(client.Op{Name: "host.instance.token", Params: r.params("host", host)}, &token)
+	err := os.WriteFile(file, []byte(token.Token), 0o600)
 	if err == nil {
 		_, err = r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: file, Root: r.t.TempDir(), Prefix: r.hv.Prefix()})
 	}
@@ -163,7 +171,9 @@ func (r *platformRig) enrol(host string) {
 func (r *platformRig) waitForWork(what string, done func([]model.Machine) bool) {
 	r.t.Helper()
 	var work struct{ Items []model.Machine }
+	tick := time.Tick(200 * time.Millisecond) // listing hundreds more often would slow the work down
 	err := site.WaitFor(r.ctx, what, 3*limit, func(context.Context) (bool, error) {
+		<-tick
 		work.Items = nil
 		r.call(client.Op{Name: "machines.list", Params: r.params()}, &work)
 		if n := slices.IndexFunc(work.Items, func(m model.Machine) bool { return m.Failed }); n >= 0 {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -66,11 +67,18 @@ func provisionAndFollow(s *session, op client.Op) error {
 			return err
 		}
 	}
-	return onMachine(func(m machine) (bool, error) {
+	err := onMachine(func(m machine) (bool, error) {
 		entries, _ := steps.next(s.ctx) // the next call returns what this one has missed
 		for _, e := range entries {
 			s.note("%s", stepLine(e))
 		}
 		return isReady(m)
 	})(s, op)
+	if refusal, ok := errors.AsType[*model.Error](err); ok && len(refusal.Messages) > 1 {
+		for _, problem := range refusal.Messages {
+			s.note("- %s", oneLine(problem))
+		}
+		return model.Errorf(refusal.Code, "host %s has these %d problems; nothing was created", op.Params["host"], len(refusal.Messages))
+	}
+	return err
 }

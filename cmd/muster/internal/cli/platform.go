@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"errors"
+	"path"
 	"slices"
 
 	"github.com/spf13/pflag"
@@ -11,17 +12,51 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-func platformObjectColumns() []model.Column {
-	return columns("ID", "id", "KIND", "kind", "NAME", "name", "STATUS", "status", "HOST", "host", "STATE", "state", "BYTES", "size")
+// printPlatformObjects prints a list. Tables shorten the generated names of volumes, which would crowd out all else.
+func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
+	var rows []json.RawMessage
+	machines := map[string]string{} // names by instance; machines come first
+	for _, o := range objects {
+		if o.Kind == "machine" {
+			machines[o.Instance] = o.Name
+		} else if s.form == formTable {
+			if o.ID = ""; machines[o.Instance] != "" && o.Instance != "" {
+				o.Name = machines[o.Instance] + path.Ext(o.Name)
+			}
+			o.Name = withoutMiddle(o.Name)
+		}
+		row, err := json.Marshal(o)
+		if err != nil {
+			return err
+		}
+		rows = append(rows, row)
+	}
+	return s.printList(rows, columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
+}
+
+func withoutMiddle(name string) string {
+	const head, tail = 13, 6
+	if r := []rune(name); len(r) > head+1+tail {
+		return string(r[:head]) + "…" + string(r[len(r)-tail:])
+	}
+	return name
+}
+
+func listPlatformObjects(s *session, op client.Op) error {
+	all, err := client.List[model.PlatformObject](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+	return s.printPlatformObjects(all)
 }
 
 // platformCommands returns the commands for what exists on a platform. name is the argument that names the platform.
 func platformCommands(name string) []command {
 	return []command{
-		{use: "machines " + name, short: "List the machines, disks and images on a platform, and whose they are", route: "platforms.machines.list", list: true, columns: platformObjectColumns(),
+		{use: "machines " + name, short: "List the machines, disks and images on a platform, and whose they are", route: "platforms.machines.list", send: listPlatformObjects,
 			long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this organization, and\n" +
 				"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.",
-			example: "  muster platform machines lab -O acme"},
+			example: "  muster platform machines lab -O acme\n  muster platform machines lab -o wide"},
 		{use: "clean " + name, short: "Delete the orphaned machines, disks and images of a platform", route: "platforms.machines.list", send: cleanPlatform,
 			long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, or created after the backup\n" +
 				"that you restored, are orphans too: adopt those that you need first. Foreign objects are never deleted.",
@@ -42,16 +77,16 @@ func platformCommands(name string) []command {
 
 // cleanPlatform deletes the orphans that the user has seen and confirmed.
 func cleanPlatform(s *session, op client.Op) error {
-	all, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+	all, err := client.List[model.PlatformObject](s.ctx, s.cl, op)
 	if err != nil {
 		return err
 	}
-	orphans := slices.DeleteFunc(all, func(o json.RawMessage) bool { return field(parse(o), "status") != string(model.OwnedOrphan) })
+	orphans := slices.DeleteFunc(all, func(o model.PlatformObject) bool { return o.Status != model.OwnedOrphan })
 	if len(orphans) == 0 && s.tabular() {
 		s.note("platform %s has no orphans", s.args[0])
 		return nil
 	}
-	if err := s.printList(orphans, platformObjectColumns()); err != nil || len(orphans) == 0 || s.on("dry-run") {
+	if err := s.printPlatformObjects(orphans); err != nil || len(orphans) == 0 || s.on("dry-run") {
 		return err
 	}
 	if err := s.confirm("delete", "These objects and their data will be deleted from the platform."); err != nil {
@@ -59,7 +94,7 @@ func cleanPlatform(s *session, op client.Op) error {
 	}
 	var failures []error
 	for _, o := range orphans {
-		op.Name, op.Params["id"] = "platforms.machines.delete", field(parse(o), "id")
+		op.Name, op.Params["id"] = "platforms.machines.delete", o.ID
 		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound { // disks go with their machine
 			failures = append(failures, err)
 		}
