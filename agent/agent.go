@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
@@ -53,6 +54,8 @@ type Options struct {
 	Proxy string
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
 	Binary *upgrade.Binary
+	// Inventory answers inventory commands. If it is nil, the agent ignores them.
+	Inventory inventory.Machine
 }
 
 // Agent manages one machine. Open creates it, Run works on orders, Deliver accepts messages from the bus, and
@@ -76,7 +79,8 @@ type Agent struct {
 	outbox       *outbox
 	problems     problems
 	queries      *queries
-	fixedSensors map[string]any // replace measured values
+	inventory    *inventory.Inventory // may be nil
+	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
 	watches      map[string]*watch
 	wake         chan struct{} // an order was accepted
@@ -135,6 +139,9 @@ func Open(o Options) (*Agent, error) {
 	}
 	a.clock = newClock(a.journal.Seen(), bootTime)
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
+	if o.Inventory != nil {
+		a.inventory = inventory.New(o.Inventory, a.log)
+	}
 	for _, c := range o.Collections {
 		a.collections[c.Name()] = c
 		a.watches[c.Name()] = newWatch(a, c)
@@ -155,6 +162,9 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	})
 	wg.Go(func() { a.queries.run(ctx) })
+	if a.inventory != nil {
+		wg.Go(func() { a.inventory.Run(ctx) })
+	}
 	wg.Go(func() {
 		select {
 		case <-ctx.Done():
@@ -266,6 +276,9 @@ func (a *Agent) deliver(envelope []byte) error {
 			return nil
 		}
 		a.handleQuery(q)
+		return nil
+	case wire.KindCollect:
+		a.handleCollect(envelope)
 		return nil
 	case wire.KindSyncRequest:
 		var r wire.SyncRequest

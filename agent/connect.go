@@ -99,6 +99,8 @@ func (l *busPublisher) Publish(ctx context.Context, kind wire.Kind, envelope []b
 	switch kind {
 	case wire.KindAlert:
 		talk = bus.TopicAlert
+	case wire.KindDocument:
+		talk = bus.TopicFact
 	case wire.KindPresence:
 		talk = bus.TopicPresence
 	}

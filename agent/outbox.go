@@ -162,6 +162,9 @@ func (a *Agent) Report(ctx context.Context, l publisher) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { cancel(a.sendHeartbeats(ctx, l)) })
 	wg.Go(func() { cancel(a.sendPending(ctx, l)) })
+	if a.inventory != nil {
+		wg.Go(func() { cancel(a.sendDocuments(ctx, l)) })
+	}
 	wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
@@ -279,6 +282,9 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	p := wire.Presence{
 		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
 		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(),
+	}
+	if a.inventory != nil {
+		p.Inventory = a.inventory.Digests()
 	}
 	envelope, err := wire.Sign(wire.KindPresence, a.key, p)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -43,6 +44,8 @@ type Config struct {
 	Limits limits.Limits
 	// AgentPackages is the folder of the binaries for upgrades of agents.
 	AgentPackages string
+	// Documents says which versions of inventory documents are kept. The zero value means inventory.DefaultRetention.
+	Documents inventory.Retention
 
 	HubsInterval  time.Duration // default 1 s
 	ProbeInterval time.Duration // between tests whether a broker works, and how long a fault lasts before it is reported; default 5 s
@@ -67,6 +70,9 @@ func (c Config) withDefaults() Config {
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
+	if c.Documents == (inventory.Retention{}) {
+		c.Documents = inventory.DefaultRetention()
+	}
 	return c
 }
 
@@ -89,6 +95,7 @@ type Dispatcher struct {
 
 	queries  *pendingQueries
 	binaries *Binaries
+	answers  *answerQueues
 }
 
 // New returns a dispatcher for one term.
@@ -109,6 +116,7 @@ func New(cfg Config) *Dispatcher {
 		wake:           make(chan struct{}, 1),
 		resend:         map[string]bool{},
 		queries:        newPendingQueries(cfg.Limits.Queries),
+		answers:        newAnswerQueues(),
 		binaries:       NewBinaries(cfg.AgentPackages),
 	}
 }
@@ -139,6 +147,9 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("hubs", d.runLinks)
 	start("outbox", d.runOutbox)
 	start("presence", d.runPresence)
+	start("runs", d.runRuns)
+	start("answers", d.runAnswers)
+	start("inventory cleanup", d.runInventoryCleanup)
 	start("brokers", d.runBrokerHealth)
 	start("queue cleanup", d.runQueueCleanup)
 	wg.Wait()

@@ -214,7 +214,7 @@ func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link
 	}
 	settled := func() {}
 	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
-	later, err := d.onPresence(l, m.Body, func() { d.settle(ctx, log, m, nil, settled) })
+	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, settled) })
 	if !later {
 		d.settle(ctx, log, m, err, settled)
 	}
@@ -280,7 +280,7 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 const maxPresenceText = 100
 
 // onPresence handles a heartbeat. If later is true, done is called once the message is recorded.
-func (d *Dispatcher) onPresence(l *link, data []byte, done func()) (later bool, err error) {
+func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done func()) (later bool, err error) {
 	var p wire.Presence
 	a, err := d.openAgentMessage(data, wire.KindPresence, &p)
 	if err != nil {
@@ -300,6 +300,9 @@ func (d *Dispatcher) onPresence(l *link, data []byte, done func()) (later bool, 
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
+	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
+	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
+	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
 	return false, nil
 }
 
@@ -332,6 +335,8 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		}
 	case wire.KindFetch:
 		return d.onFetch(ctx, l, data)
+	case wire.KindDocument:
+		return d.onDocument(ctx, l, data)
 	case wire.KindAnswer:
 		return d.onAnswer(l, data)
 	case wire.KindSyncState:

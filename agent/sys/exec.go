@@ -49,6 +49,8 @@ type Command struct {
 	// Limit is how many bytes of each output are kept, half from the beginning and half from the end; 0 means
 	// 64 KiB.
 	Limit int
+	// OnLimit is called, unless it is nil, whenever the program prints beyond Limit.
+	OnLimit func()
 	// Grace is the time between SIGTERM and SIGKILL when ctx ends; 0 kills at once.
 	Grace time.Duration
 	// OutlivesAgent lets the program continue if the agent dies or its unit is stopped, for programs that must not
@@ -232,12 +234,17 @@ type headTail struct {
 	tail  []byte // a ring once it is full
 	next  int
 	total int
+
+	onLimit func() // may be nil
 }
 
 // Write never fails.
 func (h *headTail) Write(p []byte) (int, error) {
 	n := len(p)
 	h.total += n
+	if h.total > h.limit && h.onLimit != nil {
+		h.onLimit()
+	}
 	half := h.limit / 2
 	if room := half - len(h.head); room > 0 {
 		take := min(room, len(p))

@@ -24,7 +24,7 @@ type output struct {
 // newOutput returns a pipe, which needs no memory for omitted output. A program that outlives the agent gets a memory file, since a pipe
 // would break with the agent.
 func newOutput(c Command) (*output, error) {
-	o := &output{headTail: headTail{limit: c.Limit}, copied: make(chan error, 1)}
+	o := &output{headTail: headTail{limit: c.Limit, onLimit: c.OnLimit}, copied: make(chan error, 1)}
 	if o.limit <= 0 {
 		o.limit = defaultLimit
 	}

@@ -39,6 +39,9 @@ Usage:
       Apply an application to this machine once, without an orchestrator.
   muster-agent check FILE|DIR [--set KEY=VALUE] [--diff]
       Show how this machine differs from an application. It changes nothing.
+  muster-agent inventory [COMMAND] [--plugin-dir DIR]
+      List the inventory commands of this machine and the mistakes in their files, or
+      execute one and print its document. Nothing is sent.
   muster-agent version
       Print the version.
 
@@ -76,12 +79,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
+	case "inventory":
+		err = inventoryCommand(ctx, args[1:], stdout, stderr)
 	case "apply", "check":
 		err = applyCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, inventory, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -39,6 +39,7 @@ type runFlags struct {
 	state     string
 	root      string
 	name      string
+	pluginDir string
 	interval  time.Duration
 	step      time.Duration
 	level     slog.Level
@@ -78,6 +79,7 @@ func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 // define defines the flags of the run command, which are also the keys of the configuration file.
 func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineConnection(fs)
+	f.definePluginDir(fs)
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
@@ -181,7 +183,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Proxy: f.proxy, Binary: binary,
+		Proxy: f.proxy, Binary: binary, Inventory: f.machine(),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

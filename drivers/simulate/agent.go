@@ -86,7 +86,7 @@ func (d *Driver) work(ctx context.Context, dir, token string, facts map[string]s
 	defer closeAll()
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: *state.Identity, Key: state.Key, Collections: all, Version: d.o.Version, CheckInterval: d.o.Check,
-		Sensors: sensors(facts),
+		Sensors: sensors(facts), Inventory: newInventoryMachine(facts, all),
 	})
 	if err != nil {
 		return err

@@ -52,6 +52,9 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 	if n, err := strconv.Atoi(when); err == nil {
 		matches = func(v model.DocumentVersion) bool { return v.Version == n }
 	} else if t, err := time.Parse(time.RFC3339, when); err == nil {
+		if t.Nanosecond() == 0 { // a time from a table stands for its whole second
+			t = t.Add(time.Second - 1)
+		}
 		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
 	} else if when != "" {
 		return none, model.Errorf(model.Invalid, "%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
@@ -69,9 +72,18 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		command, h.Name, when, all[0].Version, all[len(all)-1].Version, all[0].At.UTC().Format(time.RFC3339))
 }
 
-// Value returns the decoded value of a version. Numbers are json.Number.
-func Value(r state.Reader, orgID string, v model.DocumentVersion) (value any) {
-	content, _ := state.Content(r, orgID, v.Digest)
+// NotBeforeFirst returns when, or "1" if when is a time before the first version of a document and that version is still kept.
+func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
+	t, err := time.Parse(time.RFC3339, when)
+	if all := Versions(r, hostID, command); err == nil && len(all) > 0 && all[0].Version == 1 && t.Before(all[0].At) {
+		return "1"
+	}
+	return when
+}
+
+// Value returns the decoded value with a digest. Numbers are json.Number.
+func Value(r state.Reader, orgID, digest string) (value any) {
+	content, _ := state.Content(r, orgID, digest)
 	d := json.NewDecoder(bytes.NewReader(content))
 	d.UseNumber()
 	_ = d.Decode(&value) // it was validated before it was stored
@@ -146,7 +158,7 @@ func Values(r state.Reader, hostID, command, path string) []string {
 			return s.values
 		}
 	}
-	values := Scalars(Value(r, d.OrgID, d.Latest), path)
+	values := Scalars(Value(r, d.OrgID, d.Latest.Digest), path)
 	size := len(path)
 	for _, v := range values {
 		size += len(v) + 16

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -47,9 +48,24 @@ func PackagesOf(r state.Reader, hostID string) Packages {
 	return nil
 }
 
+func (p Packages) search(name string) (int, bool) {
+	return slices.BinarySearchFunc(p, name, func(h unique.Handle[installed], name string) int { return strings.Compare(h.Value().name, name) })
+}
+
+// Matching returns the packages whose names match a pattern of path.Match.
+func (p Packages) Matching(pattern string) (found Packages) {
+	prefix := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
+	for i, _ := p.search(prefix); i < len(p) && strings.HasPrefix(p[i].Value().name, prefix); i++ {
+		if ok, _ := path.Match(pattern, p[i].Value().name); ok {
+			found = append(found, p[i])
+		}
+	}
+	return found
+}
+
 // Versions returns the installed versions of a package, or nil.
 func (p Packages) Versions(name string) []string {
-	i, ok := slices.BinarySearchFunc(p, name, func(h unique.Handle[installed], name string) int { return strings.Compare(h.Value().name, name) })
+	i, ok := p.search(name)
 	if !ok {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/orchestrate"
 )
 
@@ -53,6 +54,7 @@ type config struct {
 	Autopilot    cluster.Autopilot
 	Changes      orchestrate.ChangeRetention
 	AuditAge     time.Duration
+	Documents    inventory.Retention
 	AuditMiB     int
 	WebhookAllow string
 
@@ -142,6 +144,9 @@ func (c *config) defineDuties(s *settings) {
 	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0, "a member without contact to the leader for this long is unhealthy")
 	s.duration(&c.Autopilot.Stabilisation, "autopilot-stabilisation", 3*time.Second, time.Millisecond, 0, "a new member becomes a voter after being healthy for this long")
 	s.number(&c.Autopilot.MinQuorum, "autopilot-min-quorum", 3, 1, 0, "keep dead members if fewer voters than this would remain")
+	documents := inventory.DefaultRetention()
+	s.duration(&c.Documents.Age, "document-age", documents.Age, time.Hour, 0, "how long a version of an inventory document is kept after it was replaced (1h or more)")
+	s.number(&c.Documents.Versions, "document-versions", documents.Versions, 1, 200, "how many versions of each inventory document are kept (1 to 200)")
 	s.duration(&c.AuditAge, "audit-age", 400*day, day, 0, "how long audit records are kept (24h or more)")
 	s.number(&c.AuditMiB, "audit-mib", 8, 1, 1024, "maximum size of each organization's audit log, compressed, in MiB of memory on every node (1 to 1024)")
 	s.StringVar(&c.WebhookAllow, "webhook-allow", "", "private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")

@@ -1,0 +1,142 @@
+package inventory
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+)
+
+// maxInterfaces is the number of network interfaces that have facts.
+const maxInterfaces = 64
+
+// Facts implements Machine. It leaves out what it cannot find, and what changes all the time.
+func (l Linux) Facts() map[string]any {
+	release := cmp.Or(readText(l.Root+"/etc/os-release"), readText(l.Root+"/usr/lib/os-release"), readText("/etc/os-release"))
+	cpus, memory := readText("/proc/cpuinfo"), readText("/proc/meminfo")
+	vendor, product := readText("/sys/class/dmi/id/sys_vendor"), readText("/sys/class/dmi/id/product_name")
+	zone, _ := os.Readlink("/etc/localtime")
+	_, zone, _ = strings.Cut(zone, "zoneinfo/")
+	facts := map[string]any{
+		"hostname":       readText("/proc/sys/kernel/hostname"),
+		"os":             valueOf(release, "ID", "="),
+		"osVersion":      valueOf(release, "VERSION_ID", "="),
+		"osName":         valueOf(release, "PRETTY_NAME", "="),
+		"osFamily":       osFamily(release),
+		"kernel":         readText("/proc/sys/kernel/osrelease"),
+		"kernelName":     runtime.GOOS,
+		"architecture":   runtime.GOARCH,
+		"cpus":           cmp.Or(strings.Count("\n"+cpus, "\nprocessor"), runtime.NumCPU()),
+		"cpuModel":       valueOf(cpus, "model name", ":"),
+		"memoryBytes":    leadingNumber(valueOf(memory, "MemTotal", ":")) << 10,
+		"swapBytes":      leadingNumber(valueOf(memory, "SwapTotal", ":")) << 10,
+		"virtualization": virtualization(vendor+" "+product, valueOf(cpus, "flags", ":")),
+		"vendor":         vendor,
+		"product":        product,
+		"timezone":       zone,
+	}
+	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
+		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339) // it moves when the clock is set
+	}
+	addNetworkFacts(facts)
+	maps.DeleteFunc(facts, func(_ string, value any) bool { return value == "" })
+	return facts
+}
+
+// readText returns the trimmed content of a file, or "".
+func readText(path string) string {
+	data, _ := os.ReadFile(path) // each fact is optional
+	return strings.TrimSpace(string(data))
+}
+
+// valueOf returns the value in the first line with a key, without quotes.
+func valueOf(text, key, separator string) string {
+	for line := range strings.Lines(text) {
+		if name, value, _ := strings.Cut(line, separator); strings.TrimSpace(name) == key {
+			return strings.Trim(strings.Join(strings.Fields(value), " "), `"'`)
+		}
+	}
+	return ""
+}
+
+func leadingNumber(text string) (n int64) {
+	_, _ = fmt.Sscan(text, &n) // 0 if there is none
+	return n
+}
+
+func osFamily(release string) string {
+	id := valueOf(release, "ID", "=")
+	for like := range strings.FieldsSeq(id + " " + valueOf(release, "ID_LIKE", "=")) {
+		switch like {
+		case "debian", "ubuntu":
+			return "debian"
+		case "rhel", "fedora":
+			return "redhat"
+		case "suse", "arch":
+			return like
+		}
+	}
+	return id
+}
+
+func virtualization(hardware, cpuFlags string) string {
+	if container := readText("/run/systemd/container"); container != "" {
+		return container
+	}
+	if _, err := os.Stat("/.dockerenv"); err == nil {
+		return "docker"
+	}
+	if !strings.Contains(cpuFlags, "hypervisor") && !strings.Contains(hardware, "Virtual") {
+		return "physical"
+	}
+	for _, name := range []string{"kvm", "qemu", "vmware", "virtualbox", "xen", "amazon", "google", "microsoft"} {
+		if strings.Contains(strings.ToLower(hardware), name) {
+			return name
+		}
+	}
+	return "vm"
+}
+
+// addNetworkFacts adds the interfaces that have an address beyond their link, which leaves out those of containers and guests.
+func addNetworkFacts(facts map[string]any) {
+	interfaces, _ := net.Interfaces() // optional
+	primary, added := defaultInterface(), 0
+	for _, i := range interfaces {
+		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || added >= maxInterfaces && i.Name != primary {
+			continue
+		}
+		var v4, v6 string
+		addresses, _ := i.Addrs() // the interface may be gone
+		for _, a := range slices.Backward(addresses) {
+			switch n, ok := a.(*net.IPNet); {
+			case !ok || !n.IP.IsGlobalUnicast():
+			case n.IP.To4() != nil:
+				v4 = n.IP.String()
+			default:
+				v6 = n.IP.String()
+			}
+		}
+		if v4 == "" && v6 == "" {
+			continue
+		}
+		facts["ip."+i.Name], facts["ip6."+i.Name], facts["mac."+i.Name] = v4, v6, i.HardwareAddr.String()
+		if added++; added == 1 || i.Name == primary {
+			facts["address"], facts["mac"] = cmp.Or(v4, v6), i.HardwareAddr.String()
+		}
+	}
+}
+
+// defaultInterface returns the interface of the default IPv4 route, or "".
+func defaultInterface() string {
+	for line := range strings.Lines(readText("/proc/net/route")) {
+		if fields := strings.Fields(line); len(fields) > 1 && fields[1] == "00000000" {
+			return fields[0]
+		}
+	}
+	return ""
+}

@@ -1,0 +1,288 @@
+// Package inventory answers inventory commands on a machine: the native ones, which it keeps current, and plugins in Vogeler's format.
+// fsm/inventory/DESIGN.md describes the protocol.
+package inventory
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Machine is a real or simulated machine. Its methods may be called concurrently.
+type Machine interface {
+	// Facts returns texts and numbers by the names in docs/inventory.md.
+	Facts() map[string]any
+	// Packages returns the versions of the installed packages by name. Spaces separate several versions.
+	Packages(ctx context.Context) (map[string]string, error)
+	// PackagesStamp cheaply returns a text that changes when packages do.
+	PackagesStamp() string
+	// Plugins returns the plugin folder.
+	Plugins() fs.FS
+	// Execute runs a plugin's command line until it ends, ctx ends, or it has printed more than wire.MaxDocument.
+	Execute(ctx context.Context, argv []string) (sys.Result, error)
+}
+
+const (
+	pollInterval  = 5 * time.Second // of the plugin folder and the packages' stamp
+	factsInterval = time.Minute
+	maxRunning    = 12 // requests at once; others are dropped, and the orchestrator repeats them
+	// Answers are kept for repeated requests, up to a number and a time.
+	maxKept  = 8
+	keepTime = 2 * time.Minute
+	// announcedDigits is the length of the digests in heartbeats.
+	announcedDigits = 16
+)
+
+// Inventory answers the requests for one machine. It is safe for concurrent use.
+type Inventory struct {
+	machine   Machine
+	log       *slog.Logger
+	requests  chan wire.Collect
+	documents chan wire.Document
+	refresh   chan struct{}
+
+	mu       sync.Mutex
+	digests  map[string]string // of the native documents, by command
+	running  map[request]bool
+	kept     []keptAnswer // oldest first
+	problems []string     // that were logged
+}
+
+type request struct{ run, command string }
+
+type keptAnswer struct {
+	document wire.Document
+	at       time.Time
+}
+
+// New returns an inventory that does nothing until Run.
+func New(m Machine, log *slog.Logger) *Inventory {
+	return &Inventory{
+		machine: m, log: log, requests: make(chan wire.Collect, maxRunning), documents: make(chan wire.Document), refresh: make(chan struct{}, 1),
+		digests: map[string]string{}, running: map[request]bool{},
+	}
+}
+
+// Documents returns the messages for the orchestrator.
+func (v *Inventory) Documents() <-chan wire.Document { return v.documents }
+
+// Digests returns what heartbeats say about the native documents.
+func (v *Inventory) Digests() wire.NativeDigests {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	short := func(command string) string { return fmt.Sprintf("%.*s", announcedDigits, v.digests[command]) }
+	return wire.NativeDigests{Facts: short(wire.CommandFacts), Packages: short(wire.CommandPackages), Commands: short(wire.CommandCommands)}
+}
+
+// Refresh makes Run look for changes at once.
+func (v *Inventory) Refresh() {
+	select {
+	case v.refresh <- struct{}{}:
+	default:
+	}
+}
+
+// Request accepts a verified request without blocking. It drops one that is being answered.
+func (v *Inventory) Request(c wire.Collect) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if key := (request{c.Run, c.Command}); validName(c.Command) && !v.running[key] && len(v.running) < maxRunning {
+		v.running[key] = true
+		v.requests <- c
+	}
+}
+
+// Run answers requests and announces changes of the native documents. When ctx ends, it kills the running commands.
+func (v *Inventory) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { v.watch(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case c := <-v.requests:
+			wg.Go(func() {
+				v.send(ctx, v.answer(ctx, c))
+				v.mu.Lock()
+				defer v.mu.Unlock()
+				delete(v.running, request{c.Run, c.Command})
+			})
+		}
+	}
+}
+
+func (v *Inventory) send(ctx context.Context, d wire.Document) {
+	if ctx.Err() != nil {
+		return // the command was killed: the next process answers
+	}
+	select {
+	case v.documents <- d:
+	case <-ctx.Done():
+	}
+}
+
+// answer executes a command, unless it has just done so for the same run.
+func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
+	d, ok := v.keptFor(c.Run)
+	if !ok {
+		d = v.Collect(ctx, c.Command)
+		if d.Run = c.Run; d.Run != "" {
+			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run, "refused", d.Refused, "status", d.ExitStatus)
+			v.mu.Lock()
+			v.kept = append(v.kept, keptAnswer{d, time.Now()})
+			v.kept = slices.Delete(v.kept, 0, max(0, len(v.kept)-maxKept))
+			v.mu.Unlock()
+		}
+	}
+	if d.Digest == c.Known {
+		d.Value = nil
+	}
+	return d
+}
+
+func (v *Inventory) keptFor(run string) (wire.Document, bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, k := range v.kept {
+		if k.document.Run == run {
+			return k.document, true
+		}
+	}
+	return wire.Document{}, false
+}
+
+// watch announces the native documents when they change.
+func (v *Inventory) watch(ctx context.Context) {
+	announced := map[string]string{}
+	announce := func(command string) (ok bool) {
+		d := v.Collect(ctx, command)
+		if outcome := d.Digest + d.Error; announced[command] != outcome {
+			announced[command], d.Value = outcome, nil
+			v.send(ctx, d)
+		}
+		return d.Error == ""
+	}
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	var factsRead time.Time
+	stamp, packagesRead := "", false
+	for {
+		due := time.Since(factsRead) >= factsInterval
+		if due {
+			factsRead = time.Now()
+			announce(wire.CommandFacts)
+		}
+		if now := v.machine.PackagesStamp(); now != stamp || due && !packagesRead {
+			stamp, packagesRead = now, announce(wire.CommandPackages)
+		}
+		announce(wire.CommandCommands)
+		v.mu.Lock()
+		v.kept = slices.DeleteFunc(v.kept, func(k keptAnswer) bool { return time.Since(k.at) > keepTime })
+		v.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-v.refresh:
+		}
+	}
+}
+
+// Collect executes a command by its name or alias.
+func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
+	d, began := wire.Document{Command: command, Format: "json"}, time.Now()
+	var value any
+	var err error
+	switch command {
+	case wire.CommandFacts:
+		value = v.machine.Facts()
+	case wire.CommandPackages:
+		value, err = v.machine.Packages(ctx)
+	case wire.CommandCommands:
+		value = v.loadCommands()
+	default:
+		return v.collectPlugin(ctx, command)
+	}
+	if d.Duration = time.Since(began); err == nil {
+		err = setValue(&d, value)
+	}
+	if err != nil {
+		d.Error = err.Error()
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.digests[command] = d.Digest
+	return d
+}
+
+// loadCommands reads the plugin folder, and logs each of its problems once.
+func (v *Inventory) loadCommands() Commands {
+	c := Load(v.machine.Plugins())
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, p := range c.Problems {
+		if !slices.Contains(v.problems, p) {
+			v.log.Warn("an inventory plugin is not loaded", "problem", p)
+		}
+	}
+	v.problems = c.Problems
+	return c
+}
+
+// collectPlugin executes a plugin. Output counts even if the exit status is not 0, as in Vogeler, unless it is empty.
+func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Document {
+	p, err := v.loadCommands().find(name)
+	if err != nil {
+		return wire.Document{Command: name, Refused: true, Error: err.Error()}
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout, fmt.Errorf("it took longer than %s; set timeout in %s", p.timeout, p.File))
+	defer cancel()
+	began := time.Now()
+	r, err := v.machine.Execute(ctx, p.argv)
+	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(began), ExitStatus: r.ExitCode}
+	if err != nil {
+		d.Error, d.ExitStatus = err.Error(), cmp.Or(r.ExitCode, 127) // as a shell says for a program that it cannot start
+		return d
+	}
+	if r.ExitCode != 0 {
+		d.Error = strings.TrimSuffix(fmt.Sprintf("exit status %d: %.400s", r.ExitCode, strings.TrimSpace(r.Stderr)), ": ")
+		if strings.TrimSpace(r.Stdout) == "" {
+			return d
+		}
+	}
+	value, err := parserOf(p.Format)(r.Stdout)
+	if err == nil {
+		err = setValue(&d, value)
+	}
+	if err != nil && d.Error == "" {
+		d.Error = fmt.Sprintf("the output cannot be read as %s: %.400s", p.Format, err)
+	}
+	return d
+}
+
+// setValue encodes a value with sorted keys, so that equal values have the same digest.
+func setValue(d *wire.Document, value any) error {
+	encoded, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	if len(encoded) > wire.MaxDocument {
+		return errTooLarge
+	}
+	sum := sha256.Sum256(encoded)
+	d.Value, d.Digest = encoded, hex.EncodeToString(sum[:])
+	return nil
+}

@@ -1,0 +1,161 @@
+package inventory
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Linux is the machine that this process runs on.
+type Linux struct {
+	Root      string // directory with the package databases and os-release; "" for /
+	PluginDir string
+}
+
+// Plugins implements Machine.
+func (l Linux) Plugins() fs.FS { return os.DirFS(l.PluginDir) }
+
+// Execute implements Machine. Of the agent's environment, the program gets only PATH and HOME.
+func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
+	m, err := sys.New(sys.Options{})
+	if err != nil {
+		return sys.Result{}, err
+	}
+	defer m.Close()
+	if path, err := exec.LookPath(argv[0]); err == nil && filepath.IsAbs(path) {
+		argv = append([]string{filepath.Clean(path)}, argv[1:]...)
+	}
+	flood := fmt.Errorf("%s printed more than %d MiB and was stopped", argv[0], wire.MaxDocument>>20)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	r, err := m.Run(ctx, sys.Command{
+		Argv: argv, Limit: wire.MaxDocument, OnLimit: stop,
+		Env: []string{"PATH=" + cmp.Or(os.Getenv("PATH"), sys.SearchPath), "HOME=" + cmp.Or(os.Getenv("HOME"), "/root")},
+	})
+	if r.Truncated {
+		return r, flood
+	}
+	return r, err
+}
+
+// The databases of package managers.
+const (
+	dpkgStatus   = "/var/lib/dpkg/status"
+	apkInstalled = "/lib/apk/db/installed"
+	pacmanLocal  = "/var/lib/pacman/local"
+)
+
+// rpmFiles returns the files of rpm's database that transactions change, in all its places and formats.
+func rpmFiles() (files []string) {
+	for _, dir := range []string{"/var/lib/rpm/", "/usr/lib/sysimage/rpm/"} {
+		files = append(files, dir+"rpmdb.sqlite", dir+"Packages", dir+"Packages.db")
+	}
+	return files
+}
+
+// PackagesStamp implements Machine.
+func (l Linux) PackagesStamp() string {
+	return l.stamp(append(rpmFiles(), dpkgStatus, apkInstalled, pacmanLocal))
+}
+
+func (l Linux) stamp(paths []string) string {
+	var stamp strings.Builder
+	for _, path := range paths {
+		if info, err := os.Stat(l.Root + path); err == nil {
+			fmt.Fprintln(&stamp, info.ModTime().UnixNano(), info.Size())
+		}
+	}
+	return stamp.String()
+}
+
+// packageList has sorted versions, separated by spaces, by the package's name.
+type packageList map[string]string
+
+func (p packageList) add(name, version string) {
+	if name != "" && version != "" {
+		versions := append(strings.Fields(p[name]), version)
+		slices.Sort(versions)
+		p[name] = strings.Join(slices.Compact(versions), " ")
+	}
+}
+
+// Packages implements Machine for dpkg, apk, pacman and rpm.
+func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
+	all := packageList{}
+	for _, db := range []struct{ path, name, version string }{{dpkgStatus, "Package", "Version"}, {apkInstalled, "P", "V"}} {
+		f, err := os.Open(l.Root + db.path)
+		if err == nil {
+			err = errors.Join(all.addStanzas(f, db.name, db.version), f.Close())
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("read %s: %w", db.path, err)
+		}
+	}
+	entries, _ := os.ReadDir(l.Root + pacmanLocal) // most machines have none
+	for _, e := range entries {
+		if parts := strings.Split(e.Name(), "-"); len(parts) >= 3 { // NAME-VERSION-RELEASE
+			all.add(strings.Join(parts[:len(parts)-2], "-"), strings.Join(parts[len(parts)-2:], "-"))
+		}
+	}
+	if l.stamp(rpmFiles()) == "" {
+		return all, nil
+	}
+	return all, l.addRPMs(ctx, all)
+}
+
+func (l Linux) addRPMs(ctx context.Context, all packageList) error {
+	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
+	defer cancel()
+	r, err := l.Execute(ctx, []string{"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`})
+	if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("list the packages of rpm: %w", err)
+	}
+	if r.ExitCode != 0 {
+		return fmt.Errorf("rpm -qa: exit status %d: %.200s", r.ExitCode, r.Stderr)
+	}
+	for line := range strings.Lines(r.Stdout) {
+		if name, version, _ := strings.Cut(strings.TrimSpace(line), " "); name != "gpg-pubkey" {
+			all.add(name, version)
+		}
+	}
+	return nil
+}
+
+// addStanzas reads paragraphs of KEY:VALUE lines. It skips packages of which dpkg has no files but their configuration.
+func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
+	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
+	lines.Buffer(nil, 1<<20)
+	name, version, removed := "", "", false
+	for lines.Scan() {
+		key, value, _ := strings.Cut(lines.Text(), ":")
+		switch key {
+		case nameKey:
+			name = strings.TrimSpace(value)
+		case versionKey:
+			version = strings.TrimSpace(value)
+		case "Status":
+			removed = strings.HasSuffix(value, "config-files") || strings.HasSuffix(value, "not-installed")
+		case "":
+			if !removed {
+				p.add(name, version)
+			}
+			name, version, removed = "", "", false
+		}
+	}
+	return lines.Err()
+}

@@ -1,0 +1,234 @@
+package inventory
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// AllowedFile is the file in the plugin folder that names the allowed commands. Without it, all plugins are allowed.
+const AllowedFile = "allowed"
+
+const (
+	maxFileSize    = 64 << 10
+	maxPlugins     = 60
+	defaultTimeout = time.Minute
+	maxTimeout     = time.Hour
+)
+
+// Plugin is an inventory command. Its command line never leaves the machine.
+type Plugin struct {
+	Name        string `json:"name"`
+	Description string `json:"description,omitempty"`
+	Format      string `json:"format"`
+	Alias       string `json:"alias,omitempty"`
+	File        string `json:"file,omitempty"` // "" for a native command
+	Allowed     bool   `json:"allowed"`
+
+	argv    []string
+	timeout time.Duration
+}
+
+// Commands are the inventory commands of a machine, and the value of its document "commands".
+type Commands struct {
+	Commands []Plugin `json:"commands"`
+	Problems []string `json:"problems"` // as FILE:LINE: TEXT
+
+	problemOf map[string]string // by the name of the command that it probably concerns
+}
+
+// Load reads the *.cfg files of a plugin folder, which need not exist. A bad file or section does not affect the others.
+func Load(dir fs.FS) Commands {
+	c := Commands{Problems: []string{}, problemOf: map[string]string{}, Commands: []Plugin{
+		{Name: wire.CommandFacts, Description: "System, hardware and addresses", Format: "json", Allowed: true},
+		{Name: wire.CommandPackages, Description: "Installed packages with their versions", Format: "json", Allowed: true},
+		{Name: wire.CommandCommands, Description: "Inventory commands, and mistakes in their files", Format: "json", Allowed: true},
+	}}
+	entries, err := fs.ReadDir(dir, ".")
+	if err == nil {
+		_, err = statProtected(dir, ".")
+	}
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			c.report("the plugin folder", "", err)
+		}
+		return c
+	}
+	allowed := func(string) bool { return true }
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == AllowedFile }) {
+		names := c.loadAllowed(dir)
+		allowed = func(name string) bool { return slices.Contains(names, name) }
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".cfg") && !strings.HasPrefix(e.Name(), ".") {
+			c.loadFile(dir, e.Name(), allowed)
+		}
+	}
+	return c
+}
+
+// loadAllowed returns the names in AllowedFile. A file that cannot be read allows nothing.
+func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
+	text, err := readProtected(dir, AllowedFile)
+	if err != nil {
+		c.report(AllowedFile, "", fmt.Errorf("%w; until then no plugin is allowed", err))
+	}
+	for i, line := range strings.Split(text, "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		if name := strings.TrimSpace(line); validName(name) {
+			names = append(names, name)
+		} else if name != "" {
+			c.report(AllowedFile, "", errorAt(i+1, "write the name of one command on each line"))
+		}
+	}
+	return names
+}
+
+func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bool) {
+	var sections []*section
+	text, err := readProtected(dir, file)
+	if err == nil {
+		sections, err = parseINI(text)
+	}
+	if err != nil {
+		c.report(file, strings.TrimSuffix(file, ".cfg"), err)
+	}
+	for _, s := range sections {
+		p, err := parsePlugin(s)
+		p.File, p.Allowed = file, allowed(p.Name)
+		same := slices.IndexFunc(c.Commands, func(other Plugin) bool { return other.Name == p.Name })
+		switch {
+		case err != nil:
+			c.report(file, p.Name, err)
+		case same >= 0 && c.Commands[same].File == "":
+			c.report(file, p.Name, errorAt(s.options["name"].line, "%s is built into the agent: choose another name", p.Name))
+		case same >= 0: // the last file wins, as in Vogeler
+			c.Commands[same] = p
+		case len(c.Commands) >= maxPlugins:
+			c.report(file, p.Name, errorAt(s.line, "a machine has at most %d commands", maxPlugins))
+		default:
+			c.Commands = append(c.Commands, p)
+		}
+	}
+}
+
+func (c *Commands) report(file, command string, err error) {
+	text := file + ": " + err.Error()
+	if errors.As(err, new(lineError)) {
+		text = file + ":" + err.Error()
+	}
+	c.problemOf[command] = text
+	if len(c.Problems) < maxPlugins {
+		c.Problems = append(c.Problems, text)
+	}
+}
+
+// parsePlugin returns the plugin of a section. After an error only its name is valid.
+func parsePlugin(s *section) (p Plugin, err error) {
+	p = Plugin{Name: s.name, timeout: defaultTimeout}
+	var command, timeout string
+	for _, o := range []struct {
+		key      string
+		into     *string
+		required bool
+	}{
+		{"name", &p.Name, true}, {"command", &command, true}, {"result_format", &p.Format, true},
+		{"description", &p.Description, false}, {"command_alias", &p.Alias, false}, {"timeout", &timeout, false},
+	} {
+		value, err := s.value(o.key)
+		if err != nil {
+			return p, err
+		}
+		if value == "" && o.required {
+			return p, errorAt(s.line, "section [%.64s] lacks the option %s", s.name, o.key)
+		}
+		*o.into = value
+	}
+	p.Description, p.Alias = fmt.Sprintf("%.200s", p.Description), fmt.Sprintf("%.64s", p.Alias)
+	if !validName(p.Name) {
+		return p, errorAt(s.options["name"].line, "a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
+	}
+	if parserOf(p.Format) == nil {
+		return p, errorAt(s.options["result_format"].line, "there is no result_format %.20q: use %s", p.Format, formatNames)
+	}
+	if p.argv, err = splitWords(command); err != nil {
+		return p, errorAt(s.options["command"].line, "command: %v", err)
+	}
+	if timeout == "" {
+		return p, nil
+	}
+	if strings.Trim(timeout, "0123456789") == "" {
+		timeout += "s"
+	}
+	if p.timeout, err = time.ParseDuration(timeout); err != nil || p.timeout <= 0 || p.timeout > maxTimeout {
+		return p, errorAt(s.options["timeout"].line, "timeout: give a duration of up to 1h, like 30s or 5m")
+	}
+	return p, nil
+}
+
+func validName(name string) bool {
+	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+	return name != "" && len(name) <= 64 && strings.Contains(alphanumeric, name[:1]) && strings.Trim(name, alphanumeric+"_-.") == ""
+}
+
+// find returns the allowed command with a name or alias.
+func (c Commands) find(name string) (Plugin, error) {
+	i := slices.IndexFunc(c.Commands, func(p Plugin) bool { return p.Name == name })
+	if i < 0 {
+		i = slices.IndexFunc(c.Commands, func(p Plugin) bool { return p.Alias == name })
+	}
+	switch {
+	case i >= 0 && c.Commands[i].Allowed:
+		return c.Commands[i], nil
+	case i >= 0:
+		return Plugin{}, fmt.Errorf("this machine does not allow %s: add it to the file %q in its plugin folder", c.Commands[i].Name, AllowedFile)
+	case c.problemOf[name] != "":
+		return Plugin{}, errors.New(c.problemOf[name])
+	}
+	var names []string
+	for _, p := range c.Commands {
+		if p.Allowed {
+			names = append(names, p.Name)
+		}
+	}
+	text := fmt.Sprintf("this machine has no command %s; it has %s", name, strings.Join(names, ", "))
+	if len(c.Problems) > 0 {
+		text += "; not loaded: " + c.Problems[0]
+	}
+	return Plugin{}, errors.New(text)
+}
+
+// statProtected fails for a file that other users can change: they could run commands as the agent's user.
+func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
+	info, err := fs.Stat(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		otherOwner := s.Uid != 0 && int(s.Uid) != os.Geteuid()
+		otherGroup := info.Mode()&0o020 != 0 && int(s.Gid) != os.Getegid()
+		if otherOwner || otherGroup || info.Mode()&0o002 != 0 {
+			return nil, errors.New("other users can change it: use chown root and chmod go-w")
+		}
+	}
+	return info, nil
+}
+
+func readProtected(dir fs.FS, name string) (string, error) {
+	info, err := statProtected(dir, name)
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxFileSize {
+		return "", fmt.Errorf("it must be a regular file of up to %d KiB", maxFileSize>>10)
+	}
+	data, err := fs.ReadFile(dir, name)
+	return string(data), err
+}

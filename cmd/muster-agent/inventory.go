@@ -1,0 +1,70 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/muster-hq/muster/agent/inventory"
+)
+
+// defaultPluginDir is the plugin folder of an installed agent.
+const defaultPluginDir = "/etc/muster-agent/plugins"
+
+func (f *runFlags) definePluginDir(fs *flag.FlagSet) {
+	fs.StringVar(&f.pluginDir, "plugin-dir", "", "`DIR` with the *.cfg files of inventory commands, and optionally the file \""+inventory.AllowedFile+
+		"\" that names those that may run (default: "+defaultPluginDir+", below --root)")
+}
+
+func (f *runFlags) machine() inventory.Linux {
+	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir)}
+}
+
+// inventoryCommand lists the inventory commands of this machine, or executes the one that args begin with.
+func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	var f runFlags
+	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
+	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
+	f.definePluginDir(fs)
+	name := ""
+	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+		name, args = args[0], args[1:]
+	}
+	if err := parseWithConfig(fs, args, stderr); err != nil {
+		return err
+	}
+	if name == "" {
+		return listCommands(inventory.Load(f.machine().Plugins()), stdout)
+	}
+	d := inventory.New(f.machine(), slog.New(slog.DiscardHandler)).Collect(ctx, name)
+	if d.Value != nil {
+		out := json.NewEncoder(stdout)
+		out.SetIndent("", "  ")
+		if err := out.Encode(d.Value); err != nil {
+			return err
+		}
+	}
+	if d.Error != "" {
+		return errors.New(d.Error)
+	}
+	return nil
+}
+
+func listCommands(c inventory.Commands, stdout io.Writer) error {
+	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "NAME\tALLOWED\tFORMAT\tFILE\tDESCRIPTION")
+	for _, p := range c.Commands {
+		fmt.Fprintf(table, "%s\t%t\t%s\t%s\t%s\n", p.Name, p.Allowed, p.Format, cmp.Or(p.File, "(native)"), p.Description)
+	}
+	if err := table.Flush(); err != nil || len(c.Problems) == 0 {
+		return err
+	}
+	return errors.New("not loaded:\n" + strings.Join(c.Problems, "\n"))
+}

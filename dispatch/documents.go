@@ -1,0 +1,201 @@
+package dispatch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/inventory"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+// Limits of the answers in one commit. Values that do not fit are stored before it.
+const (
+	answersPerCommit = 200
+	bytesPerCommit   = 1 << 20
+)
+
+// answerQueues holds the answers to inventory commands until they are committed. Organizations take turns.
+type answerQueues struct {
+	// What an agent may cause without a run: requests for its native documents, and their bytes.
+	nativeRequests, nativeBytes *limits.Rates
+
+	wake chan struct{}
+
+	mu      sync.Mutex
+	batches map[string][]*answerBatch // by organization
+	queued  map[answerKey]bool
+}
+
+type answerKey struct{ host, run string }
+
+type answerBatch struct {
+	answers []inventory.Answer
+	bytes   int
+	done    chan struct{} // closed after the attempt to commit it
+}
+
+// minNativeBytes is what a native document counts for at least, which limits the commits of an agent.
+const minNativeBytes = 32 << 10
+
+func newAnswerQueues() *answerQueues {
+	return &answerQueues{
+		nativeRequests: limits.NewRates(1./15, 60), nativeBytes: limits.NewRates(2<<10, 4<<20),
+		wake: make(chan struct{}, 1), batches: map[string][]*answerBatch{}, queued: map[answerKey]bool{},
+	}
+}
+
+// add queues an answer. If the organization has a backlog, it returns a channel on which the caller should wait before it takes the
+// next message. Otherwise it returns nil.
+func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	key := answerKey{a.HostID, a.RunID}
+	if a.RunID != "" && q.queued[key] {
+		return nil
+	}
+	q.queued[key] = true
+	list := q.batches[orgID]
+	if n := len(list); n == 0 || len(list[n-1].answers) == answersPerCommit || list[n-1].bytes >= bytesPerCommit {
+		list = append(list, &answerBatch{done: make(chan struct{})})
+		q.batches[orgID] = list
+	}
+	last := list[len(list)-1]
+	last.answers, last.bytes = append(last.answers, a), last.bytes+len(a.Value)
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+	if len(list) > 2 {
+		return list[len(list)-2].done
+	}
+	return nil
+}
+
+// take removes and returns the first batch of each organization.
+func (q *answerQueues) take() map[string]*answerBatch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	taken := map[string]*answerBatch{}
+	for orgID, list := range q.batches {
+		taken[orgID] = list[0]
+		for _, a := range list[0].answers {
+			delete(q.queued, answerKey{a.HostID, a.RunID})
+		}
+		if q.batches[orgID] = slices.Delete(list, 0, 1); len(list) == 1 {
+			delete(q.batches, orgID)
+		}
+	}
+	return taken
+}
+
+// runAnswers commits the queued answers. Those that it fails to commit are requested again.
+func (d *Dispatcher) runAnswers(ctx context.Context) error {
+	for ctx.Err() == nil {
+		taken := d.answers.take()
+		for orgID, batch := range taken {
+			d.recordAnswers(ctx, orgID, batch.answers)
+			close(batch.done)
+		}
+		if len(taken) == 0 {
+			select {
+			case <-ctx.Done():
+			case <-d.answers.wake:
+			}
+		}
+	}
+	return nil
+}
+
+// recordAnswers commits answers. If they do not fit one commit, or one is invalid, it commits each half.
+func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
+	view := d.cfg.Store.Local()
+	room := int64(orchestrate.QuotaOf(view, orgID).Bytes) - state.StoredBytes(view, orgID)
+	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return inventory.Record(tx, orgID, answers, d.cfg.Documents, room) })
+	switch {
+	case err == nil:
+	case affectsAllHosts(ctx, err):
+		d.log.Debug("answers to inventory commands not recorded yet", "error", err)
+	case len(answers) == 1:
+		d.log.Log(ctx, d.levelFor(answers[0].HostID), "the answer to an inventory command cannot be recorded", "host", answers[0].HostID, "error", err)
+	default:
+		d.recordAnswers(ctx, orgID, answers[:len(answers)/2])
+		d.recordAnswers(ctx, orgID, answers[len(answers)/2:])
+	}
+}
+
+// onDocument queues the answer to an inventory command. The message is acknowledged before the commit: the request is repeated
+// until its answer is in the state.
+func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
+	var doc wire.Document
+	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
+	if err != nil {
+		return err
+	}
+	switch view := d.cfg.Store.Local(); {
+	case doc.Run != "":
+		if !inventory.Awaited(view, doc.Run, a.HostID) {
+			return nil
+		}
+	case !inventory.Native(doc.Command):
+		return model.Errorf(model.Invalid, "agent %s sent the document %.64q, which nobody requested", a.ID, doc.Command)
+	case doc.Value == nil && lacksDocument(view, a, doc.Command, doc.Digest):
+		d.requestNative(ctx, l, a, doc.Command, doc.Digest)
+		return nil
+	case d.isCopied(view, a.ID) || d.answers.nativeBytes.Take(a.ID, max(len(doc.Value), minNativeBytes)) > 0:
+		return nil // a later heartbeat announces it again
+	}
+	answer := inventory.Answer{
+		AgentID: a.ID, HostID: a.HostID, RunID: doc.Run, Command: doc.Command, Format: doc.Format, Digest: doc.Digest, Value: doc.Value,
+		Duration: doc.Duration, ExitStatus: doc.ExitStatus, Error: doc.Error, Refused: doc.Refused,
+	}
+	if backlog := d.answers.add(a.OrgID, answer.Validated()); backlog != nil {
+		select {
+		case <-backlog:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// lacksDocument reports whether an agent has announced a digest, or its beginning, that its document does not have.
+func lacksDocument(r state.Reader, a *model.Agent, command, digest string) bool {
+	if digest == "" {
+		return false
+	}
+	doc, ok := inventory.Get(r, a.HostID, command)
+	return !ok || !strings.HasPrefix(doc.Latest.Digest, digest)
+}
+
+// requestNative requests an announced native document in the background, if the state lacks it.
+func (d *Dispatcher) requestNative(ctx context.Context, l *link, a *model.Agent, command, digest string) {
+	if !lacksDocument(d.cfg.Store.Local(), a, command, digest) || d.answers.nativeRequests.Take(a.ID, 1) > 0 {
+		return
+	}
+	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
+		defer done()
+		if err := d.publishNativeRequest(ctx, l, a, command); err != nil {
+			d.log.Debug("a document was not requested; the next heartbeat announces it again", "agent", a.ID, "error", err)
+		}
+	})
+}
+
+func (d *Dispatcher) publishNativeRequest(ctx context.Context, l *link, a *model.Agent, command string) error {
+	view := d.cfg.Store.Local()
+	key, err := agents.SigningKey(view, a.OrgID)
+	if err != nil {
+		return fmt.Errorf("signing key: %w", err)
+	}
+	body, err := encodeCollect(view, key, a, "", command)
+	if err != nil {
+		return err
+	}
+	return l.publish(ctx, a.ID, body)
+}

@@ -1,0 +1,171 @@
+package dispatch
+
+import (
+	"context"
+	"crypto/ed25519"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/inventory"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a cancelled run.
+	collectTTL = 2 * time.Minute
+	// runsPerAgent is how many runs an agent is asked for at once. Its queue also holds orders.
+	runsPerAgent = 8
+	// requestsPerRound is how many requests an organization sends before others have their turn.
+	requestsPerRound = 2000
+)
+
+// runSender asks the online hosts of open runs until their answers are recorded. It stores nothing: a new leader asks them all.
+type runSender struct {
+	d        *Dispatcher
+	runs     []inventory.Run // keeps their lists of hosts decoded
+	attempts map[runAgent]attempt
+}
+
+type runAgent struct{ run, agent string }
+
+// runRequest is a request that is due.
+type runRequest struct {
+	run   *model.RunRow
+	agent *model.Agent
+	key   ed25519.PrivateKey
+	again bool
+}
+
+// runRuns sends requests when a run begins, and regularly while one is open.
+func (d *Dispatcher) runRuns(ctx context.Context) error {
+	s := runSender{d: d}
+	for ctx.Err() == nil {
+		view, ws, pause := d.cfg.Store.Local(), state.NewWatchSet(), time.Hour
+		if len(state.Keys[model.RunRow](view.Watched(ws), model.OpenRuns)) > 0 {
+			pause = d.cfg.MinBackoff / 2
+		}
+		began := time.Now()
+		due, more := s.findDue(view)
+		pause = max(pause, pauseFactor*time.Since(began))
+		s.send(ctx, view, due)
+		if !more {
+			wctx, cancel := context.WithTimeout(ctx, pause)
+			_ = ws.Wait(wctx) // the timeout is the next round
+			cancel()
+		}
+	}
+	return nil
+}
+
+// findDue returns the requests to send now, and whether more are due. It forgets the attempts of agents that are offline, so they are
+// asked as soon as they return.
+func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
+	rows := state.List[model.RunRow](view, model.OpenRuns)
+	slices.SortFunc(rows, inventory.NewestFirst)
+	var runs []inventory.Run
+	attempts, ofAgent, ofOrganization, now := map[runAgent]attempt{}, map[string]int{}, map[string]int{}, time.Now()
+	for _, row := range slices.Backward(rows) {
+		key, keyErr := agents.SigningKey(view, row.OrgID)
+		run, err := inventory.LoadRun(view, row)
+		if err != nil || keyErr != nil { // the organization is being deleted
+			continue
+		}
+		runs = append(runs, run)
+		for _, hostID := range run.Waiting() {
+			a := s.agentToAsk(view, row, hostID)
+			if a == nil || ofAgent[a.ID] == runsPerAgent {
+				continue
+			}
+			ofAgent[a.ID]++
+			at := s.attempts[runAgent{row.ID, a.ID}]
+			switch {
+			case now.Before(at.next):
+			case ofOrganization[row.OrgID] == requestsPerRound:
+				more = true
+			default:
+				ofOrganization[row.OrgID]++
+				due = append(due, runRequest{run: row, agent: a, key: key, again: at.wait > 0})
+				at.wait = min(2*max(at.wait, s.d.cfg.MinBackoff), s.d.cfg.MaxBackoff)
+				at.next = now.Add(at.wait)
+			}
+			attempts[runAgent{row.ID, a.ID}] = at
+		}
+	}
+	s.runs, s.attempts = runs, attempts
+	return due, more
+}
+
+// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the answer.
+func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID string) *model.Agent {
+	reason := "the host no longer has an agent"
+	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(hostID)); ok {
+		p, ok := state.Get[model.Presence](view, a.ID)
+		if !ok || !p.Up {
+			return nil
+		}
+		if !p.Copied {
+			return a
+		}
+		reason = agents.Problem(view, hostID)
+	}
+	s.d.answers.add(run.OrgID, inventory.Answer{HostID: hostID, RunID: run.ID, Command: run.Command, Refused: true, Error: reason})
+	return nil
+}
+
+func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest) {
+	var group errgroup.Group
+	requests := make(chan runRequest)
+	for range min(maxPublishing, len(due)) {
+		group.Go(func() (failed error) {
+			for r := range requests {
+				body, err := encodeCollect(view, r.key, r.agent, r.run.ID, r.run.Command)
+				if err == nil {
+					err = s.d.sendToAgent(ctx, r.agent.ID, body, r.again)
+				}
+				if err != nil {
+					failed = err
+				}
+			}
+			return failed
+		})
+	}
+	for _, r := range due {
+		requests <- r
+	}
+	close(requests)
+	if err := group.Wait(); err != nil {
+		s.d.log.Debug("inventory requests not published yet", "error", err)
+	}
+}
+
+// encodeCollect returns the signed request for a command.
+func encodeCollect(view *state.View, key ed25519.PrivateKey, a *model.Agent, runID, command string) ([]byte, error) {
+	now := view.WithTime(time.Now()).Now() // Issued is a committed time, since the agent's clock follows it and never goes back
+	c := wire.Collect{Agent: a.ID, Run: runID, Command: command, Issued: view.Now(), Expires: now.Add(collectTTL)}
+	if doc, ok := inventory.Get(view, a.HostID, command); ok {
+		c.Known = doc.Latest.Digest
+	}
+	return wire.Sign(wire.KindCollect, key, c)
+}
+
+// runInventoryCleanup deletes old runs every minute, and old versions of documents every hour.
+func (d *Dispatcher) runInventoryCleanup(ctx context.Context) error {
+	for minute := 0; ; minute++ {
+		if sleep(ctx, time.Minute); ctx.Err() != nil {
+			return nil
+		}
+		view := d.cfg.Store.Local().WithTime(time.Now())
+		err := inventory.CleanRuns(ctx, d.cfg.Store, view)
+		if err == nil && minute%60 == 0 {
+			err = inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
+		}
+		if err != nil && ctx.Err() == nil {
+			d.log.Warn("the inventory was not cleaned; trying again later", "error", err)
+		}
+	}
+}

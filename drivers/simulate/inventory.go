@@ -1,0 +1,117 @@
+package simulate
+
+import (
+	"context"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+//go:embed plugins
+var plugins embed.FS
+
+// inventoryMachine makes up the inventory of a simulated machine. Its hardware and versions depend on its name, so machines differ.
+type inventoryMachine struct {
+	properties map[string]string
+	seed       [sha256.Size]byte
+	booted     time.Time
+	shelves    map[string]*shelf
+}
+
+func newInventoryMachine(properties map[string]string, collections []resource.Collection) *inventoryMachine {
+	m := &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), shelves: map[string]*shelf{}}
+	for _, c := range collections {
+		if s, ok := c.(*shelf); ok {
+			m.shelves[s.name] = s
+		}
+	}
+	return m
+}
+
+// pick returns this machine's choice for the n-th property.
+func (m *inventoryMachine) pick(n int, choices ...string) string {
+	return choices[int(m.seed[n])%len(choices)]
+}
+
+// items returns what was applied to a collection.
+func (m *inventoryMachine) items(collection string) map[string]resource.State {
+	s := m.shelves[collection]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.items)
+}
+
+// Facts implements inventory.Machine. The machine's properties win over what is made up.
+func (m *inventoryMachine) Facts() map[string]any {
+	p := m.properties
+	mac := fmt.Sprintf("52:54:00:%02x:%02x:%02x", m.seed[0], m.seed[1], m.seed[2])
+	facts := map[string]any{
+		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"], "kernel": m.pick(3, "6.12.38+deb13-amd64", "6.12.48+deb13-amd64"),
+		"cpus": 2 << (m.seed[4] % 3), "cpuModel": "Simulated CPU", "memoryBytes": int64(2<<30) << (m.seed[5] % 4), "swapBytes": 0,
+		"virtualization": "simulated", "timezone": "Etc/UTC", "bootTime": m.booted.UTC().Format(time.RFC3339),
+		"address": p["ip.eth0"], "mac": mac, "mac.eth0": mac,
+	}
+	for name, value := range p {
+		facts[name] = value
+	}
+	return facts
+}
+
+// Packages implements inventory.Machine: a base system, and what was installed.
+func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) {
+	all := map[string]string{
+		"apt": "3.0.3", "bash": "5.2.37-2", "coreutils": "9.7-3", "libc6": "2.41-12",
+		"openssl":        m.pick(6, "3.0.11-1", "3.0.15-1", "3.5.1-1", "3.5.4-1"),
+		"openssh-server": m.pick(7, "1:9.2p1-2", "1:10.0p1-7"),
+		"curl":           m.pick(8, "7.88.1-10", "8.14.1-2"),
+		"sudo":           m.pick(9, "1.9.13p3-1", "1.9.16p2-3"),
+		"systemd":        m.pick(10, "257.7-1", "257.8-1"),
+	}
+	for name, item := range m.items("packages") {
+		if version, _ := item["version"].(string); version != "" {
+			all[name] = strings.ReplaceAll(version, "*", "0")
+		} else if all[name] == "" {
+			all[name] = m.pick(11, "1.22.1-9", "1.26.3-3")
+		}
+	}
+	return all, nil
+}
+
+// PackagesStamp implements inventory.Machine.
+func (m *inventoryMachine) PackagesStamp() string { return fmt.Sprint(m.items("packages")) }
+
+// Plugins implements inventory.Machine.
+func (*inventoryMachine) Plugins() fs.FS {
+	dir, _ := fs.Sub(plugins, "plugins") // the name is valid
+	return dir
+}
+
+// Execute implements inventory.Machine.
+func (m *inventoryMachine) Execute(_ context.Context, argv []string) (sys.Result, error) {
+	var out strings.Builder
+	switch f := m.Facts(); argv[0] {
+	case "facter":
+		fmt.Fprintf(&out, "hostname: %q\nipaddress: %q\noperatingsystem: %q\noperatingsystemrelease: %q\nkernelrelease: %q\nprocessorcount: %v\n",
+			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
+	case "ohai":
+		fmt.Fprintf(&out, `{"hostname": %q, "ipaddress": %q, "platform": %q, "platform_version": %q, "kernel": {"release": %q}, "cpu": {"total": %v}}`,
+			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
+	case "ps":
+		out.WriteString("UID   PID  CMD\nroot    1  /sbin/init\nroot  412  /usr/bin/muster-agent run\n")
+		services := m.items("services")
+		for i, name := range slices.Sorted(maps.Keys(services)) {
+			if services[name]["running"] != false {
+				fmt.Fprintf(&out, "root  %d  /usr/sbin/%s\n", 500+i, name)
+			}
+		}
+	}
+	return sys.Result{Stdout: out.String()}, nil
+}

@@ -1,0 +1,131 @@
+package inventory
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// The kinds of a Difference.
+const (
+	Added     = "added"
+	Removed   = "removed"
+	Changed   = "changed"
+	Reordered = "reordered"
+)
+
+// Limits of a comparison.
+const (
+	maxDifferences = 10_000
+	maxPath        = 500 // characters
+)
+
+// Difference is one difference between two values.
+type Difference struct {
+	Path     string // of a value, or of the list or text that has the element or line
+	Kind     string
+	From, To any
+}
+
+// Diff compares two values. It compares lists and texts of several lines by their elements, wherever those are: commands print
+// lists in any order. more is the number of differences beyond the limit.
+func Diff(from, to any) (differences []Difference, more int) {
+	var d differ
+	d.compare("", from, to)
+	return d.found, d.total - len(d.found)
+}
+
+type differ struct {
+	found []Difference
+	total int
+}
+
+func (d *differ) add(next Difference) {
+	if d.total++; d.total <= maxDifferences {
+		d.found = append(d.found, next)
+	}
+}
+
+func (d *differ) compare(path string, from, to any) {
+	if reflect.DeepEqual(from, to) {
+		return
+	}
+	if reflect.TypeOf(from) == reflect.TypeOf(to) {
+		switch from := from.(type) {
+		case map[string]any:
+			d.compareObjects(path, from, to.(map[string]any))
+			return
+		case []any:
+			d.compareLists(path, from, to.([]any))
+			return
+		case string:
+			if a, b := lines(from), lines(to.(string)); len(a) > 2 || len(b) > 2 {
+				d.compareLists(path, a, b)
+				return
+			}
+		}
+	}
+	d.add(Difference{path, Changed, from, to})
+}
+
+func lines(text string) (all []any) {
+	for line := range strings.SplitSeq(text, "\n") {
+		all = append(all, line)
+	}
+	return all
+}
+
+func (d *differ) compareObjects(path string, from, to map[string]any) {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
+	slices.Sort(keys)
+	if path != "" {
+		path += "."
+	}
+	for _, key := range slices.Compact(keys) {
+		a, inFrom := from[key]
+		b, inTo := to[key]
+		switch at := fmt.Sprintf("%.*s", maxPath, path+key); {
+		case !inFrom:
+			d.add(Difference{at, Added, nil, b})
+		case !inTo:
+			d.add(Difference{at, Removed, a, nil})
+		default:
+			d.compare(at, a, b)
+		}
+	}
+}
+
+func (d *differ) compareLists(path string, from, to []any) {
+	removed, added := subtract(from, to), subtract(to, from)
+	for _, element := range removed {
+		d.add(Difference{path, Removed, element, nil})
+	}
+	for _, element := range added {
+		d.add(Difference{path, Added, nil, element})
+	}
+	if len(removed)+len(added) == 0 {
+		d.add(Difference{Path: path, Kind: Reordered})
+	}
+}
+
+// subtract returns the elements that a has more often than b.
+func subtract(a, b []any) (rest []any) {
+	encode := func(element any) string {
+		text, _ := json.Marshal(element) // it was decoded from JSON
+		return string(text)
+	}
+	count := map[string]int{}
+	for _, element := range b {
+		count[encode(element)]++
+	}
+	for _, element := range a {
+		key := encode(element)
+		if count[key]--; count[key] < 0 {
+			rest = append(rest, element)
+		}
+	}
+	return rest
+}

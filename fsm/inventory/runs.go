@@ -1,0 +1,172 @@
+package inventory
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of the runs of one organization.
+const (
+	runExpiry     = 7 * 24 * time.Hour // how long a run waits for a host
+	maxOpenRuns   = 100
+	keptRuns      = 100  // that have ended
+	maxRuns       = 1000 // including those that Clean has yet to delete
+	maxSuperseded = 10   // by one run, so that it fits a commit
+	maxSelector   = 500  // characters that are kept for display
+)
+
+// Run is a run with the sorted ids of its hosts.
+type Run struct {
+	*model.RunRow
+	hosts *[]string // the pointer keeps the shared list decoded
+}
+
+// LoadRun adds its hosts to the row of a run.
+func LoadRun(r state.Reader, row *model.RunRow) (Run, error) {
+	hosts, err := state.DecodedContent[[]string](r, row.OrgID, row.Hosts)
+	if err != nil {
+		return Run{}, fmt.Errorf("read the hosts of run %s: %w", row.ID, err)
+	}
+	return Run{row, hosts}, nil
+}
+
+// HostIDs returns the hosts of the run. Do not change the result.
+func (r Run) HostIDs() []string { return *r.hosts }
+
+// Outcome reports whether the i-th host has answered, and whether with an error.
+func (r Run) Outcome(i int) (answered, failed bool) {
+	bit := byte(1) << (i % 8)
+	return r.Answered[i/8]&bit != 0, r.Failed[i/8]&bit != 0
+}
+
+// Waiting returns the hosts that have not answered.
+func (r Run) Waiting() (hostIDs []string) {
+	for i, id := range r.HostIDs() {
+		if answered, _ := r.Outcome(i); !answered {
+			hostIDs = append(hostIDs, id)
+		}
+	}
+	return hostIDs
+}
+
+// Answers returns the answers in the order of their arrival, from a batch on.
+func (r Run) Answers(from state.Reader, batch int) (all []model.HostAnswer) {
+	for key := (model.RunAnswers{RunID: r.ID, Batch: batch}); key.Batch < r.Batches; key.Batch++ {
+		if row, ok := state.Get[model.RunAnswers](from, key.Key()); ok {
+			all = append(all, row.Answers...)
+		}
+	}
+	return all
+}
+
+// waitsFor returns the position of a host, and whether the run would record its answer.
+func (r Run) waitsFor(hostID string) (int, bool) {
+	i, found := slices.BinarySearch(r.HostIDs(), hostID)
+	if !found || r.State != model.RunOpen {
+		return 0, false
+	}
+	answered, _ := r.Outcome(i)
+	return i, !answered
+}
+
+// Awaited reports whether a run waits for the answer of a host.
+func Awaited(r state.Reader, runID, hostID string) bool {
+	row, ok := state.Get[model.RunRow](r, runID)
+	if !ok || row.State != model.RunOpen {
+		return false
+	}
+	run, err := LoadRun(r, row)
+	if err != nil {
+		return false
+	}
+	_, waits := run.waitsFor(hostID)
+	return waits
+}
+
+// Online reports whether a host has an agent that is connected.
+func Online(r state.Reader, hostID string) bool {
+	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok {
+		return false
+	}
+	p, ok := state.Get[model.Presence](r, a.ID)
+	return ok && p.Up
+}
+
+// CreateRun asks at least one host of an organization to execute a command. Errors: Invalid, Conflict (too many runs).
+func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) (Run, error) {
+	if err := CheckName("command", command); err != nil {
+		return Run{}, err
+	}
+	hosts := slices.Compact(slices.Sorted(slices.Values(hostIDs)))
+	bits := (len(hosts) + 7) / 8
+	run := Run{hosts: &hosts, RunRow: &model.RunRow{
+		ID: strings.ToLower(rand.Text()[:16]), OrgID: orgID, Command: command, Selector: fmt.Sprintf("%.*s", maxSelector, selector), By: tx.Actor(),
+		Created: tx.Now(), Expires: tx.Now().Add(runExpiry), State: model.RunOpen, Answered: make([]byte, bits), Failed: make([]byte, bits),
+	}}
+	if len(state.Keys[model.RunRow](tx, model.ObjectsOf(orgID))) >= maxRuns {
+		return Run{}, model.Errorf(model.Conflict, "the organization has started too many runs: try again in a minute")
+	}
+	open, err := supersede(tx, run)
+	if err != nil {
+		return Run{}, err
+	}
+	if open >= maxOpenRuns {
+		return Run{}, model.Errorf(model.Conflict, "%d runs still wait for hosts: see muster runs list, and cancel some", open)
+	}
+	list, err := json.Marshal(hosts)
+	if err != nil {
+		return Run{}, err
+	}
+	if run.Hosts, err = state.PutContent(tx, orgID, list); err != nil {
+		return Run{}, err
+	}
+	return run, state.Put(tx, run.RunRow)
+}
+
+// supersede ends the runs of the same command that only wait for offline hosts of the next run. Otherwise regular runs would pile up
+// behind one dead machine. It returns how many runs stay open.
+func supersede(tx *state.Tx, next Run) (open int, err error) {
+	r, ended := tx.Untracked(), 0
+	needed := func(hostID string) bool {
+		_, askedAgain := next.waitsFor(hostID)
+		return !askedAgain || Online(r, hostID)
+	}
+	for _, row := range state.List[model.RunRow](r, model.ObjectsOf(next.OrgID)) {
+		if row.State != model.RunOpen {
+			continue
+		}
+		if open++; row.Command != next.Command || ended == maxSuperseded {
+			continue
+		}
+		run, err := LoadRun(r, row)
+		if err == nil && !slices.ContainsFunc(run.Waiting(), needed) {
+			ended++
+			err = EndRun(tx, row.ID, model.RunSuperseded)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return open - ended, nil
+}
+
+// EndRun stops waiting for the hosts of a run, and gives it a final state. It does nothing unless the run is open.
+func EndRun(tx *state.Tx, id, final string) error {
+	row, ok := state.Edit[model.RunRow](tx, id)
+	if !ok || row.State != model.RunOpen {
+		return nil
+	}
+	row.State = final
+	return state.Put(tx, row)
+}
+
+// NewestFirst orders runs by their creation.
+func NewestFirst(a, b *model.RunRow) int { return b.Created.Compare(a.Created) }
