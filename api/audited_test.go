@@ -9,10 +9,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/views"
+	"github.com/muster-hq/muster/api/views/worker"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,6 +32,10 @@ var watch = auditWatch{matcher: spec.NewMatcher(spec.Routes()), written: map[str
 
 // TestMain runs the tests. After a run of all tests it reports writing routes that no test has called successfully.
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == views.WorkerArgument {
+		worker.Main(os.Stdin, os.Stdout)
+		syscall.Exit(0) // os.Exit takes a second under the race detector
+	}
 	code := m.Run()
 	if run := flag.Lookup("test.run"); code == 0 && run.Value.String() == "" && flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" && flag.Lookup("test.fuzz").Value.String() == "" {
 		if missing := watch.missing(); len(missing) > 0 {

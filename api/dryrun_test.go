@@ -18,6 +18,7 @@ import (
 // something. Routes without a body are missing.
 var tried = map[string]string{
 	"hosts.run": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
+	"runs.create": `{"command": "ps", "q": "name:web1"}`, "designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
 	"host.groups.update": `{"users": []}`, "applicationkeys.create": `{"name": "other", "method": "TOKEN", "group": "users"}`,
 	"settings.create": `{"key": "other", "value": 1}`, "settings.update": `{"value": 82}`, "settings.bulk": `{"newOrUpdatedSettings": [{"key": "port", "value": 83}]}`,

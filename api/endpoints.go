@@ -18,6 +18,7 @@ func endpoints() map[string]endpoint {
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(), keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
 		rolloutEndpoints(), actionEndpoints(),
+		documentEndpoints(), runEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), liveEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
 		bootEndpoints(), consoleEndpoints(),

@@ -17,6 +17,7 @@ type shares struct {
 	transfers  *limits.Turns // by organization: requests that hold a large content in memory
 	runs       *limits.Turns // by organization: webhooks that callers wait for
 	requests   *limits.Turns // by caller
+	views      *limits.Turns // by organization: processes that compute views
 	watches    *limits.Turns // by caller: requests that wait for changes
 }
 
@@ -26,6 +27,7 @@ func newShares(l limits.Limits) shares {
 		transfers:  limits.NewTurns(math.MaxInt, l.Transfers, l.RequestsWaiting),
 		runs:       limits.NewTurns(math.MaxInt, l.WebhookRuns, 0),
 		requests:   limits.NewTurns(math.MaxInt, l.Requests, 0),
+		views:      limits.NewTurns(l.Renderings, 1, l.RequestsWaiting),
 		watches:    limits.NewTurns(math.MaxInt, l.Watches, 0),
 	}
 }

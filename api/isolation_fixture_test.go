@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -65,6 +66,8 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w.acme["plan"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
 	w.seedRival()
+	maps.Copy(w.acme, s.seedInventory())
+	maps.Copy(w.ours, names{"run": "-", "command": "-", "design": "-", "view": "-"})
 	w.callers = w.people()
 	return w
 }

@@ -31,7 +31,7 @@ func work(r spec.Route) string {
 		return "enrol"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
-	case starts("trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
+	case starts("designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
 		return "design"
 	}
 	return "operate"
@@ -112,7 +112,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
-			if r.Name == "hosts.run" || strings.HasPrefix(r.Name, "plans.") { // the rights at their hosts count
+			if r.Name == "hosts.run" || strings.HasPrefix(r.Name, "plans.") || strings.HasPrefix(r.Name, "runs.") { // the rights at their hosts count
 				depth = 2
 			}
 			want := "done"
@@ -182,6 +182,7 @@ func (w *hostileSite) hideSecrets() {
 		}
 	}
 	w.carryOut("0rgonly-3", false)
+	w.answer("", "web1", "ps", `["s3cret 0rgonly-7"]`)
 	w.acme["plan"] = w.do("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
 	w.carryOut("0rgonly-4", true)
 	w.update(func(tx *state.Tx) error {

@@ -25,7 +25,7 @@ func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 	return fleet.Access{
 		Read: func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(auth.Read) },
 		Secrets: func(envID, hostID string) bool {
-			may := !masked && at.grants.role(envID, hostID).May(auth.ReadSecret)
+			may := !masked && c.seesPlugins(state.Committed(r), at, envID, hostID)
 			c.showsSecret = c.showsSecret || may && c.isRead()
 			return may
 		},

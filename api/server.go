@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/fsm/fleet"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
@@ -118,6 +119,9 @@ type Config struct {
 
 	// Limits bounds what callers may use of this node. The zero value means limits.Default.
 	Limits limits.Limits
+
+	// Views computes views. With the zero value they answer 501.
+	Views views.Runner
 }
 
 // Server answers the API's requests. It is safe for concurrent use.

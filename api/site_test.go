@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/fsm/account"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -74,6 +75,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	s := &site{t: t, db: statetest.New(t, orchestrate.Tables()...), log: &logBuffer{}}
 	log := slog.New(slog.NewJSONHandler(s.log, nil))
 	cfg := api.Config{Store: s.db, Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
+	cfg.Views = views.Runner{Command: views.OwnProgram().Command, Timeout: time.Minute}
 	for _, f := range change {
 		f(&cfg)
 	}

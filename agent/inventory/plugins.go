@@ -205,18 +205,26 @@ func (c Commands) find(name string) (Plugin, error) {
 	return Plugin{}, errors.New(text)
 }
 
-// statProtected fails for a file that other users can change: they could run commands as the agent's user.
+// statProtected fails for a file that others can change than root, the agent, and the folder's owner and group: they could run
+// commands as the agent's user.
 func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	info, err := fs.Stat(dir, name)
 	if err != nil {
 		return nil, err
 	}
-	if s, ok := info.Sys().(*syscall.Stat_t); ok {
-		otherOwner := s.Uid != 0 && int(s.Uid) != os.Geteuid()
-		otherGroup := info.Mode()&0o020 != 0 && int(s.Gid) != os.Getegid()
-		if otherOwner || otherGroup || info.Mode()&0o002 != 0 {
-			return nil, errors.New("other users can change it: use chown root and chmod go-w")
-		}
+	file, onDisk := info.Sys().(*syscall.Stat_t)
+	if !onDisk {
+		return info, nil
+	}
+	dirInfo, err := fs.Stat(dir, ".")
+	if err != nil {
+		return nil, err
+	}
+	folder := dirInfo.Sys().(*syscall.Stat_t)
+	otherOwner := file.Uid != 0 && file.Uid != folder.Uid && int(file.Uid) != os.Geteuid()
+	otherGroup := info.Mode()&0o020 != 0 && file.Gid != folder.Gid
+	if otherOwner || otherGroup || info.Mode()&0o002 != 0 {
+		return nil, errors.New("other users can change it: use chown root and chmod go-w")
 	}
 	return info, nil
 }

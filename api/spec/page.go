@@ -42,6 +42,9 @@ func identifiers() []string {
 // SortKey returns the sort key of an item in its list: its identifier, and what distinguishes it from others with the same one.
 // It is "" for items without an identifier.
 func SortKey(item any) string {
+	if own, ok := item.(interface{ sortKey() string }); ok {
+		return own.sortKey()
+	}
 	v := reflect.Indirect(reflect.ValueOf(item))
 	if v.Kind() != reflect.Struct {
 		return ""

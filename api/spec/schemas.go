@@ -17,6 +17,7 @@ func wireTypes() map[string]reflect.Type {
 		all[doc.Name()] = doc
 	}
 	for _, v := range []any{
+		Document{}, DocumentDiff{}, InstalledPackage{}, RunRequest{}, Run{}, RunProgress{}, Design{}, Designs{}, ViewResult{},
 		HostList{}, SearchResults{}, model.DriftList{}, model.Suggestion{}, model.HostCounts{},
 		model.Flavor{}, model.File{}, model.Parameter{}, model.Setting{}, model.SettingTree{}, model.SettingImpact{}, model.OriginSetting{},
 		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-hq/muster/api/views"
+	"github.com/muster-hq/muster/api/views/worker"
 	"github.com/muster-hq/muster/cmd/muster/internal/cli"
 	"github.com/muster-hq/muster/cmd/muster/internal/serve"
 )
@@ -19,6 +21,10 @@ import (
 var version = "dev"
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == views.WorkerArgument {
+		worker.Main(os.Stdin, os.Stdout)
+		return
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	code := execute(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)

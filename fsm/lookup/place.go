@@ -78,6 +78,8 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return collection + row.Username
 	case *model.RolloutRow:
 		return "plans/" + row.ID
+	case *model.RunRow:
+		return collection + row.ID
 	case *model.EnrolToken:
 		return collection + row.ID
 	case *model.ContextRow:

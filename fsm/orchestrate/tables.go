@@ -47,7 +47,10 @@ func tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
 		internal(sealed, state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }}),
 		internal(sealed, state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }}),
-		define(sealed, state.TableOptions[model.RunRow]{Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID }}),
+		define(sealed, state.TableOptions[model.RunRow]{
+			Audit: state.AuditContent, Masked: []string{"selector", "hosts", "answered", "failed"},
+			Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID },
+		}),
 		define(inClear, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
 
 		// Logins produce no events.

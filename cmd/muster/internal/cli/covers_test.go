@@ -40,6 +40,8 @@ func uncovered() map[string]string {
 		"host.compliance.files.show":        "muster compliance show asks for it as host.compliance.show",
 		"host.compliance.packages.show":     "muster compliance show asks for it as host.compliance.show",
 		"schedule.show":                     "for forms; muster job list shows the next run",
+		"host.documents.list":               "muster document list asks for any number of hosts",
+		"designs.load":                      "needs a folder of views: TestVogelerSession",
 		"openapi.show":                      "for programs and browsers",
 		"organizations.import":              "needs a file that can be read: the test of muster organization import",
 		"cluster.snapshot.restore":          "needs a snapshot that can be read: TestSnapshotCommands",
@@ -132,6 +134,7 @@ func commandLines(file string) map[string]string {
 	lines["trees.content.set"] = "muster tree upload x " + file + settingsAt("application")
 	hostLines(lines, file)
 	siteLines(lines, file)
+	inventoryLines(lines)
 	return lines
 }
 
@@ -216,6 +219,18 @@ func siteLines(lines map[string]string, file string) {
 		"audit.export":        "audit export", "plans.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
 		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "audit", "site.audit.export": "audit export",
+	} {
+		lines[row] = "muster " + line
+	}
+}
+
+func inventoryLines(lines map[string]string) {
+	nounLines(lines, "runs", "runs", "list show cancel")
+	nounLines(lines, "designs", "view", "list delete")
+	for row, line := range map[string]string{
+		"runs.create": "run x -n all", "documents.list": "document list", "packages.list": "package list", "designs.views.show": "view query d/v",
+		"host.documents.show": "document show e/h x", "host.documents.delete": "document delete e/h x",
+		"host.documents.versions.list": "document versions e/h x", "host.documents.diff.show": "document diff e/h x",
 	} {
 		lines[row] = "muster " + line
 	}

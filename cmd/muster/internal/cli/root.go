@@ -76,6 +76,7 @@ func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), treeCommand(), templateCommand(), instanceCommand(), complianceCommand(), accountCommand(), eventsCommand(), auditCommand(), logCommand(),
 		rolloutCommand(), clusterCommand(), snapshotCommand(), debugCommand(), webCommand())
 	all = append(all, fleetCommands()...)
+	all = append(all, inventoryCommands()...)
 	var cmds []*cobra.Command
 	for _, c := range append(all, folderCommands()...) {
 		cmd := c.build(env, true)

@@ -115,6 +115,7 @@ func addGroups(root *cobra.Command) {
 		{"Begin:", []string{"dev", "server", "login", "logout", "web", "context", "account"}},
 		{describe, nil},
 		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "rollout", "machine", "compliance", "drift", "search", "selector", "hostgroup", "orchestration", "job", "enrol-token"}},
+		{"What is on the hosts:", []string{"run", "runs", "document", "fact", "package", "view"}},
 		{"Folders and files:", []string{"export", "import", "diff", "apply", "edit"}},
 		{"People and programs:", []string{"user", "group", "key", "invitation", "quota", "webhook", "notification", "events", "audit", "log"}},
 		{"The cluster:", []string{"cluster", "snapshot", "debug", "recover"}},

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
@@ -286,7 +287,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
-		InstallLine: installs.line, Fleet: &duties.fleet,
+		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet,
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n},
 		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})

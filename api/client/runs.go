@@ -1,0 +1,45 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each answer is
+// reported once, with its value if values is set. FollowRun tries again while the server is unavailable. If ctx ends, it returns the cause.
+func (c *Client) FollowRun(ctx context.Context, org, id string, values bool, report func(spec.RunProgress) (more bool, err error)) error {
+	op := Op{Name: "runs.show", Params: map[string]string{"org": org, "run": id}, Query: url.Values{"values": {strconv.FormatBool(values)}}}
+	wait := blockFor
+	if limit := c.cfg.HTTP.Timeout; limit > 0 {
+		wait = min(wait, limit/2)
+	}
+	for answered := false; ctx.Err() == nil; answered = true {
+		pause := firstPause / 2
+		switch a, err := c.send(ctx, op, nil, "application/json"); {
+		case err == nil:
+			var progress spec.RunProgress
+			if err := op.decode(a.body, &progress); err != nil {
+				return err
+			}
+			if more, err := report(progress); !more || err != nil {
+				return err
+			}
+			op.Query.Set("after", strconv.Itoa(progress.Next))
+			op.Query.Set("index", a.header.Get(spec.HeaderEpoch)+"-"+a.header.Get(spec.HeaderIndex))
+			op.Query.Set("wait", wait.String())
+		case ctx.Err() == nil && !worthRetrying(err, answered):
+			return err
+		default:
+			pause = maxPause / 2
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}

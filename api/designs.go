@@ -1,0 +1,185 @@
+package api
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/views"
+	"github.com/muster-hq/muster/fsm/inventory"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// designEndpoints returns the endpoints of design documents. Like applications, they are visible to everybody in the organization.
+func designEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"designs.list": reading(auth.SeeName, noSecrets, listDesigns),
+		"designs.load": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: compileDesigns, write: withBody(loadDesigns)},
+		"designs.delete": acting(auth.Design, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			row, err := inventory.GetDesign(tx, at.org.ID, c.params["design"])
+			if err == nil {
+				state.Delete[model.DesignRow](tx, row.ID)
+			}
+			return nil, err
+		}),
+		"designs.views.show": {need: auth.SeeName, secrets: marksSecrets, run: queryView},
+	}
+}
+
+func listDesigns(_ *call, r state.Reader, at scope) (any, error) {
+	var items []spec.Design
+	for _, row := range state.List[model.DesignRow](r, model.ObjectsOf(at.org.ID)) {
+		items = append(items, spec.Design{Name: row.Name, Views: row.Views})
+	}
+	slices.SortFunc(items, func(a, b spec.Design) int { return cmp.Compare(a.Name, b.Name) })
+	return list(items), nil
+}
+
+// compileDesigns refuses functions that do not compile.
+func compileDesigns(c *call) error {
+	body, err := model.Decode[spec.Designs](c.body)
+	if err != nil || len(body.Designs) == 0 {
+		return err
+	}
+	job := views.Job{Views: map[string]model.View{}}
+	for _, d := range body.Designs {
+		for name, v := range d.Views {
+			job.Views[d.Name+"/views/"+name] = v
+		}
+	}
+	if err := c.take(c.srv.shares.views, c.charged, "views of this organization"); err != nil {
+		return err
+	}
+	_, err = c.srv.cfg.Views.Run(c.req.Context(), job, func(func(views.Document) bool) {})
+	return err
+}
+
+func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error) {
+	if len(body.Designs) == 0 {
+		return nil, model.Errorf(model.Invalid, "designs: give at least one design document")
+	}
+	for _, d := range body.Designs {
+		if err := inventory.PutDesign(tx, at.org.ID, d.Name, d.Views); err != nil {
+			return nil, err
+		}
+	}
+	return list(body.Designs), nil
+}
+
+// queryView computes a view over the documents that the caller may see.
+func queryView(c *call, r *state.View, at scope) (any, error) {
+	job, err := c.viewJob(r, at)
+	if err != nil {
+		return nil, err
+	}
+	selected, err := c.selectHosts(r, at, c.query.Get("q"))
+	if c.endComputation(); err != nil {
+		return nil, err
+	}
+	release, err := c.turn(c.srv.shares.views, at.org.ID, "views of this organization")
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	incomplete := 0
+	result, err := c.srv.cfg.Views.Run(c.req.Context(), job, func(yield func(views.Document) bool) {
+		for _, h := range selected.Hosts {
+			doc, hidden := c.systemRecord(r, at, h.Row)
+			if hidden {
+				incomplete++
+			}
+			if doc.Fields != nil && !yield(doc) {
+				return
+			}
+		}
+	})
+	if c.at = at; c.showsSecret { // also after an error, which may quote documents
+		if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+			return nil, err
+		}
+	}
+	if incomplete > 0 {
+		result.Warnings = append(result.Warnings, fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see", incomplete))
+	}
+	return result, err
+}
+
+// viewJob returns the view in the path, with CouchDB's query parameters.
+func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
+	design, err := inventory.GetDesign(r, at.org.ID, c.params["design"])
+	if err != nil {
+		return views.Job{}, err
+	}
+	view, ok := design.Views[c.params["view"]]
+	if !ok {
+		return views.Job{}, model.Errorf(model.NotFound, "design document %q has no view %.64q; it has %s",
+			design.Name, c.params["view"], strings.Join(slices.Sorted(maps.Keys(design.Views)), ", "))
+	}
+	if !c.flag("reduce", true) {
+		view.Reduce = ""
+	}
+	name := design.Name + "/views/" + c.params["view"]
+	job := views.Job{
+		Views: map[string]model.View{name: view}, Query: name, Descending: c.flag("descending", false), Limit: math.MaxInt32,
+		StartKey: cmp.Or(c.query.Get("key"), c.query.Get("startkey")), EndKey: cmp.Or(c.query.Get("key"), c.query.Get("endkey")),
+	}
+	if c.flag("group", false) {
+		job.GroupLevel = math.MaxInt32
+	}
+	for name, into := range map[string]*int{"group_level": &job.GroupLevel, "limit": &job.Limit} {
+		if !c.query.Has(name) {
+			continue
+		}
+		if *into, err = strconv.Atoi(c.query.Get(name)); err != nil || *into < 0 {
+			return job, model.Errorf(model.Invalid, "%s: give a number from 0", name)
+		}
+	}
+	if job.GroupLevel > 0 && view.Reduce == "" {
+		return job, model.Errorf(model.Invalid, "group: only the rows of a reduce function can be grouped")
+	}
+	return job, nil
+}
+
+// systemRecord returns a host's documents as Vogeler's one document per host, and whether some are hidden from the caller. A host
+// without documents has no fields.
+func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc views.Document, hidden bool) {
+	rows := state.List[model.DocumentRow](r, model.ObjectsOf(h.ID))
+	if len(rows) == 0 {
+		return doc, false
+	}
+	doc = views.Document{ID: h.Name, Fields: map[string][]byte{}}
+	meta := map[string]any{"_id": h.Name, "system_name": h.Name, "doc_type": "SystemRecord", "environment": nameOfHost(r, h).Environment}
+	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
+	for _, d := range rows {
+		if !c.seesOutput(r, at, h, d.Command) {
+			hidden = true
+			continue
+		}
+		c.showsOutput(d.Command)
+		if content, ok := state.Content(r, h.OrgID, d.Latest.Digest); ok {
+			doc.Fields[d.Command] = content
+		}
+		if meta["updated_at"] = d.Checked.At.UTC().Format(time.RFC3339); d.Error != "" {
+			meta["last_error"] = map[string]any{"timestamp": meta["updated_at"], "message": d.Error}
+		}
+	}
+	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
+		meta["created_at"] = a.Enrolled.UTC().Format(time.RFC3339)
+	}
+	if packages, ok := doc.Fields[model.DocumentPackages]; ok && doc.Fields["system_packages"] == nil {
+		doc.Fields["system_packages"] = packages
+	}
+	for name, value := range meta {
+		doc.Fields[name], _ = json.Marshal(value) // they are texts
+	}
+	return doc, hidden
+}

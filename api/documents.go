@@ -1,0 +1,298 @@
+package api
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/inventory"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/version"
+)
+
+// Limits of one answer about the inventory.
+const (
+	maxValueBytes    = 16 << 20
+	maxInventoryRows = 100_000
+)
+
+// hiddenError replaces the error of a plugin for callers who may not see its output.
+const hiddenError = "the command failed; only those who may see the host's secrets see why"
+
+func documentEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"host.documents.list":          reading(auth.Read, marksSecrets, listHostDocuments),
+		"host.documents.show":          reading(auth.Read, marksSecrets, showDocument),
+		"host.documents.versions.list": reading(auth.Read, marksSecrets, listDocumentVersions),
+		"host.documents.diff.show":     reading(auth.Read, marksSecrets, diffDocuments),
+		"host.documents.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			return nil, inventory.Delete(tx, at.host, c.params["command"])
+		}),
+		"documents.list": reading(auth.SeeName, marksSecrets, listDocuments),
+		"packages.list":  reading(auth.SeeName, marksSecrets, listPackages),
+	}
+}
+
+// seesOutput reports whether the caller may see what a command printed on a host.
+func (c *call) seesOutput(r state.Reader, at scope, h *model.HostRow, command string) bool {
+	return inventory.Native(command) || c.seesPlugins(r, at, h.EnvID(), h.ID)
+}
+
+// seesPlugins reports whether the caller may see the output of a host's plugins. They may print whatever is on the machine, so that
+// needs the same rights as its files.
+func (c *call) seesPlugins(r state.Reader, at scope, envID, hostID string) bool {
+	if c.maskSecrets || !at.grants.role(envID, hostID).May(auth.ReadSecret) {
+		return false
+	}
+	return at.grants.mayEverywhere(auth.ReadSecret) || c.sees(r, at).Secrets(plan.HostSecrets(r, hostID))
+}
+
+// showsOutput makes the audit log record that the output of a plugin was read.
+func (c *call) showsOutput(command string) {
+	c.showsSecret = c.showsSecret || !inventory.Native(command)
+}
+
+func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
+	name := spec.HostName{Host: h.Name}
+	if env, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+		name.Environment = env.Name
+	}
+	return name
+}
+
+// describeDocument returns a version without its value.
+func (c *call) describeDocument(r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion) spec.Document {
+	out := spec.Document{
+		HostName: nameOfHost(r, h), Command: command, Version: v.Version, Format: v.Format, Changed: v.At,
+		DurationMS: v.DurationMS, ExitStatus: v.ExitStatus, Size: v.Size, Digest: v.Digest, Hidden: !c.seesOutput(r, at, h, command),
+	}
+	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
+		out.Checked, out.DurationMS, out.ExitStatus = d.Checked.At, d.Checked.DurationMS, d.Checked.ExitStatus
+		out.Error = c.commandError(command, d.Error, out.Hidden)
+	}
+	if out.Hidden {
+		out.Digest = ""
+	}
+	return out
+}
+
+// commandError returns what the caller sees of a command's error, which may quote its output.
+func (c *call) commandError(command, text string, hidden bool) string {
+	if text == "" {
+		return ""
+	}
+	if hidden {
+		return hiddenError
+	}
+	c.showsOutput(command)
+	return text
+}
+
+// readableDocument returns a version whose value the caller is going to see. Errors: those of inventory.FindVersion, Forbidden.
+func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when string) (spec.Document, error) {
+	command := c.params["command"]
+	v, err := inventory.FindVersion(r, h, command, when)
+	if err != nil {
+		return spec.Document{}, err
+	}
+	out := c.describeDocument(r, at, h, command, v)
+	if out.Hidden {
+		return out, model.Errorf(model.Forbidden, "the output of %s may contain secrets of host %q that you may not see: ask a member of the organization's group users", command, h.Name)
+	}
+	c.showsOutput(command)
+	return out, nil
+}
+
+// valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole document.
+func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (json.RawMessage, error) {
+	if path = strings.TrimPrefix(path, "."); path == "" {
+		content, _ := state.Content(r, h.OrgID, d.Digest)
+		return content, nil
+	}
+	if d.Command == model.DocumentFacts {
+		path, _ = inventory.FactName(path)
+		if seconds, ok := inventory.Fact(r, h.ID, path); ok && path == "uptime" {
+			n, _ := strconv.Atoi(seconds) // it is computed
+			return json.Marshal(n)
+		}
+	}
+	state.Admit(r, h.OrgID)
+	switch found := inventory.AtPath(inventory.Value(r, h.OrgID, d.Digest), path); len(found) {
+	case 0:
+		return nil, nil
+	case 1:
+		return json.Marshal(found[0])
+	default:
+		return json.Marshal(found)
+	}
+}
+
+func listHostDocuments(c *call, r state.Reader, at scope) (any, error) {
+	var items []spec.Document
+	for _, d := range state.List[model.DocumentRow](r, model.ObjectsOf(at.host.ID)) {
+		items = append(items, c.describeDocument(r, at, at.host, d.Command, d.Latest))
+	}
+	return list(items), nil
+}
+
+func showDocument(c *call, r state.Reader, at scope) (any, error) {
+	if c.query.Get("version") != "" && c.query.Get("at") != "" {
+		return nil, model.Errorf(model.Invalid, "version, at: give only one of them")
+	}
+	out, err := c.readableDocument(r, at, at.host, cmp.Or(c.query.Get("version"), c.query.Get("at")))
+	if err != nil {
+		return nil, err
+	}
+	if out.Value, err = valueAt(r, at.host, out, c.query.Get("path")); err == nil && out.Value == nil {
+		err = model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q", out.Command, out.Host, c.query.Get("path"))
+	}
+	return out, err
+}
+
+func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
+	command := c.params["command"]
+	if _, err := inventory.FindVersion(r, at.host, command, ""); err != nil {
+		return nil, err
+	}
+	var items []spec.Document
+	for _, v := range slices.Backward(inventory.Versions(r, at.host.ID, command)) {
+		items = append(items, c.describeDocument(r, at, at.host, command, v))
+	}
+	return list(items), nil
+}
+
+// diffDocuments compares two versions of a document, or the documents of two hosts. Without from, it takes the version before to.
+func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
+	other, err := otherHost(r, at, c.query.Get("other"))
+	if err != nil {
+		return nil, err
+	}
+	out := spec.DocumentDiff{Differences: []spec.DocumentDifference{}}
+	if out.To, err = c.readableDocument(r, at, other, c.query.Get("to")); err != nil {
+		return nil, err
+	}
+	from := c.query.Get("from")
+	if from == "" && c.query.Get("other") == "" {
+		from = strconv.Itoa(max(out.To.Version-1, 1))
+	}
+	if out.From, err = c.readableDocument(r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from)); err != nil {
+		return nil, err
+	}
+	state.Admit(r, at.org.ID)
+	differences, more := inventory.Diff(inventory.Value(r, at.org.ID, out.From.Digest), inventory.Value(r, at.org.ID, out.To.Digest))
+	for _, d := range differences {
+		out.Differences = append(out.Differences, spec.DocumentDifference(d))
+	}
+	out.More = more
+	return out, nil
+}
+
+// otherHost returns the host that HOST or ENVIRONMENT/HOST names, or the one in the path for "".
+func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
+	if name == "" {
+		return at.host, nil
+	}
+	envName, hostName, qualified := strings.Cut(name, "/")
+	if !qualified {
+		envName, hostName = at.env.Name, name
+	}
+	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, envName); err == nil {
+		if h, err := lookup.HostByName(r, at.org.ID, env.ID, hostName); err == nil && at.grants.role(env.ID, h.ID).May(auth.Read) {
+			return h, nil
+		}
+	}
+	// Not NotFound: a request could wait for that to change, and the time of the answer would reveal hidden hosts.
+	return nil, model.Errorf(model.Invalid, "other: there is no host %.100q in environment %.100q", hostName, envName)
+}
+
+// listDocuments lists the documents of the selected hosts. With a path, it lists those that have a value there.
+func listDocuments(c *call, r state.Reader, at scope) (any, error) {
+	selected, err := c.selectHosts(r, at, c.query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	state.Admit(r, at.org.ID)
+	command, path, when := c.query.Get("command"), c.query.Get("path"), c.query.Get("at")
+	var items []spec.Document
+	size := 0
+	for _, h := range selected.Hosts {
+		for _, d := range state.List[model.DocumentRow](r, model.ObjectsOf(h.Row.ID)) {
+			if command != "" && d.Command != command {
+				continue
+			}
+			v := d.Latest
+			if when != "" {
+				if v, err = inventory.FindVersion(r, h.Row, d.Command, when); model.CodeOf(err) == model.NotFound {
+					continue
+				} else if err != nil {
+					return nil, err
+				}
+			}
+			item := c.describeDocument(r, at, h.Row, d.Command, v)
+			if path != "" && !item.Hidden {
+				c.showsOutput(d.Command)
+				if item.Value, err = valueAt(r, h.Row, item, path); err != nil {
+					return nil, fmt.Errorf("read document %s: %w", d.Key(), err)
+				} else if item.Value == nil {
+					continue
+				}
+			}
+			items, size = append(items, item), size+len(item.Value)
+		}
+		if err := c.checkListSize(len(items), size); err != nil {
+			return nil, err
+		}
+	}
+	return list(items), nil
+}
+
+// checkListSize ends the computation of a list that is too large, or that nobody waits for.
+func (c *call) checkListSize(rows, valueBytes int) error {
+	if rows > maxInventoryRows || valueBytes > maxValueBytes {
+		return model.Errorf(model.Invalid, "the answer would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each", maxInventoryRows, maxValueBytes>>20)
+	}
+	return c.req.Context().Err()
+}
+
+// listPackages lists which of the selected hosts have the packages that match a pattern.
+func listPackages(c *call, r state.Reader, at scope) (any, error) {
+	pattern, olderThan := cmp.Or(c.query.Get("name"), "*"), c.query.Get("older_than")
+	if _, err := path.Match(pattern, ""); err != nil || len(pattern) > 200 {
+		return nil, model.Errorf(model.Invalid, "name: give the name of a package, or a pattern like libssl*")
+	}
+	selected, err := c.selectHosts(r, at, c.query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	state.Admit(r, at.org.ID)
+	var items []spec.InstalledPackage
+	for _, h := range selected.Hosts {
+		matching := inventory.PackagesOf(r, h.Row.ID).Matching(pattern)
+		if len(matching) == 0 {
+			continue
+		}
+		first, dates := inventory.DatesOfPackages(r, h.Row.ID)
+		family, _ := inventory.Fact(r, h.Row.ID, "osFamily")
+		for name, installed := range matching.All() {
+			if olderThan == "" || version.Installed(family, installed, olderThan) < 0 {
+				items = append(items, spec.InstalledPackage{
+					HostName: nameOfHost(r, h.Row), Package: name, Version: installed,
+					Since: cmp.Or(dates[name].Changed, first), Installed: cmp.Or(dates[name].Installed, first), FirstReport: first,
+				})
+			}
+		}
+		if err := c.checkListSize(len(items), 0); err != nil {
+			return nil, err
+		}
+	}
+	return list(items), nil
+}

@@ -1,0 +1,32 @@
+package worker
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/muster-hq/muster/api/views"
+)
+
+// maxProcessorSeconds ends a worker whose server has died.
+const maxProcessorSeconds = 60
+
+// limitProcess makes the kernel bound this process.
+func limitProcess() error {
+	status, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		return err
+	}
+	var usedKiB uint64
+	_, data, _ := strings.Cut(string(status), "VmData:")
+	if _, err := fmt.Sscan(data, &usedKiB); err != nil {
+		return fmt.Errorf("read VmData: %w", err)
+	}
+	limit := func(resource int, n uint64) error {
+		return syscall.Setrlimit(resource, &syscall.Rlimit{Cur: n, Max: n})
+	}
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // optional: on a small machine the worker dies, not the server
+	return errors.Join(limit(syscall.RLIMIT_DATA, usedKiB<<10+views.MaxMemory), limit(syscall.RLIMIT_CPU, maxProcessorSeconds), limit(syscall.RLIMIT_CORE, 0))
+}

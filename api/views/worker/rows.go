@@ -1,0 +1,95 @@
+package worker
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/views"
+)
+
+// row is an emitted row with its decoded key.
+type row struct {
+	spec.ViewRow
+	key any
+}
+
+// parseKey decodes JSON. Any other text is a string, so that users need not quote names.
+func parseKey(text string) (key any) {
+	if json.Unmarshal([]byte(text), &key) != nil {
+		return text
+	}
+	return key
+}
+
+// selectRows returns the rows between the keys of a job, in its order.
+func selectRows(rows []row, job views.Job) []row {
+	direction := 1
+	if job.Descending {
+		direction = -1
+	}
+	start, end := parseKey(job.StartKey), parseKey(job.EndKey)
+	rows = slices.DeleteFunc(rows, func(r row) bool {
+		return job.StartKey != "" && direction*collate(r.key, start) < 0 || job.EndKey != "" && direction*collate(r.key, end) > 0
+	})
+	slices.SortStableFunc(rows, func(a, b row) int { return direction * cmp.Or(collate(a.key, b.key), cmp.Compare(a.ID, b.ID)) })
+	return rows
+}
+
+// groupKey returns the part of a key by which rows are reduced.
+func groupKey(key any, level int) any {
+	if level == 0 {
+		return nil
+	}
+	if list, ok := key.([]any); ok {
+		return list[:min(level, len(list))]
+	}
+	return key
+}
+
+// collate orders keys as CouchDB does: null, false, true, numbers, strings (a, A, b), lists, objects.
+func collate(a, b any) int {
+	if c := cmp.Compare(typeRank(a), typeRank(b)); c != 0 {
+		return c
+	}
+	switch a := a.(type) {
+	case float64:
+		return cmp.Compare(a, b.(float64))
+	case string:
+		return cmp.Or(strings.Compare(strings.ToLower(a), strings.ToLower(b.(string))), strings.Compare(b.(string), a))
+	case []any:
+		return slices.CompareFunc(a, b.([]any), collate)
+	case map[string]any:
+		return collate(members(a), members(b.(map[string]any)))
+	}
+	return 0
+}
+
+func members(object map[string]any) (list []any) {
+	for _, name := range slices.Sorted(maps.Keys(object)) {
+		list = append(list, name, object[name])
+	}
+	return list
+}
+
+func typeRank(key any) int {
+	switch key := key.(type) {
+	case nil:
+		return 0
+	case bool:
+		if key {
+			return 2
+		}
+		return 1
+	case float64:
+		return 3
+	case string:
+		return 4
+	case []any:
+		return 5
+	}
+	return 6
+}

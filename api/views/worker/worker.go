@@ -1,0 +1,239 @@
+// Package worker is the process in which the JavaScript of a view runs. The functions can reach neither files nor the network.
+package worker
+
+import (
+	"bufio"
+	_ "embed"
+	"encoding/gob"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"strings"
+
+	"github.com/dop251/goja"
+	"github.com/dop251/goja/parser"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/api/views"
+)
+
+//go:embed couch.js
+var prelude string
+
+const maxCallDepth = 1000
+
+var errTooMuch = fmt.Errorf("the view has more than %d rows or %d MiB: emit less, or select fewer hosts", views.MaxRows, views.MaxOutput>>20)
+
+// Main limits the resources of this process for good, and computes one job.
+func Main(stdin io.Reader, stdout io.Writer) {
+	debug.SetMemoryLimit(views.MaxMemory / 2)
+	debug.SetMaxStack(views.MaxMemory / 8)
+	var out views.Output
+	var printed []byte
+	err := limitProcess()
+	if err != nil {
+		err = fmt.Errorf("this server cannot limit the memory of views: %w", err)
+	} else if out.ViewResult, err = compute(gob.NewDecoder(bufio.NewReader(stdin))); err == nil {
+		printed, err = json.Marshal(out)
+	}
+	if len(printed) > views.MaxOutput {
+		err = errTooMuch
+	}
+	if err != nil {
+		printed, _ = json.Marshal(views.Output{Error: fmt.Sprintf("%.500s", err)}) // it is a text
+	}
+	_, _ = stdout.Write(printed) // if the server is gone, nobody needs the result
+}
+
+// engine runs the functions of one view.
+type engine struct {
+	vm                            *goja.Runtime
+	stringify, parse, defineField goja.Callable
+	mapper, reducer               goja.Callable // reducer may be nil
+
+	id    string // of the document that is being mapped
+	rows  []row
+	bytes int
+}
+
+func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the JavaScript engine failed: %v", p)
+		}
+	}()
+	var job views.Job
+	if err := input.Decode(&job); err != nil {
+		return result, fmt.Errorf("read the job: %w", err)
+	}
+	e, err := newEngine(job)
+	if err != nil || job.Query == "" {
+		return result, err
+	}
+	if result.Warnings, err = e.mapAll(input); err != nil {
+		return result, err
+	}
+	result.TotalRows, result.Rows = len(e.rows), []spec.ViewRow{}
+	for rest := selectRows(e.rows, job); len(rest) > 0 && len(result.Rows) < job.Limit; {
+		next, n := rest[0].ViewRow, 1
+		if e.reducer != nil {
+			key := groupKey(rest[0].key, job.GroupLevel)
+			for n < len(rest) && collate(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
+				n++
+			}
+			if next, err = e.reduce(key, rest[:n]); err != nil {
+				return result, fmt.Errorf("the reduce function failed: %w", err)
+			}
+		}
+		result.Rows, rest = append(result.Rows, next), rest[n:]
+	}
+	return result, nil
+}
+
+// newEngine compiles all views of a job.
+func newEngine(job views.Job) (*engine, error) {
+	e := &engine{vm: goja.New()}
+	e.vm.SetParserOptions(parser.WithDisableSourceMaps) // a comment could otherwise make the parser read a file
+	e.vm.SetMaxCallStackSize(maxCallDepth)
+	_, err := e.vm.RunScript("couch.js", prelude)
+	compile := func(file, source string) (f goja.Callable) {
+		if err == nil {
+			f, err = e.compile(file, source)
+		}
+		return f
+	}
+	e.stringify, e.parse, e.defineField = compile("", "JSON.stringify"), compile("", "JSON.parse"), compile("", "_defineField")
+	for _, name := range slices.Sorted(maps.Keys(job.Views)) {
+		var reducer goja.Callable
+		mapper := compile(name+"/map.js", job.Views[name].Map)
+		if source := job.Views[name].Reduce; source != "" {
+			reducer = compile(name+"/reduce.js", source)
+		}
+		if name == job.Query {
+			e.mapper, e.reducer = mapper, reducer
+		}
+	}
+	return e, errors.Join(err, e.vm.Set("emit", e.emit))
+}
+
+// compile returns the function with which a file begins. Comments, a semicolon and helpers may follow it.
+func (e *engine) compile(file, source string) (goja.Callable, error) {
+	if strings.TrimSpace(source) == "" {
+		return nil, fmt.Errorf("%s is missing or empty", file)
+	}
+	if _, err := e.vm.RunScript(file, "_f="+source); err != nil {
+		text := strings.Replace(err.Error(), "SyntaxError: SyntaxError", "SyntaxError", 1)
+		if !strings.Contains(text, file) {
+			text = file + ": " + text
+		}
+		return nil, errors.New(text)
+	}
+	f, ok := goja.AssertFunction(e.vm.Get("_f"))
+	if !ok {
+		return nil, fmt.Errorf("%s is not a function", file)
+	}
+	return f, nil
+}
+
+// mapAll maps all documents. As in CouchDB, one for which the function throws an error has no rows.
+func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
+	failed, first := 0, ""
+	for {
+		var doc views.Document
+		if err := input.Decode(&doc); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return nil, fmt.Errorf("read a document: %w", err)
+		}
+		before := len(e.rows)
+		switch err := e.mapOne(doc); {
+		case e.tooMuch():
+			return nil, errTooMuch
+		case errors.As(err, new(*goja.StackOverflowError)):
+			return nil, fmt.Errorf("the map function nests more than %d calls", maxCallDepth)
+		case err != nil:
+			e.rows = e.rows[:before]
+			if failed++; failed == 1 {
+				first = fmt.Sprintf("%s: %.300s", doc.ID, err)
+			}
+		}
+	}
+	if failed > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, first))
+	}
+	return warnings, nil
+}
+
+func (e *engine) mapOne(doc views.Document) error {
+	object := e.vm.NewObject()
+	for _, name := range slices.Sorted(maps.Keys(doc.Fields)) {
+		read := func(goja.FunctionCall) goja.Value { return e.vm.ToValue(string(doc.Fields[name])) }
+		if _, err := e.defineField(goja.Undefined(), object, e.vm.ToValue(name), e.vm.ToValue(read)); err != nil {
+			return err
+		}
+	}
+	e.id = doc.ID
+	_, err := e.mapper(goja.Undefined(), object)
+	return err
+}
+
+func (e *engine) tooMuch() bool { return len(e.rows) > views.MaxRows || e.bytes > views.MaxOutput }
+
+// emit adds a row. JavaScript gets its error as an exception.
+func (e *engine) emit(key, value goja.Value) (err error) {
+	r := row{ViewRow: spec.ViewRow{ID: e.id}}
+	if r.Key, err = e.toJSON(key); err != nil {
+		return err
+	}
+	if r.Value, err = e.toJSON(value); err != nil {
+		return err
+	}
+	if e.bytes += len(r.Key) + len(r.Value); e.tooMuch() {
+		e.vm.Interrupt(errTooMuch) // unlike an exception, it cannot be caught
+		return nil
+	}
+	r.key = parseKey(string(r.Key))
+	e.rows = append(e.rows, r)
+	return nil
+}
+
+func (e *engine) toJSON(value goja.Value) (json.RawMessage, error) {
+	if value == nil { // the argument is missing
+		value = goja.Null()
+	}
+	text, err := e.stringify(goja.Undefined(), value)
+	if err != nil || goja.IsUndefined(text) {
+		return json.RawMessage("null"), err
+	}
+	return json.RawMessage(text.String()), nil
+}
+
+// reduce reduces all rows of a group in one call, so rereduce is always false.
+func (e *engine) reduce(key any, rows []row) (out spec.ViewRow, err error) {
+	var keys, values []any
+	for _, r := range rows {
+		keys, values = append(keys, []any{r.Key, r.ID}), append(values, r.Value)
+	}
+	text, err := json.Marshal([]any{keys, values})
+	if err != nil {
+		return out, err
+	}
+	parsed, err := e.parse(goja.Undefined(), e.vm.ToValue(string(text)))
+	if err != nil {
+		return out, err
+	}
+	arguments := parsed.ToObject(e.vm)
+	value, err := e.reducer(goja.Undefined(), arguments.Get("0"), arguments.Get("1"), e.vm.ToValue(false))
+	if err != nil {
+		return out, err
+	}
+	if out.Value, err = e.toJSON(value); err != nil {
+		return out, err
+	}
+	out.Key, err = json.Marshal(key)
+	return out, err
+}

@@ -1,0 +1,253 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const runHelp = `Ask hosts to execute an inventory command, and show their answers as they come. Each answer is stored: see muster document.
+
+Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages
+and commands are built in. muster document show HOST commands lists what a machine has.
+
+The command ends when all connected hosts have answered. Offline hosts are named, and answer when they return within 7 days.
+The exit status is 3 if the command failed on a host, and 4 after --timeout.`
+
+// previewLines is how much of each answer is shown without --full.
+const previewLines = 12
+
+func followFlags(f *pflag.FlagSet) {
+	f.Bool("full", false, "show whole answers, not their first lines")
+	f.Bool("summary", false, "show the outcome of each host without its answer")
+}
+
+func runCommand() command {
+	return command{
+		use: "run [COMMAND]", short: "ask hosts to execute an inventory command", long: runHelp, in: []string{"org", "env"},
+		example: "  muster run facter -q 'env:prod'\n  muster run -c facter -n all\n  muster run ps -n web1 --full",
+		run:     startRun, waits: waitsItself, waitHelp: "also wait for hosts that are offline",
+		flags: func(f *pflag.FlagSet) {
+			selectorFlags(f)
+			followFlags(f)
+			f.StringP("command", "c", "", "the command, instead of the argument")
+			f.StringArrayP("node", "n", nil, "`NAME` of a host, or all, instead of -q; may be repeated")
+		},
+	}
+}
+
+func runsCommand() command {
+	return command{use: "runs", short: "earlier runs of inventory commands, and those that wait for hosts", sub: []command{
+		{use: "list", short: "list the runs, newest first", route: "runs.list", list: true, columns: columns(
+			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
+		{use: "show RUN", short: "show the answers to a run, and the hosts that it waits for", route: "runs.show", flags: followFlags,
+			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
+			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
+		{use: "cancel RUN", short: "stop asking the hosts that have not answered", route: "runs.cancel"},
+	}}
+}
+
+func startRun(s *session) (err error) {
+	request := spec.RunRequest{Command: s.text("command")}
+	if (request.Command == "") == (len(s.args) == 0) {
+		return usagef("name one command, as in muster run facts -n all")
+	} else if len(s.args) > 0 {
+		request.Command = s.args[0]
+	}
+	op := client.Op{Name: "runs.create", Body: &request}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
+	if request.Q, err = s.runSelector(request.Command); err != nil {
+		return err
+	}
+	if s.on("dry-run") {
+		return s.previewRun(request)
+	}
+	var run spec.Run
+	if err := s.cl.Call(s.ctx, op, &run); err != nil {
+		return err
+	}
+	if s.tabular() {
+		s.note("run %s: asking %d host(s) for %s", run.ID, run.Hosts, run.Command)
+	}
+	if run.WithoutAgent > 0 {
+		s.note("%d selected host(s) have no agent and are left out", run.WithoutAgent)
+	}
+	return s.followRun(op.Params["org"], run.ID)
+}
+
+// runSelector returns the selector of -q or -n.
+func (s *session) runSelector(command string) (string, error) {
+	nodes := s.list("node")
+	switch {
+	case (len(nodes) == 0) == (s.text("query") == ""):
+		return "", usagef("which hosts? give either -q SELECTOR, or -n NAME, or -n all")
+	case len(nodes) == 0:
+		return s.confirmedSelector("run " + command)
+	case slices.Contains(nodes, "all"):
+		return s.selector("*"), nil
+	}
+	q := s.selector(model.Term("name", nodes...))
+	hosts, err := s.selectedHosts(q)
+	if err != nil {
+		return "", err
+	}
+	for _, name := range nodes {
+		if !slices.ContainsFunc(hosts.Items, func(h model.HostSummary) bool { return strings.EqualFold(h.Name, name) }) {
+			return "", model.Errorf(model.NotFound, "there is no host %q: see muster host list", name)
+		}
+	}
+	return q, nil
+}
+
+func (s *session) previewRun(request spec.RunRequest) error {
+	hosts, err := s.selectedHosts(request.Q)
+	if err != nil {
+		return err
+	}
+	s.note("Nothing was done. Those of these hosts that have an agent would be asked for %s:", request.Command)
+	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
+}
+
+// followRun prints the answers to a run: for people as they come, for programs as one list at the end.
+func (s *session) followRun(org, id string) error {
+	timeout, err := s.cmd.Flags().GetDuration("timeout")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{status: exitWaitOver,
+		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster runs show %s", timeout, id)})
+	defer cancel()
+	status, values := newStatusLine(s.cmd.ErrOrStderr()), !s.on("summary") && s.form != "name"
+	var last spec.RunProgress
+	var answers []spec.RunAnswer
+	err = s.cl.FollowRun(ctx, org, id, values, func(p spec.RunProgress) (bool, error) {
+		status.clear()
+		for _, a := range p.Answers {
+			if values {
+				a.Value = s.valueOfAnswer(org, a)
+			}
+			if !s.tabular() {
+				answers = append(answers, a)
+			} else if err := s.printRunAnswer(a); err != nil {
+				return false, err
+			}
+		}
+		if s.on("wait") && p.State == model.RunOpen && p.Offline > last.Offline {
+			s.note("waiting for offline hosts: %s", waitingNames(p, true))
+		}
+		last = p
+		status.set(fmt.Sprintf("%d of %d answered, %d offline", p.Answered, p.Hosts, p.Offline))
+		return p.State == model.RunOpen && (s.on("wait") || p.Answered+p.Offline < p.Hosts), nil
+	})
+	if status.clear(); last.ID == "" {
+		return err
+	}
+	return cmp.Or(err, s.finishRun(last, answers))
+}
+
+// valueOfAnswer returns the value of an answer. It fetches one for which the progress had no room.
+func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
+	if a.Value != nil || a.Hidden || a.Version == 0 {
+		return a.Value
+	}
+	var doc spec.Document
+	op := client.Op{
+		Name: "host.documents.show", Query: url.Values{"version": {strconv.Itoa(a.Version)}},
+		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
+	}
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		s.note("the answer of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
+	}
+	return doc.Value
+}
+
+func (s *session) printRunAnswer(a spec.RunAnswer) error {
+	head := fmt.Sprintf("%s/%s: %s", a.Environment, a.Host, a.Status)
+	if a.Version > 0 {
+		head += fmt.Sprintf(", version %d, %s", a.Version, time.Duration(a.DurationMS)*time.Millisecond)
+	}
+	if a.Error != "" {
+		head += ": " + a.Error
+	} else if a.Hidden {
+		head += " (you may not see the output)"
+	}
+	lines, err := valueLines(a.Value)
+	if err != nil {
+		return err
+	}
+	if more := len(lines) - previewLines; more > 1 && !s.on("full") && s.form != formWide {
+		lines = append(lines[:previewLines], fmt.Sprintf("… %d more lines; --full shows them", more))
+	}
+	_, err = io.WriteString(s.w, strings.Join(append([]string{oneLine(head)}, lines...), "\n    ")+"\n")
+	return err
+}
+
+// finishRun prints the list for programs, and says which hosts have not answered.
+func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error {
+	for _, h := range p.Waiting {
+		missing := spec.RunAnswer{HostName: h.HostName, Command: p.Command, Status: "waiting"}
+		if h.Offline {
+			missing.Status = "offline"
+		}
+		answers = append(answers, missing)
+	}
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version", "EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
+	if s.tabular() {
+		s.note("%d of %d host(s) answered, %d failed", p.Answered, p.Hosts, p.Failed)
+	} else if err := printStructs(s, answers, cols); err != nil {
+		return err
+	}
+	if names := waitingNames(p, false); names != "" {
+		s.note("no answer from: %s", names)
+	}
+	if p.Offline > 0 {
+		s.note("%d offline: %s", p.Offline, waitingNames(p, true))
+	}
+	switch {
+	case p.State != model.RunOpen && p.State != model.RunDone:
+		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster runs list", p.State)
+	case p.Offline > 0:
+		s.note("they answer when they return: see muster runs show %s", p.ID)
+	}
+	if p.Failed > 0 {
+		return failedError(p.Failed, "host")
+	}
+	return nil
+}
+
+// waitingNames names the offline or the online hosts that have not answered.
+func waitingNames(p spec.RunProgress, offline bool) string {
+	var names []string
+	for _, h := range p.Waiting {
+		if h.Offline == offline {
+			names = append(names, oneLine(h.Environment+"/"+h.Host))
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// printStructs is printList for values that are not encoded yet.
+func printStructs[T any](s *session, list []T, cols []model.Column) (err error) {
+	items := make([]json.RawMessage, len(list))
+	for i, item := range list {
+		if items[i], err = json.Marshal(item); err != nil {
+			return fmt.Errorf("printing: %w", err)
+		}
+	}
+	return s.printList(items, cols)
+}
