@@ -57,6 +57,8 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all"} {
 		s.do("POST", level+"/settings/", `{"key": "port", "value": "81"}`)
 	}
+	seeded := s.seedInventory()
+	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	before, rows := s.db.Local().Index(), s.allRows()
 	count, plans := 0, 0
 	for _, r := range spec.Routes() {
@@ -64,6 +66,9 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 			continue
 		}
 		count++
+		for param, name := range seeded {
+			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
+		}
 		a := s.try(r)
 		var plan model.Plan
 		err := json.Unmarshal([]byte(a.body), &plan)

@@ -104,12 +104,10 @@ func wrap(text string, width, most int) (lines []string) {
 // readableTime returns a timestamp of the API without fractions of a second and the zone, which is always UTC. Other texts are
 // returned unchanged.
 func readableTime(text string) string {
-	if len(text) != len(spec.TimeFormat) {
-		return text
+	for _, layout := range []string{spec.TimeFormat, time.RFC3339} {
+		if at, err := time.Parse(layout, text); err == nil {
+			return at.UTC().Format(time.DateTime)
+		}
 	}
-	at, err := time.Parse(spec.TimeFormat, text)
-	if err != nil {
-		return text
-	}
-	return at.UTC().Format(time.DateTime)
+	return text
 }
