@@ -58,6 +58,7 @@ func listsSection() section {
 	for _, l := range listings() {
 		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
 	}
+	s.rows = append(s.rows, expectedRow{rowCommand, AtMost(commandBar)}, expectedRow{rowCommandChanged, None()})
 	s.rows = append(s.rows, expectedRow{rowListLarge, None()}, expectedRow{rowListMemory, None()})
 	return s
 }
@@ -91,6 +92,9 @@ func runLists(ctx context.Context, r *run) (err error) {
 		row := Against(l.name, Median(samples), AtMost(pageBar))
 		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[0], slices.Max(samples))
 		r.add(row)
+	}
+	if err := measureCommand(ctx, r, admin, connected); err != nil {
+		return fmt.Errorf("%s: %w", rowCommand, err)
 	}
 	memory, err := resident(pid)
 	if err != nil {

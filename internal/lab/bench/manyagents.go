@@ -67,7 +67,7 @@ func (m *manyAgents) start(ctx context.Context, token wire.EnrolToken, name stri
 	}
 	var a *agent.Agent
 	if err = agent.Enrol(ctx, folder, agent.EnrolOptions{Log: log, URLs: m.urls, Token: token, Name: name}); err == nil {
-		a, err = agent.Open(agent.Options{Log: log, State: folder.Dir, Identity: *folder.Identity, Key: folder.Key, Version: "bench"})
+		a, err = agent.Open(agent.Options{Log: log, State: folder.Dir, Identity: *folder.Identity, Key: folder.Key, Version: "bench", Inventory: &benchMachine{name: name}})
 	}
 	if err != nil {
 		return errors.Join(err, folder.Close())

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing/fstest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/dispatch/hub"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const (
+	rowCommand        = "a command to 1,000 agents until all answers are recorded, ms"
+	rowCommandChanged = "the same if every answer is a new version, ms"
+	commandBar        = 6 // times a bare fan-out and reply
+)
+
+// benchMachine answers inventory commands without starting a program, so that only Muster's work is measured.
+type benchMachine struct {
+	name       string
+	executions atomic.Int64
+}
+
+func (m *benchMachine) Facts() map[string]any {
+	return map[string]any{"hostname": m.name, "os": "debian", "cpus": 2}
+}
+
+func (*benchMachine) Packages(context.Context) (map[string]string, error) {
+	return map[string]string{"openssl": "3.0.15-1"}, nil
+}
+
+func (*benchMachine) PackagesStamp() string { return "" }
+
+func (*benchMachine) Plugins() fs.FS {
+	const text = "[DEFAULT]\nresult_format = string\ncommand = %(name)s\n[same]\nname = same\n[changing]\nname = changing\n"
+	return fstest.MapFS{"bench.cfg": {Data: []byte(text)}}
+}
+
+func (m *benchMachine) Execute(_ context.Context, argv []string) (sys.Result, error) {
+	if argv[0] == "same" {
+		return sys.Result{Stdout: m.name}, nil
+	}
+	return sys.Result{Stdout: fmt.Sprint(m.name, " ", m.executions.Add(1))}, nil
+}
+
+// measureCommand compares runs on all connected agents with a bare fan-out to as many clients, in alternating rounds.
+func measureCommand(ctx context.Context, r *run, admin *client.Client, agents int) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	fanOut, err := startFanOut(ctx, agents)
+	if err != nil {
+		return fmt.Errorf("start the bare fan-out: %w", err)
+	}
+	var bare, same, changing []float64
+	for range pick(r, 9, 3) {
+		for _, side := range []struct {
+			samples *[]float64
+			do      func() error
+		}{
+			{&bare, fanOut},
+			{&same, func() error { return runOnAgents(ctx, admin, "same", agents) }},
+			{&changing, func() error { return runOnAgents(ctx, admin, "changing", agents) }},
+		} {
+			began := time.Now()
+			if err := side.do(); err != nil {
+				return err
+			}
+			*side.samples = append(*side.samples, time.Since(began).Seconds()*1000)
+		}
+	}
+	r.add(Compare(rowCommand, same, bare, AtMost(commandBar)))
+	r.add(Compare(rowCommandChanged, changing, bare, None()))
+	return nil
+}
+
+// runOnAgents starts a run through the API, and follows it to its end.
+func runOnAgents(ctx context.Context, admin *client.Client, command string, agents int) error {
+	var run spec.Run
+	if err := admin.Call(ctx, client.Op{Name: "runs.create", Params: in(), Body: spec.RunRequest{Command: command, Q: "agent-*"}}, &run); err != nil {
+		return err
+	}
+	return admin.FollowRun(ctx, fleetOrg, run.ID, false, func(p spec.RunProgress) (bool, error) {
+		if p.Hosts != agents || p.Failed > 0 {
+			return false, fmt.Errorf("the run has %d of %d hosts, and %d failed", p.Hosts, agents, p.Failed)
+		}
+		return p.State != model.RunDone, nil
+	})
+}
+
+// startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message to all, and waits
+// for their replies. There are acknowledgements and confirms, but no TLS, signatures, JSON or state.
+func startFanOut(ctx context.Context, clients int) (round func() error, err error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	broker := hub.New(hub.Config{Log: slog.New(slog.DiscardHandler)})
+	context.AfterFunc(ctx, func() { broker.Close() })
+	go broker.ServeTrusted(ctx, listener)
+	for i := range clients {
+		ch, requests, err := consumeBare(listener.Addr(), fmt.Sprint("client", i), "amq.fanout")
+		if err != nil {
+			return nil, err
+		}
+		go func() {
+			for m := range requests { // after an error the round times out
+				_ = m.Ack(false)
+				_ = ch.PublishWithContext(ctx, "amq.direct", "replies", false, false, amqp.Publishing{Body: m.Body})
+			}
+		}()
+	}
+	ch, replies, err := consumeBare(listener.Addr(), "replies", "amq.direct")
+	return func() error {
+		err := ch.PublishWithContext(ctx, "amq.fanout", "", false, false, amqp.Publishing{Body: make([]byte, 400)})
+		for i := 0; i < clients && err == nil; i++ {
+			err = (<-replies).Ack(false) // fails once the broker is closed
+		}
+		return err
+	}, err
+}
+
+// consumeBare opens a connection that consumes a new queue.
+func consumeBare(broker net.Addr, queue, exchange string) (*amqp.Channel, <-chan amqp.Delivery, error) {
+	conn, err := amqp.Dial("amqp://orchestrator@" + broker.String())
+	if err != nil {
+		return nil, nil, err
+	}
+	ch, err := conn.Channel()
+	if err == nil {
+		err = ch.Confirm(false)
+	}
+	if err == nil {
+		_, err = ch.QueueDeclare(queue, false, false, false, false, nil)
+	}
+	if err == nil {
+		err = ch.QueueBind(queue, queue, exchange, false, nil)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
+	return ch, deliveries, err
+}
