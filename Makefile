@@ -81,9 +81,18 @@ demo: build ## the main job on this machine, without root: three nodes, two agen
 	@mkdir -p .cache && go build -o .cache/demo ./internal/lab/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
 
-.PHONY: ui-vendor
+.PHONY: ui-vendor ui-check ui-format
+UI_TOOLS := cd api/ui/tools && npm install --silent --ignore-scripts --no-audit --no-fund &&
+
+ui-check: ## check the types of the web interface, with those of the API; needs npm
+	go run ./api/ui/tools/types >api/ui/types.d.ts
+	$(UI_TOOLS) npx tsc
+
+ui-format: ## format the web interface; needs npm
+	$(UI_TOOLS) cd .. && tools/node_modules/.bin/prettier --log-level warn --print-width 140 --embedded-language-formatting off --write static '!static/vendor'
+
 ui-vendor: ## rebuild the libraries of the web interface with npm, after changing api/ui/tools/package.json
-	cd api/ui/tools && npm install --ignore-scripts --no-audit --no-fund && node vendor.mjs
+	$(UI_TOOLS) node vendor.mjs
 
 clean: ## remove what the other targets made
 	rm -rf bin dist bench .cache

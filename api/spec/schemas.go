@@ -25,7 +25,7 @@ func wireTypes() map[string]reflect.Type {
 		ConsoleOutput{},
 		model.Rollout{}, model.RolloutHost{}, model.ActionRequest{}, model.HostAction{}, model.Pause{}, TimelineEntry{},
 		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
-		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Schedule{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
+		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, model.Explanation{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Schedule{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
 	} {
 		t := reflect.TypeOf(v)
 		all[t.Name()] = t

@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -28,6 +30,8 @@ type Lab struct {
 	shared  func() (*Server, error)
 
 	stopBrowser, stopServer func()
+
+	commands sync.Map // the command lines that were checked
 }
 
 // NewLab returns a lab, which the caller must close.
@@ -92,6 +96,30 @@ func (l *Lab) startBrowser() (context.Context, error) {
 		stop()
 	}
 	return ctx, chromedp.Do(ctx, chromedp.Navigate("about:blank"))
+}
+
+// checkCommand gives a command line that a screen shows to a shell. Without credentials muster only parses it.
+func (l *Lab) checkCommand(t testing.TB, line string) {
+	t.Helper()
+	if _, checked := l.commands.LoadOrStore(line, true); checked {
+		return
+	}
+	if fault := l.commandFault(t, line); fault != "" {
+		t.Errorf("a screen shows the command %s\n%s", line, fault)
+	}
+}
+
+func (l *Lab) commandFault(t testing.TB, line string) string {
+	if strings.HasPrefix(line, "muster server") {
+		line += " --help"
+	}
+	shell := exec.Command("/bin/sh", "-c", line)
+	shell.Dir, shell.Env = t.TempDir(), []string{"PATH=" + l.Bin(t), "MUSTER_API=http://127.0.0.1:1/api"}
+	out, _ := shell.CombinedOutput() // it always fails; the text says how far it came
+	if regexp.MustCompile(`unknown (command|flag|shorthand)|: see muster .*--help|invalid argument|Usage:\n.*\n.*\[command\]|/bin/sh:`).Match(out) {
+		return string(out)
+	}
+	return ""
 }
 
 // timeout returns how long a test waits for a condition. MUSTER_WEB_TIMEOUT shortens it while you write a test.

@@ -29,7 +29,8 @@ import (
 //go:embed probe.js
 var probe string
 
-// Page is a tab. Its test fails on a console error, a violation of the content security policy, or a request to another host.
+// Page is a tab. Its test fails on a console error, a violation of the content security policy, a request to another host, or a
+// command line that muster does not understand.
 type Page struct {
 	Ctx    context.Context // for chromedp
 	Origin string          // the server as http://muster.test:PORT, so pages have no secure context
@@ -39,8 +40,8 @@ type Page struct {
 	server  *Server
 	profile context.Context
 
-	mu                        sync.Mutex
-	faults, allowed, requests []string
+	mu                                  sync.Mutex
+	faults, allowed, requests, commands []string
 }
 
 // Browser opens an empty tab in a new profile, without cookies and storage.
@@ -100,6 +101,10 @@ func (p *Page) observe(event any) {
 		}
 		p.faults = append(p.faults, text)
 	case *runtime.EventConsoleAPICalled:
+		var line string
+		if e.Type == "debug" && len(e.Args) > 0 && json.Unmarshal(e.Args[0].Value, &line) == nil {
+			p.commands = append(p.commands, line)
+		}
 		if e.Type == "error" && len(e.Args) > 0 {
 			p.faults = append(p.faults, "console: "+e.Args[0].Description+string(e.Args[0].Value))
 		}
@@ -124,8 +129,12 @@ func (p *Page) finish() {
 			p.t.Errorf("in the browser: %s", fault)
 		}
 	}
+	commands := p.commands
 	p.mu.Unlock()
 	p.Close()
+	for _, line := range commands {
+		p.server.lab.checkCommand(p.t, line)
+	}
 }
 
 // Allow accepts the browser's errors that contain one of the texts.

@@ -11,7 +11,11 @@
   window.fetch = (address, options) => {
     if (/\/events|[?&]wait=/.test(address)) return plainFetch(address, options);
     pending++;
-    return plainFetch(address, options).finally(() => {
+    const record = (response) => {
+      if (response.status >= 400) probe.refusals.push(`${response.status} ${address}`);
+      return response;
+    };
+    return plainFetch(address, options).then(record).finally(() => {
       pending--;
       activity++;
     });
@@ -39,7 +43,16 @@
     return found?.matches(":disabled, [aria-disabled=true]") ? undefined : found;
   }
 
+  /** Hands the command lines of the screen to the test, which checks them. */
+  async function reportCommands() {
+    const lines = [...document.querySelectorAll(".command code")].map((code) => code.textContent);
+    const { page } = await probe.module("parts/page.js").catch(() => ({}));
+    for (const line of [...lines, page?.value.command]) if (line?.startsWith("muster ")) console.debug(line);
+  }
+
   window.probe = {
+    refusals: [],
+    module: async (name) => import(new URL(name, location.origin + document.body.dataset.main)),
     field: (name) => find(FIELDS, name),
 
     text() {
@@ -58,6 +71,7 @@
       };
       if (!reachable()) control.scrollIntoView({ block: "center", inline: "nearest" });
       if (!reachable()) return false;
+      reportCommands();
       control.focus({ preventScroll: true });
       control.click();
       return true;
@@ -89,6 +103,7 @@
       const before = activity;
       await new Promise(requestAnimationFrame);
       await new Promise((resolve) => setTimeout(resolve, 60));
+      await reportCommands();
       return pending === 0 && activity === before && document.querySelector("h1");
     },
 

@@ -70,8 +70,10 @@ function Choice({ schema, value, onChange, attributes, label }) {
 function Checks({ schema, value, onChange, label }) {
   const chosen = value ?? [];
   const toggle = (item) => onChange(chosen.includes(item) ? chosen.filter((other) => other !== item) : [...chosen, item]);
-  const box = (item) => html`
-    <label class="check"><input type="checkbox" checked=${chosen.includes(item)} onChange=${() => toggle(item)} />${toText(item)}</label>
+  const box = (item, i) => html`
+    <label class="check">
+      <input type="checkbox" checked=${chosen.includes(item)} onChange=${() => toggle(item)} />${toText(schema.items.enumNames?.[i] ?? item)}
+    </label>
   `;
   return html`<div class="checks" role="group" aria-label=${label}>${schema.items.enum.map(box)}</div>`;
 }

@@ -6,6 +6,7 @@ const HINTS = { lines: "One per line.", json: "As JSON." };
 
 /**
  * The fields for a value with a JSON Schema. Parts of the value that the schema does not name are kept.
+ * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for choices.
  * Each message of the server in `errors` appears at the field that it names, else below the form.
  * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
  */
@@ -33,7 +34,7 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
     onChange(next);
   };
   const attributes = { id, "aria-describedby": `${id}-notes`, "aria-invalid": messages.length > 0, "aria-required": required || undefined };
-  return html`<div class="entry entry-${kind}">
+  return html`<div class="entry entry-${kind} ${schema.half ? "half" : ""}">
     <label for=${id}>${label}</label>
     <${controls[kind]} schema=${schema} value=${value} onChange=${change} label=${label} attributes=${attributes} />
     <div id="${id}-notes" class="entry-notes"><${Faults} messages=${messages} />${help && html`<small>${help}</small>`}</div>

@@ -45,8 +45,8 @@ function handlerForm(app) {
       pretty: "When",
       type: "array",
       uniqueItems: true,
-      items: { enum: [...keys] },
-      description: "The parameters whose change runs it.",
+      items: { enum: [...keys], enumNames: [...keys].map((key) => MOMENTS.get(key) ?? `${key} changes`) },
+      description: "Without any, it runs only by hand.",
     },
     do: { pretty: "Steps", type: "array", required: true, minItems: 1, items: { ...step, pretty: "Step" } },
   });

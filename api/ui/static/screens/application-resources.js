@@ -15,8 +15,8 @@ const name = textField("Name", { required: true });
 const placed = {
   name,
   path: textField("Path", { required: true, code: true }),
-  owner: textField("Owner", { default: "root" }),
-  group: textField("Group", { default: "root" }),
+  owner: textField("Owner", { default: "root", half: true }),
+  group: textField("Group", { default: "root", half: true }),
   mode: textField("Mode", { code: true }),
 };
 

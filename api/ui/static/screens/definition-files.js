@@ -20,15 +20,15 @@ const filePath = (path, file) => path + apiPath("files", file.name);
 function fileSchema(kind) {
   const name = textField("Name", { required: true });
   const delimiter = {
-    ...formOf({ start: textField("Start", { default: "${" }), end: textField("End", { default: "}" }) }),
+    ...formOf({ start: textField("Start", { default: "${", half: true }), end: textField("End", { default: "}", half: true }) }),
     pretty: "Delimiters",
   };
   if (kind !== "application") return formOf({ name, delimiter: { ...delimiter, advanced: true } });
   return formOf({
     name,
     path: textField("Path", { required: true, code: true, description: "Where it is on the machine, like /etc/motd." }),
-    owner: textField("Owner", { default: "root" }),
-    group: textField("Group", { default: "root" }),
+    owner: textField("Owner", { default: "root", half: true }),
+    group: textField("Group", { default: "root", half: true }),
     mode: textField("Mode", { default: "644", code: true }),
     template: { ...formOf({ delimiter }), pretty: "", advanced: true },
   });
@@ -118,7 +118,7 @@ function File({ definition, file }) {
         <span class="grow truncate">${host ? `${kind === "application" ? "Result" : "Saved version"} on ${host.name}` : "No host matches"}</span>
         ${control}
       </div>
-      <${ErrorMessage} error=${preview.error?.message} />
+      <${ErrorMessage} error=${preview.error?.message.replace(/^template: /, "")} />
       <${Editor} label="Result" path=${syntax} value=${(host && preview.data) ?? ""} />
     </div>
   `;
@@ -135,7 +135,7 @@ function File({ definition, file }) {
     </div>
   `;
   return html`
-    <${Card} class="workbench ${edit.dirty ? "dirty" : ""}" title=${file.name} note=${note} actions=${menu}>
+    <${Card} class="workbench" title=${file.name} note=${note} actions=${menu}>
       <${ErrorMessage} error=${source.error} />
       ${binary ? html`<${EmptyState} text="This file is no text. It is copied as it is; download or replace it in the menu." />` : panes}
       ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${command("file", "upload", file.name, "PATH", flags)} />`}

@@ -1,7 +1,7 @@
 // The tab Hosts: where a definition is used.
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { fleetPath, hostStates, onHosts } from "../fleet.js";
+import { fleetPath, onHosts } from "../fleet.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";
 import { hostURL, orgURL } from "../router.js";
@@ -12,7 +12,7 @@ import { usageURL } from "../parts/definition.js";
 import { openEdit } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, EmptyState } from "../parts/page.js";
-import { Status } from "../parts/status.js";
+import { HostStatus } from "../parts/status.js";
 import { Table } from "../parts/table.js";
 
 function install(org, application) {
@@ -45,7 +45,7 @@ export default function DefinitionHosts({ org, kind, name }) {
       class: "truncate",
       width: "22%",
     },
-    { title: "State", cell: ({ status }) => html`<${Status} kind=${hostStates[status].kind}>${hostStates[status].word}<//>`, width: 150 },
+    { title: "State", cell: ({ status }) => html`<${HostStatus} status=${status} />`, width: 150 },
     { title: "Reason", value: (host) => sentence(host.reason), class: "muted truncate" },
     { title: "Environment", value: (host) => host.environment, class: "truncate", width: "18%" },
   ];

@@ -13,7 +13,7 @@ const typeField = (pretty) => ({ pretty, enum: Object.keys(TYPES), enumNames: Ob
 
 /** Returns the form for the common words of a schema. Other words stay as they are. */
 function builder({ type }) {
-  const bounds = { minimum: { type, pretty: "Minimum" }, maximum: { type, pretty: "Maximum" } };
+  const bounds = { minimum: { type, pretty: "Minimum", half: true }, maximum: { type, pretty: "Maximum", half: true } };
   const words = {
     string: {
       enum: { type: "array", items: { type }, pretty: "Allowed values", description: "One per line; none allows any text." },
@@ -36,8 +36,8 @@ function tidy(schema) {
 function parameterForm({ schema, raw, key }) {
   const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be that of a secret
   return formOf({
-    key: textField("Key", { required: true, code: true, description: `Templates read it as \${${key || "key"}}.` }),
-    name: textField("Name", { default: key }),
+    key: textField("Key", { required: true, half: true, code: true, description: `Templates read it as \${${key || "key"}}.` }),
+    name: textField("Name", { default: key, half: true }),
     description: textField("Description"),
     schema: raw ? { pretty: "Schema", description: "JSON Schema, draft 2020-12." } : builder(tidy(schema)),
     raw: { type: "boolean", pretty: "Edit the schema as JSON" },

@@ -10,13 +10,13 @@ import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { SaveText } from "../parts/text-edit.js";
 
-const SET_BY_SERVER = ["uuid", "version", "organization", "locked"];
+const SET_BY_SERVER = ["uuid", "version", "organization", "locked", "canPull", "canPush"];
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
 
 const authored = (object) => Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
 
 function shownOf(doc) {
-  const shown = authored(doc);
+  const shown = authored({ name: doc.name, description: doc.description, ...doc });
   for (const key of COLLECTIONS) shown[key] &&= shown[key].map(authored);
   return shown;
 }
@@ -50,7 +50,7 @@ export default function DefinitionYAML({ org, kind, name, path, doc, source, wri
   const error = parsed.error ?? faultOf(parsed.value, shown);
   const request = error ? null : { method: "PUT", path, body: bodyOf(parsed.value, shown) };
   return html`
-    <${Card} class="workbench ${edit.dirty ? "dirty" : ""}" title="${name}.yaml" note=${edit.dirty && "Draft"} actions=${html`<${CopyButton} text=${edit.value} />`}>
+    <${Card} class="workbench" title="${name}.yaml" note=${edit.dirty && "Draft"} actions=${html`<${CopyButton} text=${edit.value} />`}>
       <div class="panes">
         <${Editor} label="Definition" path="definition.yaml" value=${edit.value} onChange=${writable && edit.set} error=${error} />
       </div>

@@ -85,8 +85,8 @@ function Provision(props) {
   `;
 }
 
-function Actions({ instance, ...props }) {
-  const { org, env, host, path } = props;
+function Actions(props) {
+  const { org, env, host, path, instance } = props;
   const image = () =>
     openEdit({
       title: `Create an image of ${host}`,

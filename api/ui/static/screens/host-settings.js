@@ -52,7 +52,7 @@ function Row({ section, explanation }) {
   const { key, candidates } = explanation;
   const effective = winner(explanation);
   const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
-  const cell = ([kind]) => {
+  const cell = (kind) => {
     const candidate = [effective, ...candidates].find((other) => other && levelOf(other).kind === kind);
     if (!candidate) return html`<td></td>`;
     const level = levelOf(candidate);
@@ -73,7 +73,7 @@ function Row({ section, explanation }) {
         <a class="name" href=${select()} aria-current=${selected || undefined}>${key}</a>
         <${Marks} secret=${explanation.secret} linked=${effective?.link || effective?.property} />
       </td>
-      ${columnsOf(section).map(cell)}
+      ${columnsOf(section).map(([kind]) => cell(kind))}
     </tr>
   `;
 }

@@ -1,0 +1,58 @@
+// Command types prints the documents of the REST API as TypeScript declarations, against which make ui-check checks the web interface.
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"log"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/spec"
+)
+
+func main() {
+	text, err := spec.OpenAPI()
+	if err != nil {
+		log.Fatal(err)
+	}
+	var doc struct {
+		Components struct{ Schemas map[string]any }
+	}
+	if err := json.Unmarshal(text, &doc); err != nil {
+		log.Fatal(err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
+		fmt.Printf("export type %s = %s;\n", name, typeOf(doc.Components.Schemas[name]))
+	}
+}
+
+// typeOf returns the TypeScript type of a JSON Schema. All types allow null.
+func typeOf(value any) string {
+	schema, _ := value.(map[string]any)
+	if ref, ok := schema["$ref"].(string); ok {
+		return path.Base(ref)
+	}
+	if properties, ok := schema["properties"].(map[string]any); ok {
+		var fields []string
+		for _, name := range slices.Sorted(maps.Keys(properties)) {
+			fields = append(fields, fmt.Sprintf("%q?: %s", name, typeOf(properties[name])))
+		}
+		return "{ " + strings.Join(fields, "; ") + " }"
+	}
+	kind := schema["type"]
+	if kinds, ok := kind.([]any); ok && len(kinds) == 2 && kinds[1] == "null" {
+		kind = kinds[0]
+	}
+	switch kind {
+	case "string", "boolean":
+		return fmt.Sprint(kind)
+	case "integer", "number":
+		return "number"
+	case "array":
+		return typeOf(schema["items"]) + "[]"
+	}
+	return "any"
+}

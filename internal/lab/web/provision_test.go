@@ -1,0 +1,114 @@
+package web
+
+import (
+	"fmt"
+	"net"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/lab/site"
+)
+
+func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Lab")
+	p := s.Open("{O}/hosts/new")
+	p.Click("Go to platforms")
+	p.Click("Add platform")
+	p.Fill("Name", "hv1")
+	p.Axe()
+	submitDialog(p)
+	p.See("libvirt.connectUrl")
+	p.Axe()
+	p.Screenshot("platform")
+	p.Click("Files")
+	p.See("<domain")
+
+	p.Click("Distributions")
+	p.Click("Add distribution")
+	p.Fill("Name", "debian")
+	submitDialog(p)
+	p.See("vmlinuzPath")
+	p.Click("Files")
+	p.See("d-i ")
+	p.Click("Hosts")
+	p.Click("Add host")
+	p.Fill("Name", "web-01")
+	p.See("1 host will be created")
+	p.Axe()
+	p.Screenshot("host-new")
+	p.Click("Create host")
+	p.See("Provision a machine", "Plan: 1 host will change")
+	p.Screenshot("machine-plan")
+	p.Click("Provision")
+	p.See("Timeline", "Succeeded", "In sync", "Serial console")
+	p.Gone("No output yet.")
+	p.Axe()
+	p.Screenshots("machine")
+	p.Click("Screen")
+	p.Wait(`document.querySelector(".console img")?.naturalWidth`)
+
+	p.Click("Create image")
+	p.Fill("Name", "golden")
+	submitDialog(p)
+	for tab, text := range map[string]string{"/hv1/images": "golden", "/hv1/machines": "Production/web-01", "": "hv1"} {
+		p.Visit("{O}/platforms" + tab)
+		p.See(text)
+		p.Axe()
+	}
+}
+
+// Simulated machines have no VNC, so a proxy hands the WebSocket to a QEMU, which would send JPEG if the page asked for it.
+func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Screens")
+	program, err := exec.LookPath("qemu-system-x86_64")
+	if err != nil {
+		t.Skip("there is no QEMU: apt-get install qemu-system-x86")
+	}
+	ports, err := freeport.Take("127.0.0.1", 2)
+	must(t, err)
+	vnc := fmt.Sprintf("127.0.0.1:%d", ports[0])
+	qemu := site.NewProcess("qemu", filepath.Join(t.TempDir(), "log"), program, "-S", "-m", "16", "-nodefaults", "-vga", "std",
+		"-vnc", fmt.Sprintf("127.0.0.1:%d,lossy=on,websocket=%s", ports[1]-5900, vnc))
+	must(t, qemu.Start())
+	t.Cleanup(qemu.Kill)
+	waitForListener(t, vnc)
+	node := strings.TrimPrefix(s.URL, "http://")
+	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host = "http", node
+		if strings.HasSuffix(r.In.URL.Path, "/web-01/instance/vnc/ws") {
+			r.Out.URL = &url.URL{Scheme: "http", Host: vnc, Path: "/"}
+		}
+	}})
+	t.Cleanup(func() { _ = proxy.Config.Close() }) // does not wait for the event stream
+	s.URL = proxy.URL
+
+	p := s.Open(shopHost + "/machine?view=screen")
+	p.Click("Connect")
+	p.See("Connected")
+	p.Wait(`document.querySelector(".console canvas").getContext("2d").getImageData(0, 0, 640, 480).data.some((v, i) => i % 4 < 3 && v)`)
+	p.Axe()
+	p.Screenshot("machine-screen")
+	p.Click("Disconnect")
+	p.See("This is a picture")
+
+	p.Allow("WebSocket connection")
+	p.Visit("{O}/hosts/Production/web-02/machine?view=screen")
+	p.Click("Connect")
+	p.See("VNC") // the server's reason
+}
+
+func waitForListener(t *testing.T, address string) {
+	t.Helper()
+	Eventually(t, address, func() bool {
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
+}

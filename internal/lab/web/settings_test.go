@@ -1,0 +1,115 @@
+package web
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Shop")
+	p := s.Open(shopHost)
+	p.See("Apply configuration")
+	p.Click("Settings")
+	p.Click(`css:.levels a.name[href*="web"][href*="key=port"]`)
+	p.See("Replaces 9443, set on host web-01 by admin", "port 80 8443 9443")
+
+	p.Requests()
+	p.Fill("Value", "99999")
+	p.See("Enter a whole number, 1 to 65535.")
+	p.Settle()
+	wantAbsent(t, "the list of requests", strings.Join(p.Requests(), "\n"), "PUT ")
+
+	p.Fill("Value", "8444")
+	p.See("Plan: 1 host will change", "− listen 9443 ssl;", "+ listen 8444 ssl;", "Restart service nginx")
+	p.Axe()
+	p.Screenshots("settings")
+	p.Click("Save and apply")
+	s.WaitFor(siteOn("web-01"), "listen 8444")
+	p.See("port 80 8443 8444")
+	p.Gone("Set at level")
+
+	p.Click("keepalive")
+	p.Fill("Value", "9007199254740993")
+	p.Click("Environment")
+	p.See("Plan: 2 hosts will change")
+	p.Click("Save and apply")
+	s.WaitFor("{E}/settings/keepalive", `"value":9007199254740993`)
+	p.Gone("Set at level")
+
+	p.Click("tls_key")
+	p.See("Replaces ••••••")
+	wantAbsent(t, "the page", p.Eval("document.body.outerHTML"), shopSecret)
+	p.Click("Reveal")
+	p.See(shopSecret)
+	p.Click("Replace")
+	p.Fill("Value", "typed-secret")
+	p.See("Plan: 2 hosts will change")
+	wantAbsent(t, "storage or page", p.Eval("[localStorage, sessionStorage, location.href, document.body.textContent]"), "typed-secret")
+}
+
+func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Saved")
+	p := s.Open("{O}/settings?env=Production&key=port")
+	p.See("Where port is overridden", "web-01 9443 Host")
+	p.Axe()
+	p.Screenshots("settings-environment")
+	p.Click("upstreams")
+	p.See("Replaces 2 items")
+	p.Fill("Value", "10.0.1.11\n10.0.1.99")
+	p.Click("Save only")
+	p.See("Saved upstreams")
+	for _, host := range []string{"web-01", "web-02"} {
+		p.Visit("{O}/hosts/Production/" + host + "/drift")
+		p.See("Not applied", "server 10.0.1.99;")
+		wantAbsent(t, host, s.Do("GET", siteOn(host), nil), "10.0.1.99")
+	}
+	p.Click("Apply configuration")
+	submitDialog(p)
+	s.WaitFor(siteOn("web-02"), "10.0.1.99")
+	p.Gone("Not applied")
+}
+
+func TestLevelsAreAddedEditedAndDeleted(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Levels")
+	s.Do("POST", "{E}/hosts/", `{"name": "db-01"}`)
+	p := s.Open("{O}/settings")
+	p.Click("Add host group")
+	p.Fill("Name", "a/b")
+	p.See("cannot be part of a URL")
+	p.Wait(`probe.field("Name").ariaInvalid === "true"`)
+	p.Fill("Name", "databases")
+	submitDialog(p)
+	p.Click("Edit hosts")
+	p.Fill("Hosts", "Production/db-01")
+	submitDialog(p)
+	p.See("databases 1 host")
+
+	p.Click("Add setting")
+	p.Fill("Key", "token")
+	p.Fill("Value", "hush")
+	p.Click("Secret")
+	p.Click("Save and apply")
+	p.See("token ••••••")
+	p.Click("Edit as YAML")
+	p.Fill("Settings as YAML", "token: \"********\"\npython: 3.10\nmode: 0644\n")
+	submitDialog(p)
+	for _, value := range []string{`"hush"`, `3.10`, `"0644"`} {
+		s.WaitFor("{E}/hosts/db-01/explanations/", `"value":`+value)
+	}
+	p.Click("python")
+	p.Click("Delete setting")
+	submitDialog(p)
+	p.Gone("3.10")
+
+	p.Click("Add environment")
+	p.Fill("Name", "Staging")
+	submitDialog(p)
+	p.See("Environment Staging")
+	p.Click("More actions")
+	p.Click("Delete environment")
+	submitDialog(p)
+	p.Gone("Staging")
+}
