@@ -68,7 +68,8 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 
 // sees returns what the caller may see of settings. Everything that shows values, or texts in which some may be, asks it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
-	masked := c.maskSecrets || c.flag("obfuscate", false)
+	// An answer without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
+	masked := c.maskSecrets || c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)
 	return func(o model.Owner, secret bool) bool {
 		role := at.roleAt(r, o)
 		return role.May(auth.Read) && (!secret || !masked && role.May(auth.ReadSecret))

@@ -20,8 +20,8 @@ export const connection = computed(() => {
 });
 
 /** read reads the current state, or what the node has if it finds no leader. */
-async function read(path, { as, etag, signal }) {
-  const request = { path, as, signal, headers: etag ? { "If-None-Match": etag } : {} };
+async function read(path, { as, reveal, etag, signal }) {
+  const request = { path, as, reveal, signal, headers: etag ? { "If-None-Match": etag } : {} };
   let answer = staleSince.peek() ? undefined : await readCurrent(request);
   if (!answer) {
     answer = await send({ ...request, query: { consistency: "stale" } });

@@ -4,7 +4,7 @@
 /**
  * @typedef {{epoch: number, index: number}} Position in the log of the cluster
  * @typedef {{data?: any, etag?: string, error?: any, loading?: boolean}} State
- * @typedef {{on?: string[], every?: number, as?: any}} Options
+ * @typedef {{on?: string[], every?: number, as?: any, reveal?: boolean}} Options
  */
 
 /** reaches reports whether the state at position a includes that at position b. */
@@ -61,7 +61,7 @@ class Entry {
     let retry;
     this.#forced = false;
     try {
-      const answer = await this.store.read(this.path, { as: this.options.as, etag: this.state.etag, signal: this.#abort.signal });
+      const answer = await this.store.read(this.path, { ...this.options, etag: this.state.etag, signal: this.#abort.signal });
       this.#position = answer.position ?? wanted;
       retry = answer.stale;
       if (answer.status !== 304) this.#publish({ data: answer.data, etag: answer.etag });
@@ -98,7 +98,7 @@ export class Store {
    * @param {string} path @param {Options} options @param {(state: State) => void} listener
    */
   watch(path, options, listener) {
-    const key = [path, options.on, options.as].join(" ");
+    const key = [path, options.on, options.as, options.reveal].join(" ");
     const entry = this.#entries.get(key) ?? new Entry(this, path, options);
     this.#entries.set(key, entry);
     entry.listeners.add(listener);

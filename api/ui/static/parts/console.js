@@ -59,7 +59,7 @@ function Remote({ path, onEnd }) {
       connection = undefined;
       if (left) return;
       // A WebSocket does not say why it failed. A plain request does; 426 means that nothing is wrong now.
-      const reason = await send({ path }).catch((error) => error);
+      const reason = await send({ path, reveal: true }).catch((error) => error);
       onEnd(reason.status === 426 ? "The connection has ended." : sentence(reason.message));
     };
     const connect = ({ RFB }) => {
@@ -92,7 +92,7 @@ function Remote({ path, onEnd }) {
 /** A picture of the screen of the instance at a path, and on request the screen itself, with keyboard and mouse. */
 export function Display({ path }) {
   const [{ connected, reason }, setState] = useState({ connected: false, reason: "" });
-  const screen = useData(!connected && `${path}screen`, { as: "blob", on: ["instance"] });
+  const screen = useData(!connected && `${path}screen`, { as: "blob", reveal: true, on: ["instance"] });
   const picture = usePicture(screen.data);
   if (connected) return html`<${Remote} path="${path}vnc/ws" onEnd=${(why) => setState({ connected: false, reason: why })} />`;
   return html`

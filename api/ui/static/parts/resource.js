@@ -20,7 +20,7 @@ export function FileDiff({ org, env, host, resource, version }) {
   const { application, name } = parseResource(resource);
   const allowed = may("secrets", org, env, host);
   const path = hostPath(org, env, host, "applications", application, "files", name, "diff");
-  const { data, error, reload } = useData(allowed && path, { on: [] });
+  const { data, error, reload } = useData(allowed && path, { on: [], reveal: true }); // the server masks every diff
   useLayoutEffect(() => reload, [version]);
   if (!allowed) return html`<p class="muted">Only the groups users and admin see the lines, since a file may contain secrets.</p>`;
   if (error) return html`<p class="muted">The lines cannot be shown: ${error.message}</p>`;
