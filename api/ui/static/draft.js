@@ -1,6 +1,6 @@
 // Input that is not saved yet. It survives a change of screen in memory, and a closed tab in localStorage, without secrets.
 import { useEffect, useState } from "./vendor/preact.js";
-import { formOf, parseExact, same, withoutSecrets } from "./schema.js";
+import { changedFields, formOf, parseExact, same, withoutSecrets } from "./schema.js";
 import { account } from "./session.js";
 
 const inMemory = new Map();
@@ -49,7 +49,7 @@ export function useDraft(key, initial, schema) {
  * the server has another one now.
  * @param {string} key as for useDraft
  * @param {any} current the server's value; undefined until it is known
- * @param {{schemaOf?: (value: any) => any, place?: string}} options a draft that is taken to another `place` has no conflict there
+ * @param {{schemaOf?: (value: any) => any, place?: string}} options at another `place` the changed fields apply to its value
  */
 export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}) {
   const [draft, setDraft, discard] = useDraft(key, undefined, ({ base, value }) =>
@@ -58,9 +58,10 @@ export function useEdit(key, current, { schemaOf = () => ({}), place = "" } = {}
   const [confirmed, setConfirmed] = useState(undefined); // shown between a write and the next read
   useEffect(() => setConfirmed(undefined), [key, JSON.stringify(current)]);
   const theirs = confirmed ?? current;
-  const value = draft?.value ?? theirs;
+  const value =
+    draft && theirs && draft.place !== place ? { ...theirs, ...changedFields(draft.base, draft.value) } : (draft?.value ?? theirs);
   const dirty = theirs !== undefined && !same(value, theirs);
-  const base = dirty && draft.place === place ? draft.base : theirs;
+  const base = dirty && draft.place === place ? (draft.base ?? theirs) : theirs;
   const change = (next, from) => (same(next, theirs) ? discard() : setDraft({ place, base: from, value: next }));
   return {
     value,

@@ -142,3 +142,9 @@ export const textField = (pretty, more = {}) => ({ type: "string", pretty, ...mo
 
 /** Returns the schema of a form with these fields. */
 export const formOf = (properties) => ({ type: "object", properties });
+
+/** Returns the fields of an object that differ from those of its base. */
+export function changedFields(base, value) {
+  const changed = Object.keys({ ...base, ...value }).filter((key) => !same(value[key], base[key]));
+  return Object.fromEntries(changed.map((key) => [key, value[key]]));
+}

@@ -81,7 +81,7 @@ func newHostile(t *testing.T) *Server {
 	create("applicationkeys/", `{NAMED, "method": "TOKEN", "group": "users"}`)
 	create("webhooks/", `{NAMED, "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`)
 	create("notifications/", `{"channel": "NAME", "description": "TEXT", "value": "{}"}`)
-	create("jobs/", `{NAMED, "action": "REBUILD_HOST", "cron": "0 0 0 1 1 ?", "input": "organizations/NAME/environments/NAME/hosts/NAME"}`)
+	create("jobs/", `{NAMED, "action": "REBUILD_HOST", "cron": "0 0 29 2 *", "input": "organizations/NAME/environments/NAME/hosts/NAME"}`)
 	s.WaitFor("{O}/hosts/?q=state:in-sync", `"total":1`)
 	must(t, filepath.WalkDir(filepath.Join(s.Dir, "machines"), func(path string, _ fs.DirEntry, _ error) error {
 		if strings.HasSuffix(path, "/etc/"+hostileName) {

@@ -71,13 +71,14 @@ func (l *Lab) Bin(t testing.TB) string {
 	return bin
 }
 
+// findChromium prefers the build without tabs and toolbars, whose windows cost much less.
 func findChromium() (string, error) {
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+	for _, name := range []string{"chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path, nil
 		}
 	}
-	return "", errors.New("there is no Chromium: apt-get install chromium")
+	return "", errors.New("there is no Chromium: apt-get install chromium-headless-shell")
 }
 
 // startBrowser starts Chromium. Names that end in .test are this machine, but unlike localhost no secure context.

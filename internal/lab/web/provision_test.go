@@ -28,6 +28,7 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	p.Axe()
 	p.Screenshot("platform")
 	p.Click("Files")
+	p.Click("libvirt.domain.fmt")
 	p.See("<domain")
 
 	p.Click("Distributions")

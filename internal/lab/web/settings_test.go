@@ -11,8 +11,8 @@ func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
 	p := s.Open(shopHost)
 	p.See("Apply configuration")
 	p.Click("Settings")
-	p.Click(`css:.levels a.name[href*="web"][href*="key=port"]`)
-	p.See("Replaces 9443, set on host web-01 by admin", "port 80 8443 9443")
+	p.Click("port")
+	p.See("Replaces 9443, set on host web-01 by admin", "port 80 8443 9443", "timezone UTC")
 
 	p.Requests()
 	p.Fill("Value", "99999")
@@ -112,4 +112,14 @@ func TestLevelsAreAddedEditedAndDeleted(t *testing.T) {
 	p.Click("Delete environment")
 	submitDialog(p)
 	p.Gone("Staging")
+}
+
+func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Failing")
+	s.Do("PUT", "{O}/applications/web", `{"packages": [{"name": "no-such-package"}]}`)
+	s.WaitFor("{O}/hosts/?q=state:failed", `"total":2`)
+	const changes, hidden = "{E}/hosts/web-01/changes/?show_processed=true&obfuscate=true", "may contain secrets" // as the pages ask
+	wantAbsent(t, changes, s.Do("GET", changes, nil), hidden)
+	s.NewUser("onlooker", "{O}/groups/auditors").WaitFor(changes, hidden)
 }

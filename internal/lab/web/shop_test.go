@@ -48,6 +48,7 @@ func newShop(t *testing.T, name string) *Server {
 	s.Upload(shopFile, shopTemplate)
 	s.Upload("{O}/applications/web/files/key/content", "${tls_key}\n")
 	s.Do("POST", "{O}/settings/", `{"key": "log_level", "value": "info"}`)
+	s.Do("POST", "{O}/settings/", `{"key": "timezone", "value": "UTC"}`)
 	s.Do("POST", "{E}/settings/", `{"key": "port", "value": 8443}`)
 	s.Do("POST", "{E}/settings/", `{"key": "upstreams", "value": ["10.0.1.11", "10.0.1.12"]}`)
 	s.Do("POST", "{E}/settings/", `{"key": "tls_key", "value": "`+shopSecret+`"}`)

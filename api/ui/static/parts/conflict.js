@@ -1,6 +1,6 @@
 import { html, useMemo } from "../vendor/preact.js";
 import { merge as mergeLines } from "../vendor/diff3.js";
-import { same } from "../schema.js";
+import { changedFields, same } from "../schema.js";
 import { Editor } from "./editor.js";
 
 /** Merges two edits of a text by lines, or of an object by fields. It returns undefined if both changed the same part. */
@@ -9,9 +9,9 @@ export function merge(yours, base, theirs) {
     const { conflict, result } = mergeLines(yours.split("\n"), base.split("\n"), theirs.split("\n"));
     return conflict ? undefined : result.join("\n");
   }
-  const changed = Object.keys({ ...base, ...yours }).filter((key) => !same(yours[key], base[key]));
-  if (changed.some((key) => !same(theirs[key], base[key]) && !same(theirs[key], yours[key]))) return undefined;
-  return { ...theirs, ...Object.fromEntries(changed.map((key) => [key, yours[key]])) };
+  const changed = changedFields(base, yours);
+  if (Object.keys(changed).some((key) => !same(theirs[key], base[key]) && !same(theirs[key], yours[key]))) return undefined;
+  return { ...theirs, ...changed };
 }
 
 /** Shows the three versions of an edit (see useEdit) that somebody else has overtaken. `hide` removes secrets from a version. */
@@ -29,13 +29,13 @@ export function Conflict({ edit, path, hide = (value) => value }) {
     merged === undefined ? "You changed the same part: copy what you need into yours, then keep it." : "The changes can be merged.";
   return html`
     <div class="conflict stack">
-      <p class="notice drift" role="alert">Somebody else changed this while you were editing. ${advice}</p>
-      <div class="versions">${pane("Yours", value, text(base))}${pane("Theirs", theirs, text(base))}${pane("Base", base)}</div>
       <div class="row wrap">
+        <p class="notice drift" role="alert">Somebody else changed this while you were editing. ${advice}</p>
         ${merged !== undefined && html`<button type="button" class="btn" onClick=${() => edit.resolve(merged)}>Merge both</button>`}
         <button type="button" class="btn" onClick=${() => edit.resolve(value)}>Keep yours</button>
         <button type="button" class="btn" onClick=${edit.discard}>Take theirs</button>
       </div>
+      <div class="versions">${pane("Yours", value, text(base))}${pane("Theirs", theirs, text(base))}${pane("Base", base)}</div>
     </div>
   `;
 }

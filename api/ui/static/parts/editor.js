@@ -11,6 +11,7 @@ const THEME = {
   ".cm-selectionBackground": { background: "color-mix(in srgb, var(--accent) 22%, transparent) !important" },
   ".cm-panels, .cm-tooltip, .cm-button, .cm-textfield": { background: "var(--raised)", color: "var(--text)" },
   ".cm-collapsedLines": { background: "var(--sunken) !important", color: "var(--muted) !important" },
+  ".cm-collapsedLines::before, .cm-collapsedLines::after": { display: "none" },
   ".cm-deletedChunk": { background: "var(--error-soft)" },
   ".cm-changedLine": { background: "var(--add-soft) !important" },
   ".cm-lintRange-error": { backgroundImage: "none", textDecoration: "underline wavy var(--error)" }, // the policy forbids data: URLs

@@ -12,17 +12,17 @@ function parseScalar(schema, text) {
 function Line({ schema, value, onChange, attributes }) {
   const numeric = schema.type !== "string";
   const change = (text) => onChange(numeric && text === "" ? undefined : parseScalar(schema, text));
-  return html`<input
-    class=${numeric || schema.code ? "in mono" : "in"}
-    type=${isSecret(schema) ? "password" : "text"}
-    inputmode=${numeric ? "decimal" : undefined}
-    autocomplete=${isSecret(schema) ? "new-password" : "off"}
-    spellcheck=${false}
-    placeholder=${placeholder(schema)}
-    value=${toText(value)}
-    onInput=${(event) => change(event.target.value)}
-    ...${attributes}
-  />`;
+  const keepLines = (event) => {
+    const pasted = event.clipboardData.getData("text");
+    if (numeric || !pasted.trim().includes("\n")) return;
+    event.preventDefault(); // the input would join the lines of a key or a certificate
+    onChange(pasted);
+  };
+  return html`
+    <input class=${numeric || schema.code ? "in mono" : "in"} type=${isSecret(schema) ? "password" : "text"} spellcheck=${false}
+      inputmode=${numeric ? "decimal" : undefined} autocomplete=${isSecret(schema) ? "new-password" : "off"} ...${attributes}
+      placeholder=${placeholder(schema)} value=${toText(value)} onInput=${(event) => change(event.target.value)} onPaste=${keepLines} />
+  `;
 }
 
 function Mask({ onChange, attributes, label }) {

@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { param, urlWith } from "../router.js";
-import { brief, hasSecrets } from "../schema.js";
+import { brief, hasSecrets, MASK } from "../schema.js";
 import { command } from "../text.js";
 import { useDocument } from "./edit-form.js";
 import { Icon } from "./icon.js";
@@ -12,6 +12,8 @@ import { onSettings } from "./setting-origin.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
 export const settingText = (setting) => setting.link || setting.property || brief(setting.value);
+
+const about = (parameter) => [parameter?.name !== parameter?.key && parameter.name, parameter?.description].filter(Boolean).join(" · ");
 
 /** The marks after the key of a secret, or of a setting whose value comes from elsewhere. */
 export function Marks({ secret, linked }) {
@@ -40,12 +42,12 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   `;
   const valueCell = (row) => {
     if (!unset.includes(row)) return html`<span class="effective">${settingText(row)}</span>`;
-    return html`<span class="muted">${row.value == null ? "Not set" : html`<code>${brief(row.value)}</code> by default`}</span>`;
+    return html`<span class="muted">${["", MASK].includes(row.value ?? "") ? "Not set" : html`<code>${brief(row.value)}</code> by default`}</span>`;
   };
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "28%" },
     { title: "Value", value: settingText, cell: valueCell, class: "truncate", width: "30%" },
-    { title: "Description", value: (row) => parameters?.find(({ key }) => key === row.key)?.description ?? "", class: "muted truncate" },
+    { title: "Description", value: (row) => about(parameters?.find(({ key }) => key === row.key)), class: "muted truncate" },
   ];
   const empty = html`
     <${EmptyState} title="No settings here" text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."

@@ -18,7 +18,7 @@ export const settingPath = (level, key) => level.path + apiPath("settings", key)
 function Author({ level, name }) {
   const { org, env, host } = level.flags;
   const log = host ? hostPath(org, env, host) : env ? orgPath(org, "environments", env) : orgPath(org);
-  const object = decodeURIComponent(settingPath(level, name)).slice(1);
+  const object = decodeURIComponent(settingPath(level, name)).split("/").slice(3).join("/"); // within the organization
   const { data } = useData(withQuery(`${log}/audit/`, { object, kind: "setting", order: "newest", limit: 1 }), onSettings);
   const record = data?.items[0];
   return record && html` by ${record.username}, <${Time} value=${record.timestamp} />`;

@@ -1,5 +1,5 @@
 // The tab Settings of a host: which value is effective, and where it was set.
-import { html } from "../vendor/preact.js";
+import { html, useLayoutEffect, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { levelAt, levelOf } from "../levels.js";
 import { useData } from "../live.js";
@@ -16,7 +16,7 @@ const onValues = { on: ["setting", "application", "platform", "distribution", "h
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
 const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
 
-/** Returns the tables of a host: one for each application, its platform and its distribution, and one for what all of them see. */
+/** Returns the tables of a host: one for each application, its platform and its distribution, and one for the other keys. */
 function sectionsOf(org, env, host, doc) {
   const at = (...parts) => levelAt(org, "environments", env, "hosts", host, ...parts);
   const context = (noun, name, ...parts) => ({
@@ -38,17 +38,17 @@ function sectionsOf(org, env, host, doc) {
 function columnsOf({ noun, level }) {
   const ofMachine = noun && noun !== "Application";
   return Object.entries({
-    default: noun && "Default",
+    default: "Default",
     definition: ofMachine && noun,
     organization: "Organization",
     environment: "Environment",
     hostgroup: !ofMachine && "Host group",
     host: "Host",
-    context: noun && level.label,
+    context: noun ? level.label : "Host (app)",
   }).filter(([, label]) => label);
 }
 
-function Row({ section, explanation }) {
+function Row({ section, explanation, selected }) {
   const { key, candidates } = explanation;
   const effective = winner(explanation);
   const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
@@ -66,7 +66,6 @@ function Row({ section, explanation }) {
       </td>
     `;
   };
-  const selected = param("key") === key && param("of") === section.id;
   return html`
     <tr data-row tabindex="-1" class=${selected ? "selected" : ""}>
       <td class="truncate" title=${key}>
@@ -78,21 +77,22 @@ function Row({ section, explanation }) {
   `;
 }
 
-function Section({ org, section, first }) {
-  const { data, error } = useExplanations(section);
+function Section({ org, section, first, selected, shows, onKeys }) {
+  const { data, error, loading } = useExplanations(section);
+  useLayoutEffect(() => void (loading || onKeys(data?.items.map(({ key }) => key) ?? [])), [data, loading]);
+  const rows = data?.items.filter(shows) ?? [];
+  const row = (item) => html`<${Row} key=${item.key} section=${section} explanation=${item} selected=${item.key === selected} />`;
   const { noun, name, owner } = section;
   const link = owner && may("read", org) ? html`<a href=${orgURL(org, ...owner, "parameters")}>${name}</a>` : name;
-  const title = noun ? html`${noun} ${link}` : "For all templates of this host";
+  const title = noun ? html`${noun} ${link}` : first ? "Settings" : "Other settings";
   if (error && !data) return html`<${ErrorMessage} error=${error} />`;
-  if (!data || (data.items.length === 0 && noun)) return null;
-  if (data.items.length === 0)
-    return html`<${Card} title=${title}><${EmptyState} text="Nothing is set on this host or on a level above it." /><//>`;
+  if (rows.length === 0) return null;
   return html`
     <${Card} title=${title} actions=${first && "the rightmost value is effective"}>
       <div class="scrolls" tabindex="0">
         <table class="levels">
           <thead><tr><th>Key</th>${columnsOf(section).map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
-          <tbody>${data.items.map((explanation) => html`<${Row} key=${explanation.key} section=${section} explanation=${explanation} />`)}</tbody>
+          <tbody>${rows.map(row)}</tbody>
         </table>
       </div>
     <//>
@@ -127,14 +127,23 @@ function Form({ org, env, host, section, name }) {
 }
 
 export default function HostSettings({ org, env, host, doc }) {
-  if (!doc) return null;
   const sections = sectionsOf(org, env, host, doc);
+  const [keys, setKeys] = useState({}); // of each section that has loaded
+  const loaded = sections.every(({ id }) => keys[id]);
+  const homeOf = (key) => sections.find(({ id }) => keys[id]?.includes(key)) ?? sections.at(-1);
   const name = param("key");
-  const selected = (name || param("add")) && sections.find(({ id }) => id === param("of"));
+  const named = sections.find(({ id }) => id && id === param("of"));
+  const selected = (name || param("add")) && (named ?? (loaded && homeOf(name)));
+  const table = (section, i) => html`
+    <${Section} key=${section.id} org=${org} section=${section} first=${i === 0} selected=${section === selected && name}
+      shows=${({ key }) => section.noun || (loaded && homeOf(key) === section)}
+      onKeys=${(list) => setKeys((known) => ({ ...known, [section.id]: list }))} />
+  `;
+  const empty = html`<${Card}><${EmptyState} title="No settings yet" text="Nothing is set on this host or on a level above it." /><//>`;
   return html`
     <div class="tab-actions"><${SettingButtons} level=${sections.at(-1).level} /></div>
     <div class=${selected ? "cols aside" : ""}>
-      <div class="stack">${sections.map((section, i) => html`<${Section} key=${section.id} org=${org} section=${section} first=${i === 0} />`)}</div>
+      <div class="stack">${sections.map(table)}${sections.every(({ id }) => keys[id]?.length === 0) && empty}</div>
       ${selected && html`<${Form} key="${selected.id}/${name}" org=${org} env=${env} host=${host} section=${selected} name=${name} />`}
     </div>
   `;
