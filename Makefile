@@ -77,6 +77,13 @@ bench-agent: build ## the agent against Puppet and CFEngine, which it installs a
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin -only converge -out bench/agent.json
 
+.PHONY: bench-web web-pictures
+bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes)
+	@MUSTER_WEB_BIN=$(CURDIR)/bin go test -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
+
+web-pictures: build ## the pictures of docs/web.md; needs Chromium and pngquant
+	@scripts/web-pictures
+
 demo: build ## the main job on this machine, without root: three nodes, two agents (KEEP=1 leaves them running)
 	@mkdir -p .cache && go build -o .cache/demo ./internal/lab/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)

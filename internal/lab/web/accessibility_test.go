@@ -1,6 +1,7 @@
 package web
 
 import (
+	"net/url"
 	"os"
 	"os/exec"
 	"strings"
@@ -10,6 +11,7 @@ import (
 )
 
 func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Screen reader"), "web1", "web2")
 	p := m.Open("{O}")
 	p.See("All 2 hosts are in sync")
@@ -37,6 +39,7 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		p.Visit("{O}" + screen[0])
 		p.See(screen[1])
 		p.Axe()
+		p.Screenshot("screen-" + url.PathEscape(screen[0]))
 		p.Click("Command")
 		runShownCommand(p, "")
 		p.Press(kb.Escape)
@@ -93,6 +96,7 @@ func runShownCommand(p *Page, more string) {
 }
 
 func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
+	t.Parallel()
 	s := lab.Organization(t, "Actions")
 	s.Do("POST", "{O}/environments/", `{"name": "Staging area"}`)
 	s.Do("POST", "{O}/platforms/", `{"name": "cloud", "driver": {"className": "simulated"}}`)

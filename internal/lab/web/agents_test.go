@@ -49,9 +49,20 @@ func startMachines(s *Server, hosts ...string) *machineSet {
 	s.t.Helper()
 	s.Do("POST", "{O}/applications/", siteApplication)
 	s.Upload("{O}/applications/web/files/site.conf/content", siteConfiguration)
-	m := &machineSet{Server: s, dir: s.t.TempDir(), roots: map[string]string{}}
+	m := &machineSet{Server: s, dir: quietDir(s.t), roots: map[string]string{}}
 	m.enrol("Production", hosts...)
 	return m
+}
+
+// quietDir returns a folder in memory, if there is one. Agents wait for the disk at each step, and watch the folders above their files,
+// so each would wake for all that other tests do in the usual temporary folder.
+func quietDir(t testing.TB) string {
+	dir, err := os.MkdirTemp("/dev/shm", "muster-machines")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
 }
 
 // enrol starts more machines, and waits until they are in sync.
@@ -65,11 +76,13 @@ func (m *machineSet) enrol(environment string, hosts ...string) {
 		m.driver = driver
 		m.t.Cleanup(driver.Close)
 	}
-	for _, host := range hosts {
+	for i, host := range hosts {
 		_, err := m.driver.Create(m.t.Context(), drivers.Call{Key: host}, drivers.Spec{Host: host, Token: token.Token})
 		must(m.t, err)
+		if started := i + 1; started%40 == 0 || started == len(hosts) {
+			m.waitHosts("state:in-sync app:web env:"+environment, started)
+		}
 	}
-	m.waitHosts("state:in-sync app:web env:"+environment, len(hosts))
 	records, err := filepath.Glob(filepath.Join(m.dir, "*", "machine.json"))
 	must(m.t, err)
 	for _, record := range records {

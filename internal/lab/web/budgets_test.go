@@ -23,7 +23,7 @@ const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|
 // BenchmarkBudgets prints what the interface costs with 10,000 hosts, and fails above a budget. Times are processor time of the
 // page's main thread, but for that from commit to pixel.
 func BenchmarkBudgets(b *testing.B) {
-	s := startLargeFleet(b)
+	s := startLargeFleet(b, largeFleet)
 	s.waitHosts("agent:online", 0) // the seeded agents do not run
 	p := s.Open("/account")
 	_, err := chromedp.Call(p.Ctx, performance.Enable, performance.EnableParams{TimeDomain: "threadTicks"})

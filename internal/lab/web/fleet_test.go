@@ -16,6 +16,7 @@ import (
 )
 
 func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
+	t.Parallel()
 	s := lab.Organization(t, "First run").NewUser("newcomer", "{O}/groups/admin")
 	p := s.Browser()
 	p.Go("/")
@@ -51,6 +52,7 @@ func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 }
 
 func TestEditedFileShowsEverywhereUntilItIsReapplied(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Drift"), "web1", "web2")
 	expected := m.read("web1")
 	p := m.Open("{O}/hosts/Production/web1/drift")
@@ -76,6 +78,7 @@ func TestEditedFileShowsEverywhereUntilItIsReapplied(t *testing.T) {
 }
 
 func TestFilterStaysWhenItsLastHostRecovers(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Recovery"), "web1", "web2")
 	m.block("web2")
 	m.Do("PUT", "{E}/hosts/web2/compliance/_rebuild", nil)
@@ -102,6 +105,7 @@ func TestFilterStaysWhenItsLastHostRecovers(t *testing.T) {
 }
 
 func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Offline"), "web1")
 	m.Do("POST", "{O}/applications/", `{"name": "cache", "directories": [{"name": "data", "path": "/srv/cache"}]}`)
 	p := m.Open("{O}/hosts/Production/web1")
@@ -132,6 +136,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 }
 
 func TestEightTabsStayLiveAndSignOutTogether(t *testing.T) {
+	t.Parallel()
 	s := lab.Organization(t, "Tabs")
 	profile := s.Open("{O}/hosts")
 	profile.Do(chromedp.Navigate("about:blank"))
@@ -158,6 +163,7 @@ func TestEightTabsStayLiveAndSignOutTogether(t *testing.T) {
 }
 
 func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Keyboard"), "db1", "web1", "web2", "web3", "web4")
 	m.edit("web2", "web3", "web4")
 	m.waitHosts("state:drifted", 3)
@@ -217,6 +223,7 @@ func tabTo(p *Page, text string) {
 }
 
 func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
+	t.Parallel()
 	hosts := []string{"web1", "web2", "web3"}
 	m := startMachines(lab.Organization(t, "Waves"), hosts...)
 	m.block("web2")

@@ -17,6 +17,7 @@ func runScript(t *testing.T, p *Page, file string) {
 }
 
 func TestModules(t *testing.T) {
+	t.Parallel()
 	p := lab.Organization(t, "Modules").Browser()
 	p.Go("/")
 	p.See("Sign in")
@@ -25,6 +26,7 @@ func TestModules(t *testing.T) {
 }
 
 func TestWriteWhoseAnswerIsLostIsDoneOnce(t *testing.T) {
+	t.Parallel()
 	m := startMachines(lab.Organization(t, "Lost answer"), "web1")
 	before := m.lastChanges()
 	p := m.Open("{O}/hosts/Production/web1")

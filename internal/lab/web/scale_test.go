@@ -9,6 +9,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/lab/fleetseed"
 	"github.com/muster-hq/muster/internal/lab/site"
@@ -19,17 +20,29 @@ const (
 	shownNames = `[...document.querySelectorAll("td.host-name")].map((cell) => cell.innerText).join("|")`
 )
 
-func startLargeFleet(t testing.TB) *Server {
+// startLargeFleet starts a node with 10,000 hosts, of which the first have machines. Their agents do not run.
+func startLargeFleet(t testing.TB, machines int) *Server {
 	s, nodes := lab.Site(t, site.Config{Nodes: 1})
 	s.CreateOrganization("Large")
+	org, env := decodeAs[model.Organization](t, s.Do("GET", "{O}", nil)), decodeAs[model.Environment](t, s.Do("GET", "{E}", nil))
 	must(t, fleetseed.EditSite(t.Context(), nodes, lab.Bin(t), func(store state.Updater) error {
-		return fleetseed.Seed(t.Context(), store, s.Org, largeFleet)
+		err := fleetseed.Seed(t.Context(), store, s.Org, machines)
+		for first := machines; first < largeFleet && err == nil; first += 100 {
+			err = store.Update(t.Context(), func(tx *state.Tx) (err error) {
+				for i := first; i < first+100 && err == nil; i++ {
+					err = state.Put(tx, &model.HostRow{Object: model.NewObject(org.UUID, env.UUID, fleetseed.Name(i))})
+				}
+				return err
+			})
+		}
+		return err
 	}))
 	return s
 }
 
 func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
-	s := startLargeFleet(t)
+	t.Parallel()
+	s := startLargeFleet(t, 500)
 	p := s.Open("{O}/hosts?sort=name")
 	p.See("10,000")
 	typeKeys(p, "f")
@@ -43,17 +56,17 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	waitText(other, "td.host-name", p.Eval(shownNames))
 	other.Close()
 
-	// The 500 drifted hosts follow the 200 failed ones. Without machines they belong at the end of the list.
+	// The 500 hosts with machines come first. Without them they belong among the others.
 	p.Visit("{O}/hosts")
 	p.Wait(`document.querySelector('[aria-rowcount="10001"]')`)
 	p.Eval("scrollTo(0, 300 * 32)")
 	p.Click(`css:[aria-rowindex="305"] input`)
 	p.Press("JJ", chromedp.ModifierShift)
-	waitText(p, "[aria-selected=true] .host-state", "Drifted|Drifted|Drifted")
+	p.See("3 selected", "Not provisioned 9,500")
 	const place = `[scrollY, document.activeElement.dataset.row, [...document.querySelectorAll("[aria-selected=true]")].map((row) => row.dataset.row), ` + shownNames + "]"
 	before := p.Eval(place)
-	s.Do("POST", "{O}/hosts/_run", `{"q": "state:drifted", "action": "forget"}`)
-	p.See("Not provisioned 500", "rows changed, sort again")
+	s.Do("POST", "{O}/hosts/_run", `{"q": "-state:not-provisioned", "action": "forget"}`)
+	p.See("Not provisioned 10,000", "rows changed, sort again")
 	waitText(p, "[aria-selected=true] .host-state", "Not provisioned|Not provisioned|Not provisioned")
 	if after := p.Eval(place); after != before {
 		t.Errorf("scroll position, focus, selection and rows were\n%s\nand are\n%s", before, after)
@@ -62,7 +75,7 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	p.Wait(`document.querySelector('[aria-rowindex="5005"]')`)
 	waitFocus(p, `[aria-rowindex="307"]`, "")
 	p.Eval(`document.querySelector('[aria-rowindex="5005"] input').dispatchEvent(new MouseEvent("click", { shiftKey: true }))`)
-	p.See("4,702 selected")
+	p.Wait(`/4,(699|70[0-2]) selected/.test(probe.text())`) // the first three may be within the range now
 }
 
 // seededWith counts the seeded hosts whose names contain all words of a query.
@@ -76,6 +89,7 @@ func seededWith(query string) (n int) {
 }
 
 func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
+	t.Parallel()
 	s, nodes := lab.Site(t, site.Config{Nodes: 3})
 	s.CreateOrganization("Many")
 	hosts := numberedHosts("web", 214)
@@ -103,6 +117,22 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 	m.power(drivers.Start, hosts[213])
 	waitText(p, ".topbar > [role=status], .progress .keys", "Live|214 of 214 214 succeeded")
 	checkOneMoreChange(s, before, hosts)
+}
+
+func TestPageShowsStaleDataWithoutLeader(t *testing.T) {
+	t.Parallel()
+	s, nodes := lab.Site(t, site.Config{Nodes: 3})
+	s.CreateOrganization("Stale")
+	s.Do("POST", "{E}/hosts/", `{"name": "web1"}`)
+	p := s.Open("{O}/hosts")
+	p.See("web1", "Live")
+	for _, node := range nodes.Nodes[1:] {
+		node.Kill()
+	}
+	p.Go("{O}/hosts?q=web")
+	p.See("Stale: as of", "The cluster does not answer", "web1")
+	must(t, nodes.Nodes[1].Start())
+	p.See("Live")
 }
 
 func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {

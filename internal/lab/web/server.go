@@ -72,7 +72,7 @@ func (l *Lab) startDev(args ...string) (s *Server, stop func(), err error) {
 		return nil, func() {}, err
 	}
 	s = &Server{User: "admin", Org: "Dev", Dir: filepath.Join(dir, "data"), lab: l}
-	argv := append([]string{filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir}, args...)
+	argv := append([]string{filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir, "--agent-packages", dir}, args...)
 	process := site.NewProcess("dev", filepath.Join(dir, "log"), argv...)
 	stop = func() {
 		process.Kill()

@@ -1,5 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
+import { useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { may } from "../session.js";
@@ -9,15 +10,13 @@ import { Dialog } from "../parts/dialog.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Field } from "../parts/field.js";
 import { Status } from "../parts/status.js";
-import { Time } from "../parts/time.js";
 import { WriteForm } from "../parts/write.js";
-import { useFleet } from "../fleet.js";
 
 function InstallLine({ org, token, before }) {
   const added = useFleet(org).total - before;
   return html`
     <div class="form">
-      <p>Paste this line into a terminal on each machine. It is shown only now; keep it secret. Expires: <${Time} value=${token.expires} />.</p>
+      <p>Paste this line into a terminal on each machine. It works for a day, and is shown only now. Keep it secret.</p>
       <${CommandLine} text=${token.line ?? token.token} />
       ${token.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
       <p role="status">

@@ -123,7 +123,7 @@ function Repair({ org, host }) {
     });
   return html`
     <div class="detail">
-      <p><${HostStatus} status="drifted" /> The agent has noticed the edit.</p>
+      <p class="row"><${HostStatus} status="drifted" /> The agent has noticed the edit.</p>
       <${FileDiff} org=${org} env=${env} host=${name} resource="applications/example/files/greeting" version=${host.since} />
     </div>
     <div class="form-footer"><button class="btn primary" onClick=${reapply}>Reapply</button></div>

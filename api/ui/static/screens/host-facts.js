@@ -3,7 +3,6 @@ import { apiPath, orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";
 import { param, urlWith } from "../router.js";
-import { may } from "../session.js";
 import { bytes, command, duration, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { List } from "../parts/list.js";
@@ -108,12 +107,12 @@ function RunMenu({ org, path, doc }) {
 }
 
 /** HostFacts shows the sensors, properties and inventory documents of a machine. */
-export default function HostFacts({ org, env, host, path, doc, summary, act }) {
+export default function HostFacts({ org, path, doc, summary, act }) {
   const hasMachine = doc.state !== "DEFINED";
   const { data, error } = useData(hasMachine && `${path}/documents/`, polled);
   if (!hasMachine) return html`<${Card}><${EmptyState} title="No facts" text="This host has no machine yet." /><//>`;
   if (!data) return html`<${ErrorMessage} error=${error} />`;
-  const readable = data.items.filter((item) => nativeDocuments.includes(item.command) || may("secrets", org, env, host));
+  const readable = data.items.filter((item) => !item.hidden);
   const names = [...new Set([...nativeDocuments, ...readable.map((item) => item.command)])];
   const documents = names.flatMap((name) => readable.find((item) => item.command === name) ?? []);
   const current = documents.find((item) => item.command === (param("document") || "facts"));
