@@ -51,6 +51,10 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 }
 
 func (q *query) packageField(f *field, name string) {
+	installed := func(h *Host) bool { return inventory.PackagesOf(q.own, h.Summary.UUID).Versions(name) != nil }
+	if q.typed() && !slices.ContainsFunc(q.hosts, installed) {
+		q.warn(fmt.Sprintf("no host has the package %.80q", name))
+	}
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
 		if h.instance != nil && !slices.ContainsFunc(h.documents, func(d *model.DocumentRow) bool { return d.Command == model.DocumentPackages }) {

@@ -16,8 +16,11 @@ func complianceCommand() command {
 			"  muster host update-file web1 nginx nginx.conf --dry-run\n  muster host update-file web1 nginx nginx.conf --wait",
 		sub: []command{
 			{use: "status", short: "Show whether the host is in sync, or why not", route: "host.sync.show", long: syncHelp, columns: columns("SYNC", "sync", "REASON", "reason")},
-			{use: "list", short: "List what has drifted, cannot be checked or is not applied", route: "host.compliance.list", long: diffHelp, send: listDrift,
-				flags: func(f *pflag.FlagSet) { f.Bool("diff", false, "also print the diffs of files") }},
+			{use: "list", short: "List what has drifted, cannot be checked or is not applied", route: "host.compliance.list", long: diffHelp, run: listCompliance,
+				flags: func(f *pflag.FlagSet) {
+					f.Bool("diff", false, "also print the diffs of files")
+					f.StringP("query", "q", "", "instead of --host: list the drift of the hosts of a selector, as muster drift does")
+				}},
 			{use: "show ID", short: "Show what differs at one resource, with the diff of a file", long: diffHelp, run: showDrift},
 			{use: "delete [ID]", short: "Delete one, or all", flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all of the host") }, run: func(s *session) error {
 				if s.on("all") == (len(s.args) == 1) {

@@ -136,6 +136,17 @@ func searchObjects(s *session) error {
 	return nil
 }
 
+// listCompliance lists the drift of one host, or without --host that of many.
+func listCompliance(s *session) error {
+	switch {
+	case !s.cmd.Flags().Changed("host") && !s.on("diff"):
+		return listFleetDrift(s)
+	case s.text("query") != "":
+		return usagef("--host and --diff are for one host: leave them out, or -q")
+	}
+	return command{route: "host.compliance.list", send: listDrift}.call(s)
+}
+
 func listFleetDrift(s *session) error {
 	op, err := s.fleetOperation("fleet.compliance.list", s.givenSelector())
 	if err != nil {

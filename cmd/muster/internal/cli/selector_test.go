@@ -29,3 +29,19 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 }
+
+func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
+	sh := newShell(t).seed()
+	sh.ok("selector create z -q web* --label tier=front")
+	sh.ok("selector create m -q group:z")
+	sh.ok("selector create a -q group:m")
+	folder := t.TempDir()
+	sh.ok("export " + folder)
+	for _, name := range []string{"a", "m", "z"} {
+		sh.ok("selector delete " + name)
+	}
+	sh.ok("apply " + folder)
+	if out := sh.ok("host list group:a label.tier:front -o name"); out != "web1\n" {
+		t.Errorf("the hosts are %q", out)
+	}
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"encoding/csv"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: it runs 50 agents")
+	}
+	dir := filepath.Join(t.TempDir(), "dev")
+	_, info := startDev(t, dir, "--http", testPorts(t, 1)[0], "--simulate")
+	n := info.at(t, 0)
+	do := func(words ...string) string {
+		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization)...)
+	}
+	names := func(selector string) []string {
+		return strings.Fields(do("host", "list", selector, "--sort", "name", "-o", "name"))
+	}
+	c, err := n.client(info.Admin.PasswordFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := &machineTest{t: t, c: c, at: map[string]string{"org": info.Organization, "env": info.Environment}}
+	m.must("platforms.create", map[string]any{"name": "cloud", "driver": map[string]any{"className": "com.guardis.cortex.server.driver.AmazonEc2Driver"}}, nil)
+	for app, release := range map[string]string{"old": "1.9.15-1", "new": "1.26.3-3"} {
+		m.must("applications.create", map[string]any{
+			"name": app, "packages": []any{map[string]any{"name": "nginx", "release": release}},
+			"files": []any{map[string]any{"name": "site.conf", "path": "/etc/" + app, "mode": "644"}},
+		}, nil)
+	}
+	var old []string
+	for i := range 50 {
+		app := "new"
+		if m.host = fmt.Sprintf("web%02d", i); i < 11 {
+			app, old = "old", append(old, m.host)
+		}
+		m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{app}}, nil)
+		m.must("host.instance.set", map[string]any{}, nil)
+	}
+	for _, count := range []int{10, 30, 50} {
+		eventually(t, "the hosts to report their packages", func() bool { return len(names("web* state:in-sync package:nginx")) >= count })
+	}
+	if got := names("web* package.nginx<1.24"); !slices.Equal(got, old) {
+		t.Errorf("an older nginx is on %v", got)
+	}
+
+	files, _ := filepath.Glob(filepath.Join(dir, "machines", "*", "root", "etc", "old"))
+	for _, file := range files {
+		if err := os.Chmod(file, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
+	out := do("drift")
+	t.Log("\n" + out + do("host", "list", "package.nginx<1.24") + do("host", "count", "--by", "package.openssl"))
+	for _, want := range append(old, "site.conf differs on 11 hosts", "mode 0600 instead of 0644") {
+		if strings.Count(out, want) != 1 {
+			t.Errorf("muster drift does not print %q once", want)
+		}
+	}
+	if rows, err := csv.NewReader(strings.NewReader(do("compliance", "list", "-q", "web0*", "-o", "csv"))).ReadAll(); err != nil || len(rows) != 1+10 {
+		t.Errorf("the drift as CSV is %q, %v", rows, err)
+	}
+	eventually(t, "an event for each drifted host", func() bool { return strings.Count(do("events"), "drifted: site.conf drifted") >= len(old) })
+}
