@@ -29,9 +29,9 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	}
 	m := &machineTest{t: t, c: c, at: map[string]string{"org": info.Organization, "env": info.Environment}}
 	m.must("platforms.create", map[string]any{"name": "cloud", "driver": map[string]any{"className": "com.guardis.cortex.server.driver.AmazonEc2Driver"}}, nil)
-	for app, release := range map[string]string{"old": "1.9.15-1", "new": "1.26.3-3"} {
+	for _, app := range []string{"old", "new"} {
 		m.must("applications.create", map[string]any{
-			"name": app, "packages": []any{map[string]any{"name": "nginx", "release": release}},
+			"name": app, "packages": []any{map[string]any{"name": "nginx"}},
 			"files": []any{map[string]any{"name": "site.conf", "path": "/etc/" + app, "mode": "644"}},
 		}, nil)
 	}
@@ -47,8 +47,9 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	for _, count := range []int{10, 30, 50} {
 		eventually(t, "the hosts to report their packages", func() bool { return len(names("web* state:in-sync package:nginx")) >= count })
 	}
-	if got := names("web* package.nginx<1.24"); !slices.Equal(got, old) {
-		t.Errorf("an older nginx is on %v", got)
+	want := names("web* document.packages.openssh-server:1:9.2p1-2") // the others have 1:10.0p1-7, which is less as a text
+	if got := names("web* package.openssh-server<9.8"); !slices.Equal(got, want) || len(got) == 0 || len(got) == 50 {
+		t.Errorf("an older OpenSSH is on %v, want %v", got, want)
 	}
 
 	files, _ := filepath.Glob(filepath.Join(dir, "machines", "*", "root", "etc", "old"))
@@ -59,7 +60,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	}
 	eventually(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
 	out := do("drift")
-	t.Log("\n" + out + do("host", "list", "package.nginx<1.24") + do("host", "count", "--by", "package.openssl"))
+	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("host", "count", "--by", "package.openssl"))
 	for _, want := range append(old, "site.conf differs on 11 hosts", "mode 0600 instead of 0644") {
 		if strings.Count(out, want) != 1 {
 			t.Errorf("muster drift does not print %q once", want)

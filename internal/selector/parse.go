@@ -86,6 +86,25 @@ func Parse(text string) (Node, error) {
 	return node, err
 }
 
+// ValuesOf returns the values of all terms with a key.
+func ValuesOf(node Node, key string) (values []Value) {
+	switch node := node.(type) {
+	case And:
+		for _, part := range node {
+			values = append(values, ValuesOf(part, key)...)
+		}
+	case Or:
+		return ValuesOf(And(node), key)
+	case Not:
+		return ValuesOf(node.Node, key)
+	case Term:
+		if strings.EqualFold(node.Key, key) {
+			return node.Values
+		}
+	}
+	return values
+}
+
 type parser struct {
 	rest  string
 	terms int

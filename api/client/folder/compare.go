@@ -67,7 +67,7 @@ func Compare(local, server *Tree) []Difference {
 		have = server.byPath()
 	}
 	var out []Difference
-	for _, o := range local.Objects {
+	for _, o := range usedFirst(local.Objects) {
 		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: have[o.home]}
 		if d.server != nil {
 			d.Action, d.Fields = Update, fields(o, d.server)
@@ -81,7 +81,7 @@ func Compare(local, server *Tree) []Difference {
 	}
 	want, deleted := local.byPath(), map[*Object]bool{}
 	var last []Difference
-	for _, o := range server.Objects {
+	for _, o := range usedFirst(server.Objects) {
 		if o.owner == nil || want[o.home] != nil {
 			continue
 		}

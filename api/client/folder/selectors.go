@@ -1,0 +1,33 @@
+package folder
+
+import "github.com/muster-hq/muster/internal/selector"
+
+// usedFirst returns the objects in their order, except that a saved selector comes after those that it uses.
+func usedFirst(objects []*Object) []*Object {
+	selectors := map[string]*Object{}
+	for _, o := range objects {
+		if o.Type.Name == "selector" {
+			selectors[o.name] = o
+		}
+	}
+	var sorted []*Object
+	seen := map[*Object]bool{}
+	var add func(o *Object)
+	add = func(o *Object) {
+		if o == nil || seen[o] {
+			return
+		}
+		if seen[o] = true; selectors[o.name] == o {
+			text, _ := o.Doc.Get("q").(string)
+			tree, _ := selector.Parse(text) // the server reports errors
+			for _, group := range selector.ValuesOf(tree, "group") {
+				add(selectors[group.Text])
+			}
+		}
+		sorted = append(sorted, o)
+	}
+	for _, o := range objects {
+		add(o)
+	}
+	return sorted
+}
