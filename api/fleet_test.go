@@ -141,6 +141,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`, "setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
 		"agent:ofline": `!mean "offline"`, "group:none": "!no group", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
 		"env>a": "!no order", "address:10/99": "!not a network", "app:": "!value is missing", "fact.cpus > 2": "!without spaces",
+		"{" + strings.Repeat("1<(", 60) + "2" + strings.Repeat(")<3", 60) + "}": "!not supported",
 		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported", "{all(app, true)}": "!not a condition",
 		`{name matches "a{900}b{900}"}`: "!too large", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
 	})
@@ -305,6 +306,17 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 			}
 			check("planning", f.db.Local())
 		}
+	}
+	id := f.raw("POST", inAcme+"/environments/test/settings/?batch=1", `{"key": "port", "value": 2}`).header.Get(spec.HeaderPlan)
+	for orchestrate.HasDeferredPlans(f.db.Local()) {
+		if _, _, err := planner.Step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check("the start of a rollout", f.db.Local())
+	f.write("PUT", inAcme+"/plans/"+id+"/_pause", "")
+	if check("its pause", f.db.Local()); f.hosts("q=reason:*paused").Total == 0 {
+		t.Error("no host waits for the paused rollout")
 	}
 	if deferred == 0 {
 		t.Error("no write was deferred")

@@ -27,7 +27,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &machineTest{t: t, c: c, at: map[string]string{"org": info.Organization, "env": info.Environment}}
+	m := &machineTest{t: t, c: c, host: "web00", at: map[string]string{"org": info.Organization, "env": info.Environment}}
 	m.must("platforms.create", map[string]any{"name": "cloud", "driver": map[string]any{"className": "com.guardis.cortex.server.driver.AmazonEc2Driver"}}, nil)
 	for _, app := range []string{"old", "new"} {
 		m.must("applications.create", map[string]any{

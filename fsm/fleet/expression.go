@@ -34,6 +34,11 @@ func (q *query) expression(text string) (predicate, error) {
 	return expression{q, []rune(text)}.condition(tree.Node)
 }
 
+// from returns the text from a node on. Printing the node could take exponential time, since a < b < c has b twice.
+func (e expression) from(node ast.Node) string {
+	return string(e.source[min(node.Location().From, len(e.source)):])
+}
+
 func (e expression) condition(node ast.Node) (predicate, error) {
 	switch n := node.(type) {
 	case *ast.UnaryNode:
@@ -60,7 +65,7 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 			return e.search(n)
 		}
 	}
-	return nil, fmt.Errorf("%.80q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith", node.String())
+	return nil, fmt.Errorf("the part at %.40q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith", e.from(node))
 }
 
 func (e expression) comparison(left ast.Node, operator selector.Operator, right ast.Node) (predicate, error) {
@@ -145,7 +150,7 @@ func (e expression) operand(node ast.Node) (*field, error) {
 			})}, err
 		}
 	}
-	return nil, fmt.Errorf("%.80q is not supported: use keys, texts, numbers, lists, len(KEY) and + - * / %% **", node.String())
+	return nil, fmt.Errorf("the part at %.40q is not supported: use keys, texts, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
 }
 
 func arithmetic() map[string]func(a, b float64) float64 {

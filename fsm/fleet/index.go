@@ -22,6 +22,7 @@ type Index struct {
 type cache struct {
 	mu     sync.Mutex
 	newest snapshot
+	names  map[profile]*names
 }
 
 // snapshot holds the hosts of an organization in one state. It never changes.
@@ -52,7 +53,10 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f.snapshot = c.newest; f.at != view.Position() {
-		f.refresh()
+		if len(c.names) > 2*len(f.hosts) { // most are no longer used
+			clear(c.names)
+		}
+		f.refresh(c.names)
 	}
 	if !f.at.Before(c.newest.at) {
 		c.newest = f.snapshot
@@ -69,13 +73,13 @@ func (x *Index) cacheOf(orgID string, r state.Reader) *cache {
 	}
 	if x.orgs[orgID] == nil {
 		maps.DeleteFunc(x.orgs, func(id string, _ *cache) bool { return !lookup.OrgKept(r, id) })
-		x.orgs[orgID] = &cache{}
+		x.orgs[orgID] = &cache{names: map[profile]*names{}}
 	}
 	return x.orgs[orgID]
 }
 
 // refresh replaces the snapshot by that of the view.
-func (f *Fleet) refresh() {
+func (f *Fleet) refresh(known map[profile]*names) {
 	changed, old := f.view.DifferenceFrom(f.at), f.hosts
 	own, shared := state.NewWatchSet(), state.NewWatchSet()
 	view := f.view.WithAdmission(nil) // waiting for a turn under the lock would block the holder of the turn
@@ -88,7 +92,14 @@ func (f *Fleet) refresh() {
 	if sharedChanged {
 		f.shared = nil
 	}
-	s := newSummarizer(view, view.Watched(shared), f.orgID)
+	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
+	// Thousands of hosts wait for a rollout, and each wave writes it. They depend only on whether it is halted.
+	halt := memoize(func(key string) model.RolloutState {
+		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
+			return rollout.Halt
+		}
+		return ""
+	})
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
 		for len(old) > 0 && old[0].Summary.UUID < id {
@@ -96,9 +107,10 @@ func (f *Fleet) refresh() {
 		}
 		var h *Host
 		switch {
-		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies):
+		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies) || old[0].halt != halt(old[0].rollout):
 			rec := readRecord(ownView, id)
-			rec.dependencies = own.Take()
+			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
+			rec.dependencies, rec.halt = own.Take(), halt(rec.rollout)
 			h = s.summarize(rec, nil)
 		case sharedChanged:
 			h = s.summarize(old[0].record, old[0])

@@ -19,7 +19,7 @@ const (
 	maxTerms      = 200 // with those of saved selectors and expressions
 	maxWork       = 1 << 29
 	workPerValue  = 32
-	freeWork      = 1 << 22 // after this much, the query waits for the turn of its organization
+	freeWork      = 1 << 24 // after this much, the query waits for the turn of its organization
 	shortestIDHit = 6       // shorter words, such as "db", occur in many ids by chance
 )
 

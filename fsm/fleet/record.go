@@ -33,6 +33,8 @@ type record struct {
 	Row          *model.HostRow
 	base         model.HostSummary // without the names of shared objects
 	dependencies state.Dependencies
+	rollout      string             // key of that of the first open change, or ""
+	halt         model.RolloutState // of this rollout
 
 	instance  *model.InstanceRow // nil without a machine
 	contexts  []*model.ContextRow
@@ -181,7 +183,7 @@ func (rec *record) readStatus(r state.Reader) {
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
 		s.Status = model.StatusUpdating
 		if c := agents.FirstOpen(r, s.UUID); c != nil {
-			s.Reason, since = cmp.Or(currentStep(r, c), s.Reason), c.Created
+			s.Reason, since, rec.rollout = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c)), c.Created, c.Plan
 		}
 	case len(host.Failed) > 0:
 		s.Status = model.StatusFailed

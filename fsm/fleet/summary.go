@@ -34,19 +34,23 @@ type names struct {
 
 // summarizer completes records with what hosts have in common.
 type summarizer struct {
-	names     func(profile) *names
-	sameNames func([2]*names) bool
-	rules     *rules
-	deferred  []deferred
+	names    func(profile) *names
+	rules    *rules
+	deferred []deferred
 }
 
-// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared.
-func newSummarizer(own, shared state.Reader, orgID string) *summarizer {
+// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It keeps the
+// names in known while they are right, so that hosts with equal names have the same pointer.
+func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*names) *summarizer {
 	return &summarizer{
-		names:     memoize(func(p profile) *names { return readNames(shared, orgID, p) }),
-		sameNames: memoize(func(pair [2]*names) bool { return reflect.DeepEqual(pair[0], pair[1]) }),
-		rules:     readRules(own, shared, orgID),
-		deferred:  readDeferred(shared, orgID),
+		names: memoize(func(p profile) *names {
+			if n := readNames(shared, orgID, p); !reflect.DeepEqual(n, known[p]) {
+				known[p] = n
+			}
+			return known[p]
+		}),
+		rules:    readRules(own, shared, orgID),
+		deferred: readDeferred(shared, orgID),
 	}
 }
 
@@ -58,8 +62,8 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 		return nil
 	}
 	awaits := awaited(rec, s.deferred)
-	same := old != nil && old.awaited == awaits && s.sameNames([2]*names{old.names, n})
-	if same && old.RuleLabels == nil && len(s.rules.list) == 0 {
+	same := old != nil && old.awaited == awaits && old.names == n
+	if same && old.RuleLabels == nil && !old.rulesSkipped && len(s.rules.list) == 0 {
 		return old
 	}
 	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}

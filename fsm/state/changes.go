@@ -17,6 +17,13 @@ func (ws *WatchSet) Take() Dependencies {
 	return deps
 }
 
+// IgnoreEdits makes the set depend only on whether a row that was read exists.
+func (ws *WatchSet) IgnoreEdits(table, key string) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	delete(ws.reads, changeKeyOf(changeRow, table, key))
+}
+
 // WatchEvents makes the watch set of the view, if it has one, report the later events of an organization.
 func (v *View) WatchEvents(org string) {
 	if v.ws != nil {

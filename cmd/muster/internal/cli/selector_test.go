@@ -40,7 +40,7 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	for _, name := range []string{"a", "m", "z"} {
 		sh.ok("selector delete " + name)
 	}
-	sh.ok("apply " + folder)
+	sh.ok("apply -f " + folder)
 	if out := sh.ok("host list group:a label.tier:front -o name"); out != "web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
