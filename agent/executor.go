@@ -299,10 +299,10 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 
 // finish stores the expectations and journals the result, which the outbox then sends.
 func (ex *execution) finish(ctx context.Context) error {
-	if ex.a.inventory != nil {
-		ex.a.inventory.Refresh() // the order may have changed packages or plugins
-	}
 	a := ex.a
+	if a.inventory != nil {
+		a.inventory.Refresh() // the order may have changed packages or plugins
+	}
 	if err := ex.saveOriginals(ctx); err != nil {
 		return err
 	}

@@ -108,6 +108,9 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 	w.answer("", "hidden1", "packages", `{"elsewhere":"1"}`)
 	w.person("dev", auth.HashPassword(callerPassword))
 	w.join("dev", model.GroupUsers, "acme/Dev") // web1 has secrets of the organization
+	if a := w.raw("POST", o+"/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization", basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
+		t.Errorf("a run on a hidden host: %d %s", a.status, a.body)
+	}
 	for path, hidden := range map[string]string{
 		o + "/runs/" + run + "?values=true":                  "s3cret elsewhere hidden1",
 		o + "/runs/" + other:                                 "hidden1 created",

@@ -139,6 +139,8 @@ func knows(p testCaller, r spec.Route) string {
 		return "users, the cluster and the names of organizations are the site's"
 	case p.org == "acme" && (r.Name == "applications.show" || r.Name == "environments.show" && p.blind == "host"):
 		return "passers-by see applications, and the way to their host"
+	case p.org == "acme" && (r.Name == "designs.views.show" || r.Name == "runs.create"):
+		return "passers-by use views and run commands on their own hosts: TestInventoryShowsOnlyWhatCallerMaySee"
 	case r.Name == "flavors.show", r.Name == "flavors.list":
 		return "flavors are everybody's"
 	}

@@ -13,8 +13,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxWaitingHosts is how many hosts without an answer the progress of a run names.
-const maxWaitingHosts = 1000
+// How many hosts without an answer the progress of a run names.
+const (
+	maxWaitingHosts  = 1000
+	maxWaitingOnline = 100
+)
 
 // runEndpoints returns the endpoints of runs. They check the rights at each host.
 func runEndpoints() map[string]endpoint {
@@ -148,10 +151,10 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	for _, id := range run.Waiting() {
 		switch h, ok := state.Get[model.HostRow](r, id); {
 		case !ok || !at.grants.role(h.EnvID(), id).May(auth.Read):
-		case inventory.Online(r, id):
-			online = append(online, spec.WaitingHost{HostName: nameOfHost(r, h)})
-		default:
+		case !inventory.Online(r, id):
 			out.Waiting = append(out.Waiting, spec.WaitingHost{HostName: nameOfHost(r, h), Offline: true})
+		case len(online) < maxWaitingOnline:
+			online = append(online, spec.WaitingHost{HostName: nameOfHost(r, h)})
 		}
 	}
 	slices.SortFunc(out.Waiting, func(a, b spec.WaitingHost) int { return cmp.Compare(a.Host, b.Host) })

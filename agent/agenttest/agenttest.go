@@ -296,6 +296,8 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		if sequence = r.Sequence; sequence == 0 {
 			return nil
 		}
+	case bus.TopicFact: // documents have no receipts
+		return nil
 	case bus.TopicAlert:
 		var a wire.Alert
 		if err := wire.Open(d.Body, wire.KindAlert, pub, &a); err != nil {

@@ -121,7 +121,7 @@ type Run struct {
 type RunProgress struct {
 	Run
 	Answers []RunAnswer   `json:"answers"`
-	Waiting []WaitingHost `json:"waiting"` // up to 1,000, the offline ones first
+	Waiting []WaitingHost `json:"waiting"` // up to 1,000: the offline ones, then up to 100 others
 	Offline int           `json:"offline"` // hosts that have not answered and are offline
 	Next    int           `json:"next"`    // value of the parameter after that returns the later answers
 }

@@ -113,7 +113,8 @@ func forDocument(route string, c command) command {
 }
 
 func documentCommand() command {
-	return command{use: "document", alias: "documents", short: "the stored answers to inventory commands", long: documentHelp, in: []string{"org", "env"}, sub: []command{
+	const example = "  muster document diff web1 packages --from 7d"
+	return command{use: "document", alias: "documents", short: "the stored answers to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "list [COMMAND]", short: "list documents of many hosts, or one value of each", run: listDocuments,
 			example: "  muster document list -q name:web1\n  muster document list facter --path kernelrelease -q env:prod -o csv",
 			flags:   func(f *pflag.FlagSet) { queryFlag(f); partFlags(f) }},
@@ -241,7 +242,8 @@ func diffDocuments(s *session, op client.Op) error {
 func factCommand() command {
 	long := "Agents keep these facts current:\n\n  " + strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
 		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. In a selector, write fact.os:debian."
-	return command{use: "fact", alias: "facts", short: "system, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, sub: []command{
+	const example = "  muster fact list kernel -q env:prod"
+	return command{use: "fact", alias: "facts", short: "system, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "show HOST", short: "show all facts of a host", flags: atFlag, run: func(s *session) error {
 			op, err := s.onDocument("host.documents.show", model.DocumentFacts)
 			if err != nil {
@@ -267,7 +269,8 @@ func listFact(s *session) error {
 }
 
 func packageCommand() command {
-	return command{use: "package", alias: "packages", short: "the packages that are installed on hosts", in: []string{"org", "env"}, sub: []command{{
+	const example = "  muster package list openssl --older-than 3.0.15"
+	return command{use: "package", alias: "packages", short: "the packages that are installed on hosts", in: []string{"org", "env"}, example: example, sub: []command{{
 		use: "list [PACKAGE]", short: "list who has a package, in which version, and since when", run: listPackages,
 		long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, INSTALLED when it first\n" +
 			"reported the package. \"before\" means that it was in the host's first report already.",

@@ -50,7 +50,8 @@ func runCommand() command {
 }
 
 func runsCommand() command {
-	return command{use: "runs", short: "earlier runs of inventory commands, and those that wait for hosts", sub: []command{
+	const example = "  muster runs list"
+	return command{use: "runs", short: "earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
 		{use: "list", short: "list the runs, newest first", route: "runs.list", list: true, columns: columns(
 			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
 		{use: "show RUN", short: "show the answers to a run, and the hosts that it waits for", route: "runs.show", flags: followFlags,
@@ -213,7 +214,7 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 		return err
 	}
 	if names := waitingNames(p, false); names != "" {
-		s.note("no answer from: %s", names)
+		s.note("%d without an answer: %s", p.Hosts-p.Answered-p.Offline, names)
 	}
 	if p.Offline > 0 {
 		s.note("%d offline: %s", p.Offline, waitingNames(p, true))

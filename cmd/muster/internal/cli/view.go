@@ -26,7 +26,8 @@ doc is one host: system_name, environment, and a field for each inventory comman
 A view is computed when it is queried, within 10 seconds.`
 
 func viewCommand() command {
-	return command{use: "view", alias: "views", short: "reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, sub: []command{
+	const example = "  muster view load ./_design\n  muster view query reports/by_os --group"
+	return command{use: "view", alias: "views", short: "reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "load DIR", short: "load the design documents in a folder, and replace those of the same names", long: viewHelp,
 			example: "  muster view load ./_design", route: "designs.load", extra: 1, send: loadDesigns},
 		{use: "list", short: "list the views", route: "designs.list", send: listViews},
