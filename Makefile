@@ -16,10 +16,10 @@ RACE     ?= $(shell go list ./... | grep -v /internal/lab/)
 export CGO_ENABLED := 0
 export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
-.PHONY: help build packages setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo clean
+.PHONY: help build packages setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo demo-provision clean
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-13s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
 build: ## static bin/muster and bin/muster-agent
 	@mkdir -p bin
@@ -100,6 +100,10 @@ ui-format: ## format the web interface; needs npm
 
 ui-vendor: ## rebuild the libraries of the web interface with npm, after changing api/ui/tools/package.json
 	$(UI_TOOLS) node vendor.mjs
+
+demo-provision: build ## create, install, stop, start and destroy a machine on a private libvirt (root; DRIVER=qemu in place of LXC)
+	@mkdir -p .cache && go build -o .cache/demoprovision ./internal/lab/demoprovision
+	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 
 clean: ## remove what the other targets made
 	rm -rf bin dist bench .cache

@@ -53,7 +53,7 @@ func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	}
 	name := c.params["file"]
 	content, failure := plan.RenderForMachine(plan.RenderDistributionFile, r, i.OrgID, i.HostID, name, boot)
-	if err := c.recordDownload(model.CutText(name, maxLoggedName), failure); err != nil {
+	if err := c.recordDownload(name, failure); err != nil {
 		return nil, err
 	}
 	return raw(content), failure
@@ -67,16 +67,13 @@ func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	return raw(token + "\n"), c.recordDownload("the token", nil)
 }
 
-// maxLoggedName is how many bytes of the name of a requested file are recorded.
-const maxLoggedName = 200
-
 // recordDownload adds an installer's request to the timeline.
 func (c *call) recordDownload(what string, failure error) error {
 	e := model.MachineEntry{Step: "install", Result: model.StepNote, Text: addressText(c) + " downloaded " + what}
 	if failure != nil {
 		e.Result, e.Text = model.StepWarning, addressText(c)+" could not download "+what+": "+failure.Error()
 	}
-	e.Text = strings.ReplaceAll(plan.PlainText(e.Text), "\n", " ")
+	e.Text = model.PlainText(e.Text)
 	return c.asInstaller(e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
 		e.Instance = i.ID
 		return notify.MachineEntry(tx, i.HostID, e)
@@ -115,7 +112,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	if err != nil {
 		return nil, paced.timeoutError(bodyError(err, c.srv.cfg.MaxBody))
 	}
-	log := plan.PlainText(string(body))
+	log := plan.StripEscapes(string(body))
 	if len(body) >= plan.MaxMasked { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}

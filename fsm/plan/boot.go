@@ -141,7 +141,11 @@ func (m *machineData) with(settings variables, token string) variables {
 	_, address, _ := strings.Cut(m.boot.Node, "://")
 	script := m.boot.Node + "/agent/install.sh"
 	out := defaultHardware()
-	maps.Copy(out, settings)
+	for key, value := range settings {
+		if string(value) != "null" {
+			out[key] = value
+		}
+	}
 	for name, value := range map[string]any{
 		"_urls":         urls,
 		"_report_url":   m.boot.URL("report"),

@@ -40,7 +40,7 @@ func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 
 // MaskMachineOutput returns the output of a console or an installer as plain text without known secrets.
 func MaskMachineOutput(r state.Reader, hostID, text string) string {
-	return MaskTexts(r, hostID, MaskJobSecrets(PlainText(text)))[0]
+	return MaskTexts(r, hostID, MaskJobSecrets(StripEscapes(text)))[0]
 }
 
 // MaskJobSecrets masks enrolment tokens, and the secret part of the addresses for installers.
@@ -48,8 +48,8 @@ func MaskJobSecrets(text string) string {
 	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enrol-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
 }
 
-// PlainText returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.
-func PlainText(text string) string {
+// StripEscapes returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.
+func StripEscapes(text string) string {
 	text = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\a\x1b\n]*|[ -/]*[0-~])`).ReplaceAllString(strings.ToValidUTF8(text, "?"), "")
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {

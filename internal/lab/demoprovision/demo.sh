@@ -1,0 +1,62 @@
+# The commands of the demonstration. $1 is lxc or qemu.
+export LIBVIRT_DEFAULT_URI=$1:///system
+
+# Prints a command and runs it.
+run() {
+	printf '\n$ %s\n' "$*"
+	"$@" | tee output
+}
+
+# Ends the demonstration unless the last command has printed a text.
+expect() { grep -q "$1" output || ! echo "expected: $1" >&2; }
+
+# Waits until a condition holds.
+await() {
+	local end=$((SECONDS + 300))
+	until "$@" >/dev/null 2>&1; do
+		[ $SECONDS -lt $end ] || ! echo "waited in vain for: $*" >&2 || exit 1
+		sleep 0.3
+	done
+}
+
+# An empty marker stays, so that a late call cannot create the machine again.
+nothing_is_left() {
+	[ -z "$(virsh list --all --name)$(find /var/lib/libvirt/images -name 'muster-*' ! -name '*.gone')$(muster machine list -o name)" ]
+}
+
+cat >welcome.yaml <<'END'
+name: welcome
+files: [{name: motd, path: /etc/motd, mode: "644"}]
+services: [{name: cron, enabled: true}]
+END
+echo 'Welcome to ${_host.name} in ${_host.environment}.' >motd
+emulated=()
+[ "$1" = lxc ] || emulated=(--setting libvirt.type=qemu)
+
+run muster organization create acme
+run muster environment create Dev
+run muster application create -f welcome.yaml
+run muster file upload motd motd --application welcome
+run muster platform create lab --driver libvirt --setting "libvirt.connectUrl=$LIBVIRT_DEFAULT_URI" "${emulated[@]}" --test
+run muster distribution create debian --setting image=debian.img
+run muster host create web1 --platform lab --distribution debian --install welcome
+
+run muster host provision web1 --wait
+run muster host list
+expect READY
+run muster host fetch web1 /etc/motd
+expect 'Welcome to web1 in Dev'
+printf '\n$ muster host console web1 | tail -n 5\n%s\n' "$(muster host console web1 | tail -n 5)"
+
+run muster host stop web1 --wait
+run virsh list --all
+expect 'shut off'
+run muster host start web1 --wait
+await muster host fetch web1 /etc/motd
+run muster host instance web1
+expect RUNNING
+
+run muster host destroy web1
+await nothing_is_left
+run virsh list --all
+run muster host timeline web1

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/lab/hypervisor"
+	"github.com/muster-hq/muster/internal/lab/site"
+)
+
+const (
+	repository = "../../.."
+	timeout    = 6 * time.Minute // of each wait; the machine may be busy
+)
+
+// rig is a lab with the environment Dev of acme.
+type rig struct {
+	*lab
+	t *testing.T
+}
+
+func newRig(t *testing.T, nodes int) *rig {
+	t.Helper()
+	h, r, dir := hypervisor.New(t), &rig{t: t}, t.TempDir()
+	_, err := site.Build(t.Context(), repository)
+	r.must(err)
+	r.lab, err = startLab(t.Context(), h, repository, site.Config{Dir: dir, Nodes: nodes, Args: []string{"--agent-packages", dir + "/dist/agent"}})
+	r.must(err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(r.node.Tail())
+		}
+		_ = r.site.Stop()
+	})
+	r.sh("muster organization create acme; muster environment create Dev")
+	return r
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) try(script string, want ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
+	defer cancel()
+	out, err := r.shell(ctx, script).CombinedOutput()
+	for _, w := range want {
+		if err == nil && !strings.Contains(string(out), w) {
+			err = fmt.Errorf("expected %q", w)
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s: %w\n%s", script, err, out)
+	}
+	return string(out), nil
+}
+
+// sh runs a script, which must succeed and print the texts.
+func (r *rig) sh(script string, want ...string) string {
+	r.t.Helper()
+	out, err := r.try(script, want...)
+	r.must(err)
+	return out
+}
+
+// until repeats a script until it succeeds and prints the texts.
+func (r *rig) until(script string, want ...string) {
+	r.t.Helper()
+	for end, tick := time.Now().Add(timeout), time.Tick(500*time.Millisecond); ; <-tick {
+		if _, err := r.try(script, want...); err == nil || time.Now().After(end) {
+			r.must(err)
+			return
+		}
+	}
+}
+
+// write writes a file into the folder in which scripts run.
+func (r *rig) write(name, content string) {
+	r.t.Helper()
+	r.must(os.WriteFile(filepath.Join(r.dir, name), []byte(content), 0o700))
+}
+
+func TestDemoProvisionsStopsStartsAndDestroys(t *testing.T) {
+	hypervisor.New(t) // skips where none can run
+	if _, err := site.Build(t.Context(), repository); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := run(t.Context(), repository, "lxc", &out); err != nil {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+	t.Log(&out)
+}
+
+func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
+	r := newRig(t, 1)
+	r.sh("muster platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default --test")
+	r.sh("muster file download libvirt.domain.fmt - --platform lab", "<domain", "_mode")
+	r.sh("muster file download libvirt.disk.fmt - --platform lab", "<volume", "vm_capacity")
+	for _, url := range []string{"nonsense", "qemu:///nowhere", "qemu+ssh://127.0.0.1:1/system"} {
+		r.sh("! muster platform create bad --driver libvirt --test --setting libvirt.connectUrl="+url, "libvirt.connectUrl")
+	}
+	r.sh("! muster platform show bad")
+	r.sh(`for flavor in $(muster flavor list -o name); do
+		muster distribution create $flavor --flavor $flavor $([ $flavor != cloud-init ] || echo --setting image=any)
+		muster host create $flavor --platform lab --distribution $flavor
+		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster host platform render $flavor $file | xmllint --noout -; done
+	done`)
+}
+
+func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
+	r := newRig(t, 1)
+	samples, _ := filepath.Abs(repository + "/../shared/samples-2012")
+	if _, err := os.Stat(samples); err != nil {
+		guest.Skip(t, "../shared/samples-2012, beside the repository, is absent")
+	}
+	r.must(os.Symlink(samples, r.dir+"/samples"))
+	r.must(hypervisor.WriteInstaller(t.Context(), r.Pool))
+	r.sh(`muster platform create -f samples/Local.json
+		muster file upload libvirt.domain.fmt samples/libvirt.domain.fmt.nat --platform Local
+		muster setting set libvirt.type qemu --platform Local
+		pool=` + hypervisor.PoolPath + `
+		sed "s,##vmlinuz##,$pool/vmlinuz,; s,##init_rd##,$pool/initrd,; s,##.*arch##,x86_64," samples/co6-Local.json.template | muster distribution create -f -
+		muster file upload co6.ks samples/co6.ks.template --distribution co6-Local
+		muster host create web1 --platform Local --distribution co6-Local
+		muster host provision web1`)
+	r.until("muster host timeline web1; virsh -c qemu:///system suspend web1", "suspended", "installs comodit-agent")
+	r.sh("virsh -c qemu:///system dumpxml web1 | tee domain.xml", "cirrus", "<kernel>"+hypervisor.PoolPath+"/vmlinuz<", "<on_reboot>destroy")
+	r.sh(`curl -fsS "$(sed -n 's/.*text ks=\([^ <]*\).*/\1/p' domain.xml)"`, "%packages", "username = unused")
+	r.sh("muster host timeline web1", "downloaded co6.ks")
+
+	// The hypervisor of the other export is elsewhere, so its files are only rendered.
+	r.sh(`muster platform create -f samples/Hyp3.json --default
+		muster file upload libvirt.domain.fmt samples/libvirt.domain.fmt.br --platform Hyp3
+		muster file upload libvirt.disk.fmt samples/libvirt.disk.fmt --platform Hyp3
+		muster distribution create -f samples/co6-Hyp3.json.template
+		muster host create web2 --platform Hyp3 --distribution co6-Hyp3
+		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster host platform render web2 $file | xmllint -; done`,
+		"/centos/6/x86_64/vmlinuz", `bridge="br0"`, "/files/co6.ks", ".img</name>")
+}
