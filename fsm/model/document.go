@@ -77,6 +77,10 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	if dec.PeekKind() == '{' {
 		return readFields(dec, fieldsOf(nil, s), carrier.preservedFields())
 	}
+	if f, ok := v.(*File); ok && dec.PeekKind() == '"' { // old exports list only the names of files
+		*f = File{}
+		return jsonv2.UnmarshalDecode(dec, &f.Name)
+	}
 	raw, err := dec.ReadValue()
 	if err == nil && raw.Kind() != 'n' {
 		err = &jsonv2.SemanticError{JSONKind: raw.Kind(), GoType: s.Type()}
