@@ -155,10 +155,9 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 		return nil, err
 	}
-	// InsecureSkipVerify concerns the origin, which is checked above.
-	socket, err := websocket.Accept(c.writer, c.req, &websocket.AcceptOptions{Subprotocols: []string{"binary"}, InsecureSkipVerify: true})
+	socket, err := c.acceptWebSocket()
 	if err != nil {
-		return reply{sent: true}, nil //nolint:nilerr // Accept has answered
+		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
 	viewer := websocket.NetConn(c.conn, socket, websocket.MessageBinary)
 	relay := func(to io.Writer, from io.Reader) {
@@ -175,6 +174,21 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	_ = machine.Close()            // first: nothing may pass while the viewer delays the closing handshake
 	_ = socket.Close(code, reason) // the viewer may be gone
 	return reply{sent: true}, nil
+}
+
+// acceptWebSocket switches the protocol, or answers the error. The caller has checked the origin.
+func (c *call) acceptWebSocket() (*websocket.Conn, error) {
+	w := c.writer
+	if wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter }); ok {
+		w = wrapper.Unwrap() // gin refuses to hand over a connection after the status was written
+	}
+	socket, err := websocket.Accept(w, c.req, &websocket.AcceptOptions{Subprotocols: []string{"binary"}, InsecureSkipVerify: true})
+	logged := http.StatusSwitchingProtocols
+	if err != nil {
+		logged = http.StatusBadRequest
+	}
+	c.writer.WriteHeader(logged)
+	return socket, err
 }
 
 // keepOpen sends pings until ctx ends, since proxies close idle connections.
