@@ -168,6 +168,9 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
+		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" {
+			text = a.cfg.loopbackWarning()
+		}
 	}
 	if text != "" || a.w.Progress != "" {
 		a.progress.report(a.w.Stage, text)

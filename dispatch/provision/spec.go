@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/url"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/document"
@@ -82,4 +84,19 @@ func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boo
 	}
 	boot.Link, err = orchestrate.BootLink(r, i)
 	return boot, err
+}
+
+// loopbackWarning says what to do if machines are given a loopback address as the bus, and is "" otherwise.
+func (d DriverQueries) loopbackWarning() string {
+	if d.Addresses == nil {
+		return ""
+	}
+	_, bus := d.Addresses()
+	if len(bus) != 1 {
+		return ""
+	}
+	if u, err := url.Parse(bus[0]); err != nil || !net.ParseIP(u.Hostname()).IsLoopback() {
+		return ""
+	}
+	return "the machine cannot reach the bus at " + bus[0] + ": run muster server with --advertise or --public-bus-url, then destroy and provision it again"
 }
