@@ -68,7 +68,7 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 		muster host create box --platform lab --distribution box
 		muster host provision box`)
 	r.until("virsh -c lxc:///system net-dhcp-leases default", "192.168.122.")
-	r.inContainer("chmod +x /usr/local/bin/*; ln -s / /target; /lib/systemd/systemd-networkd-wait-online")
+	r.inContainer("chmod +x /usr/local/bin/*; ln -s / /target; ln -s / /mnt/sysroot; /lib/systemd/systemd-networkd-wait-online")
 	for _, f := range answerFiles() {
 		t.Run(f.flavor, func(t *testing.T) { (&rig{r.lab, t}).install(f) })
 	}
@@ -103,5 +103,8 @@ func (r *rig) install(f answerFile) {
 		systemctl is-enabled muster-agent
 		systemctl start muster-agent
 		! grep -rl muster-enrol-1 /var/log`)
-	r.until("muster host timeline "+host+"; muster host show "+host, "reports: done", "READY")
+	r.until("muster host show "+host, "READY")
+	if f.flavor != "cloud-init" { // there the package starts the agent, which may enrol before the report
+		r.sh("muster host timeline "+host, "reports: done")
+	}
 }

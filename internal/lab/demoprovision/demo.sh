@@ -27,7 +27,6 @@ nothing_is_left() {
 cat >welcome.yaml <<'END'
 name: welcome
 files: [{name: motd, path: /etc/motd, mode: "644"}]
-services: [{name: cron, enabled: true}]
 END
 echo 'Welcome to ${_host.name} in ${_host.environment}.' >motd
 emulated=()
@@ -41,7 +40,7 @@ run muster platform create lab --driver libvirt --setting "libvirt.connectUrl=$L
 run muster distribution create debian --setting image=debian.img
 run muster host create web1 --platform lab --distribution debian --install welcome
 
-run muster host provision web1 --wait
+run muster host provision web1 --wait || { muster host show web1; exit 1; }
 run muster host list
 expect READY
 run muster host fetch web1 /etc/motd

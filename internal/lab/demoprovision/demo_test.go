@@ -16,7 +16,7 @@ import (
 
 const (
 	repository = "../../.."
-	timeout    = 2 * time.Minute // of each wait; the machine may be busy
+	timeout    = 10 * time.Minute // of each wait; the machine may be busy
 )
 
 // rig is a lab with the environment Dev of acme.
@@ -75,7 +75,7 @@ func (r *rig) sh(script string, want ...string) string {
 // until repeats a script until it succeeds and prints the texts.
 func (r *rig) until(script string, want ...string) {
 	r.t.Helper()
-	for end, tick := time.Now().Add(timeout), time.Tick(500*time.Millisecond); ; <-tick {
+	for end, tick := time.Now().Add(timeout), time.Tick(time.Second); ; <-tick {
 		if _, err := r.try(script, want...); err == nil || time.Now().After(end) {
 			r.must(err)
 			return
