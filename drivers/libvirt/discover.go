@@ -80,7 +80,9 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 	}
 	f.State, _ = d.status()
 	if f.Key != "" {
-		f.Handle = handle{URL: s.handle.URL, Pool: d.meta.Pool, Key: f.Key, Owner: d.meta.Volumes}.String()
+		h := s.handle
+		h.Pool, h.Key, h.Owner = d.meta.Pool, f.Key, d.meta.Volumes
+		f.Handle = h.String()
 		f.Properties = map[string]string{"pool": d.meta.Pool}
 	}
 	return f

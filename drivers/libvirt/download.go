@@ -210,6 +210,7 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 	if actual := hex.EncodeToString(sum.Sum(nil)); actual != p.checksum {
 		return nil, invalid(keyChecksum, "the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
 	}
+	p.call.Report(drivers.StepImage, "verified image "+label)
 	return head, nil
 }
 

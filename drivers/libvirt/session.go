@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"time"
 
 	virt "github.com/digitalocean/go-libvirt"
@@ -22,6 +23,9 @@ type handle struct {
 	Pool  string `json:"pool"`
 	Key   string `json:"key"`
 	Owner string `json:"owner"` // as in the names of volumes
+	// Host and PoolID identify the hypervisor behind a socket, which is another one on each machine of a cluster.
+	Host   string `json:"host,omitempty"`
+	PoolID string `json:"poolId,omitempty"`
 }
 
 // String returns the handle as it is stored.
@@ -63,6 +67,10 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	}
 	s.rpc, s.tunnel = virt.NewWithDialer(&guard{Conn: conn}), tunnel
 	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
+		if err := s.identify(); err != nil {
+			s.close()
+			return nil, err
+		}
 		return s, nil
 	}
 	s.close()
@@ -73,6 +81,27 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		return nil, invalid(keyURL, "libvirt refuses it: %s", explain(err))
 	}
 	return nil, unavailable(keyURL, "libvirtd does not answer, or has closed the connection")
+}
+
+// identify notes the local hypervisor in a new handle, and returns an error if an existing handle names another one.
+// There the machine would seem deleted. One of host name and pool may change.
+func (s *session) identify() error {
+	if s.endpoint.transport != viaUnix || s.endpoint.driver == driverTest {
+		return nil
+	}
+	pool, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
+	if err != nil && !refused(err) {
+		return wrap("find the pool", err)
+	}
+	host, err := os.Hostname()
+	if s.handle.Host == "" {
+		s.handle.Host, s.handle.PoolID = host, formatUUID(pool.UUID)
+	}
+	if host != s.handle.Host && formatUUID(pool.UUID) != s.handle.PoolID {
+		return unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: make the node on %[1]s the leader, and use qemu+ssh for new machines",
+			s.handle.Host, host)
+	}
+	return err
 }
 
 // locate sets handle and endpoint from the call's handle, or else from its settings.

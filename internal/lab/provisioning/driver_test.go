@@ -181,3 +181,25 @@ func TestMachineWithAFullDiskIsPausedWithTheReason(t *testing.T) {
 	})
 	r.must(r.driver.Destroy(t.Context(), c))
 }
+
+func TestMissingKVMIsFoundBeforehand(t *testing.T) {
+	r := newRig(t, "qemu")
+	r.useBlankImage()
+	delete(r.settings, "libvirt.type")
+	r.final(r.tryCreate(new(r.newCall()), "web1"), "set libvirt.type to qemu")
+	r.must(r.leftovers())
+}
+
+func TestMachineOnAnotherNodesHypervisorDoesNotSeemDeleted(t *testing.T) {
+	r := newRig(t, "lxc")
+	r.useBlankImage()
+	c := r.newCall()
+	c.Handle, _ = r.driver.Check(t.Context(), c, r.spec("web1"))
+	c.Handle = strings.Replace(c.Handle, `"host":"`, `"host":"other-`, 1)
+	if m, err := r.driver.Status(t.Context(), c); m.State != drivers.Gone {
+		t.Errorf("on a renamed hypervisor: %v, %v", m, err)
+	}
+	c.Handle = strings.Replace(c.Handle, `"poolId":"`, `"poolId":"other-`, 1)
+	_, err := r.driver.Status(t.Context(), c)
+	r.must(lacks(fmt.Sprint(err), "the machine is on other-"))
+}

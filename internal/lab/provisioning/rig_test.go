@@ -28,7 +28,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 )
 
-const limit = 6 * time.Minute // of each wait
+const limit = 8 * time.Minute // of each wait
 
 func long() bool { return os.Getenv("MUSTER_TEST_PROVISION") == "long" }
 

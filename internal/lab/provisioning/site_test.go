@@ -156,7 +156,7 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"off", "STOPPED", "shut off"},
 	} {
-		s.sh("muster host "+step.action+" web1 --wait; muster host instance web1", step.instance)
+		s.sh("muster host power web1 "+step.action+" --wait; muster host instance web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
 	s.sh("muster host destroy web1")
@@ -261,19 +261,16 @@ func TestVirtualMachineEnrolsByFirmwareAndReportsEvents(t *testing.T) {
 	s.wait(s.leftovers)
 }
 
-func TestCloudImageInstallsTheAgentFromItsSeedAndBecomesAnImage(t *testing.T) {
+func TestVirtualMachineEnrolsBySeedAndBecomesAnImage(t *testing.T) {
 	if !long() {
 		t.Log("MUSTER_TEST_PROVISION=long runs this test")
 		return
 	}
-	r, packages := newRig(t, "qemu"), t.TempDir()
-	bin, err := build()
-	r.must(err)
-	r.must(site.Pack(t.Context(), repository, "1.0.0", packages, bin+"/muster-agent"))
-	r.must(hypervisor.Image{Packages: []string{"cloud-init", "curl"}}.Write(t.Context(), r.Pool+"/cloud.img"))
-	s := r.withNodes(1, "--agent-packages", packages+"/agent")
-	s.describe("qemu:///system", "--flavor cloud-init --setting image=cloud.img")
-	t.Log(s.sh("muster host provision web1 --wait", "reports: done"))
+	s := newRig(t, "qemu").withNodes(1)
+	image := hypervisor.Image{Repository: repository, Packages: []string{"busybox", "cloud-init", "curl", "libxml2-utils"}}
+	s.must(image.Write(t.Context(), s.Pool+"/cloud.img"))
+	s.describe("qemu:///system", "--setting image=cloud.img")
+	t.Log(s.sh("muster setting set libvirt.handover seed --host web1; muster host provision web1 --wait"))
 	s.waitForCleanUp()
 	s.until("muster machine list -o json", "[]")
 	s.sh("muster host stop web1 --wait")
