@@ -84,7 +84,18 @@ func (p *pool) refresh() error {
 }
 
 // inFolder calls use with a pool over a folder of the hypervisor, which is temporary unless there is one already.
-func (s *session) inFolder(dir string, use func(*pool) error) error {
+// Concurrent calls share that pool, so it begins again if another call has opened or closed the pool meanwhile.
+func (s *session) inFolder(dir string, use func(*pool) error) (err error) {
+	for range 10 {
+		err = s.inFolderOnce(dir, use)
+		if !hasCode(err, virt.ErrNoStoragePool) && !hasCode(err, virt.ErrOperationInvalid) && !hasCode(err, virt.ErrOperationFailed) {
+			break
+		}
+	}
+	return err
+}
+
+func (s *session) inFolderOnce(dir string, use func(*pool) error) error {
 	name := namePrefix + digest(dir)
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
 	if refused(err) {
@@ -97,8 +108,11 @@ func (s *session) inFolder(dir string, use func(*pool) error) error {
 		return wrap("open the folder "+dir, err)
 	}
 	err = use(&pool{s: s, ref: ref, dir: dir, active: true})
-	if ref.Name == name {
-		err = cmp.Or(err, wrap("close the folder "+dir, s.rpc.StoragePoolDestroy(ref)))
+	if ref.Name != name {
+		return err
+	}
+	if closeErr := s.rpc.StoragePoolDestroy(ref); !refused(closeErr) { // else another call has closed it, or will
+		return cmp.Or(err, wrap("close the folder "+dir, closeErr))
 	}
 	return err
 }

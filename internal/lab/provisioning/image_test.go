@@ -169,3 +169,21 @@ func TestInstallerThatIsDoneAndHangsIsPowerCycled(t *testing.T) {
 	r.virsh("vol-create-as", "default-pool", marker+"0", "0") // done since 1970
 	expect(drivers.Preparing, drivers.Running)
 }
+
+func TestConcurrentCallsShareAnImageOutsideThePool(t *testing.T) {
+	r, image := newRig(t, "lxc"), t.TempDir()+"/image"
+	r.run("truncate", "-s", "1M", image)
+	r.distribution["image"] = image
+	direct := r.newCall()
+	var overtaken atomic.Bool
+	r.settings["libvirt.connectUrl"] = r.proxy(func(p, _ packet) bool {
+		if p.procedure() == procReadVolume && !overtaken.Swap(true) {
+			r.driver.Check(t.Context(), direct, r.spec("web2"))
+		}
+		return true
+	})
+	if _, findings := r.driver.Check(t.Context(), r.newCall(), r.spec("web1")); len(findings) > 0 || !overtaken.Load() {
+		t.Errorf("overtaken: %v, findings: %v", overtaken.Load(), findings)
+	}
+	r.must(r.leftovers())
+}
