@@ -16,11 +16,13 @@ import (
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
-// deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail.
+// deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one host of
+// the fifth wave chooses to fail.
 const deployScript = `#!/bin/sh
 me=$(basename "$PWD")
 echo "begin $me" >> ../runs
 while [ -e "../hold-$me" ]; do sleep 0.1; done
+if [ "$(grep -c begin ../runs)" -gt 20 ] && mkdir ../chosen 2>/dev/null; then touch "../fail-$me" "../chosen/$me"; fi
 echo "end $me" >> ../runs
 test ! -e "../fail-$me"
 `
@@ -37,7 +39,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.run(64, "host label tier=web -q web", "production/web49", "--yes")
 	r.run(0, "host label tier=web -q web --yes --wait", "50 of 50 hosts succeeded")
 
-	r.mark(true, "fail-web03", "hold-web12", "fail-web22")
+	r.mark(true, "fail-web03", "hold-web12")
 	r.run(0, "host install shop -q label.tier:web -E production --batch 10% --max-failures 2", "the same on 50 hosts")
 	r.waitUntil("the third wave", func() bool { return slices.Contains(r.runs(), "begin web12") })
 	leader, err := r.site.Leader(r.ctx)
@@ -48,17 +50,22 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	r.mark(false, "hold-web12")
 	r.call(client.Op{Name: "changes.list", Params: r.params()}, nil)
 	r.run(3, "rollout show --wait", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
-	r.checkStoppedAtOnce()
-	r.run(0, "rollout show", "2 failed (production/web03, production/web22)")
+	chosen, err := os.ReadDir(r.shared("chosen"))
+	if err != nil || len(chosen) != 1 {
+		t.Fatalf("hosts that chose to fail: %v, %v", chosen, err)
+	}
+	second := chosen[0].Name()
+	r.checkStoppedAfter(second)
+	r.run(0, "rollout show", "2 failed (", "web03", second)
 
-	r.mark(false, "fail-web03", "fail-web22")
+	r.mark(false, "fail-web03", "fail-"+second)
 	before := len(r.runs())
 	r.run(0, "rollout retry --wait", "resume it")
 	if again := r.runs()[before:]; len(again) != 4 {
 		t.Errorf("the retry ran %q, want only the two failed hosts", again)
 	}
 	r.run(0, "rollout resume --wait", "50 of 50 hosts succeeded")
-	r.checkRuns(5, 50, "web03", "web22")
+	r.checkRuns(5, 50, "web03", second)
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
 }
 
@@ -114,10 +121,10 @@ func (r rolloutRig) run(status int, line string, parts ...string) {
 	}
 }
 
-// checkStoppedAtOnce checks that no wave followed that of the second failure.
-func (r rolloutRig) checkStoppedAtOnce() {
+// checkStoppedAfter checks that no wave followed that of a host.
+func (r rolloutRig) checkStoppedAfter(host string) {
 	runs := r.runs()
-	if after := runs[max(slices.Index(runs, "end web03"), slices.Index(runs, "end web22"))+1:]; len(after) > 2*4 {
+	if after := runs[slices.Index(runs, "end "+host)+1:]; len(after) > 2*4 {
 		r.t.Errorf("after the second failure, more than the rest of its wave ran: %q", after)
 	}
 }
