@@ -150,7 +150,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	w.user("ann", "users", "acme")
 	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "", "Authorization", basicAuth("ann", "ann-password"))
 	w.settle()
-	w.setTemplate("other", "")
+	open := w.setTemplate("other", "")
 	const setting, rebuild, edit = "Change setting port of environment Dev", "Apply the whole expected state on h00", "Edit file site.conf of application web"
 	expect := func(query string, want ...string) (cursor string) {
 		t.Helper()
@@ -172,6 +172,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("", edit)
+	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "no earlier description"}})
 	if n := w.rowsLeft()["rollouthost"]; n != 2 {
 		t.Errorf("%d hosts of rollouts are left, want 2", n)
 	}

@@ -80,6 +80,11 @@ func (c *call) dryRun() (reply, error) {
 		plan, err = orchestrate.DryRun(c.req.Context(), tx, may, c.sees(tx, at))
 		return err
 	})
+	if c.mayDefer(err) {
+		c.deferChanges = true
+		c.endComputation()
+		return c.dryRun()
+	}
 	if err != nil {
 		return reply{}, err
 	}

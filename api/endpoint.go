@@ -38,6 +38,7 @@ type endpoint struct {
 	creates      bool // the path is a list; the audit log names the object added to it
 	copies       bool // copies what the caller can read, so its links are not checked
 	setsLinks    bool // the body is a setting, so the caller changed its link on purpose
+	overQuota    bool // works although a quota is used up, since it stops work
 	dryRunField  bool // the body may ask for a dry run, too
 	siteLog      bool // recorded in the site's log, since the organization's log is deleted
 

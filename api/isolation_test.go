@@ -262,6 +262,13 @@ func (w *twoOrganizations) alone(r spec.Route, p testCaller) {
 	}
 	path := spec.Path(r.Pattern, values)
 	if p.org == "acme" && strings.Contains(r.Pattern, "{org}") {
+		if r.Name == "hosts.run" { // its hosts are in the body
+			a := w.ask(p, r.Method, path, `{"q": "name:web1", "action": "reapply"}`)
+			if !hidden(p, r, a.Code) && !strings.Contains(a.Body.String(), "no host matches") {
+				w.t.Errorf("an action on a hidden host as %s: %d %s", p.role, a.Code, a.Body)
+			}
+			return
+		}
 		if a := w.askRoute(p, r, path); r.Method != spec.GET && !hidden(p, r, a.Code) {
 			w.t.Errorf("%s %s as %s: %d %s", r.Method, path, p.role, a.Code, a.Body)
 		}

@@ -40,8 +40,9 @@ type outcome struct {
 	charged string            // id of the organization whose quota the request uses
 	rollout *model.RolloutRow // of the write; nil if it changes no host
 
-	selection model.Plan // what the dry run of an action found out about its hosts
-	summary   string     // message of the audit record, if the path does not say what was done
+	deferChanges bool       // the write is repeated, and leaves its changes to a deferred plan
+	selection    model.Plan // what the dry run of an action found out about its hosts
+	summary      string     // message of the audit record, if the path does not say what was done
 }
 
 // reply is an encoded answer.

@@ -30,9 +30,8 @@ func rolloutEndpoints() map[string]endpoint {
 		}),
 	}
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
-		all["plans."+verb] = acting(auth.SeeName, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return c.controlRollout(tx, at, verb)
-		})
+		control := func(c *call, tx *state.Tx, at scope) (any, error) { return c.controlRollout(tx, at, verb) }
+		all["plans."+verb] = endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel, write: control}
 	}
 	return all
 }

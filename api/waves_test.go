@@ -147,3 +147,21 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 		t.Error("something was written")
 	}
 }
+
+// 64 hosts are the most that a write plans in its own commit.
+func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: changes 64 hosts several times")
+	}
+	w := newWaveSite(t, 64)
+	w.expect(w.setTemplate("broken", "canary=h00"), "stopped", hostCounts{Failed: 1, Pending: 63})
+	w.setPort("81", "")
+	w.setPort("82", "")
+	w.setPort("83", "")
+	w.setTemplate("still broken ${tls_key} ${_host.name}", "dry_run=true")
+	plan := w.setTemplate("still broken ${tls_key} ${_host.name}", "")
+	w.expect(plan, "stopped", hostCounts{Failed: 1, Pending: 63})
+	w.write("PUT", plan+"/_revert", "")
+	w.expect(plan, "reverted", hostCounts{Failed: 1, Cancelled: 63})
+	w.expectFiles("h63")
+}

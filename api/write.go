@@ -48,6 +48,10 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		return err
 	}
 	index, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
+	if c.mayDefer(err) {
+		c.deferChanges = true
+		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
+	}
 	if model.CodeOf(err) == model.TooLarge && c.endpoint.markDeleted != nil && !mark {
 		mark = true
 		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
@@ -63,6 +67,11 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	}
 	c.setPlanHeader(c.rolloutID())
 	return c.afterWrite(answer, index)
+}
+
+// mayDefer reports whether a write failed that may fit a commit without its changes.
+func (c *call) mayDefer(err error) bool {
+	return model.CodeOf(err) == model.TooLarge && c.rollout != nil && !c.deferChanges
 }
 
 // afterWrite waits for what the write caused, and returns the answer.
@@ -131,13 +140,16 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 		return at, nil, err
 	}
 	c.rollout = nil
+	if c.deferChanges {
+		orchestrate.DeferChanges(tx)
+	}
 	if value, err = write(c, tx, at); err != nil {
 		return at, nil, c.namingHosts(tx, at, err)
 	}
 	if err := c.checkSecrecy(tx, at); err != nil {
 		return at, nil, err
 	}
-	if err := orchestrate.CheckQuota(tx); err != nil {
+	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {
 		return at, nil, err
 	}
 	return at, value, c.beginRollout(tx, at)

@@ -210,7 +210,7 @@ func hostType() Type {
 	return Type{
 		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
 		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "ruleLabels", "instance"},
+		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "instance"},
 		Command: Command{
 			Noun: "host", Argument: "HOST", Summary: "Hosts: their applications, machines and changes",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +

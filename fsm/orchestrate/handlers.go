@@ -38,6 +38,15 @@ const (
 	maxDirectBytes = 96 << 10 // bytes of changes and contents
 )
 
+// DeferChanges makes the edits of a transaction leave deferred plans, however few hosts they concern. Use it to repeat a write that did not
+// fit a commit together with its rollout.
+func DeferChanges(tx *state.Tx) { *deferring(tx) = true }
+
+func deferring(tx *state.Tx) *bool {
+	type key struct{}
+	return state.Cached(tx, key{}, func() *bool { return new(bool) })
+}
+
 // withChanges runs write and queues the resulting changes on hosts, or creates the deferred plan p.
 func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	before := tx.Snapshot()
@@ -46,7 +55,7 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	}
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if scope.Size() > maxDirect {
+	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) {
 		return deferPlan(tx, p)
 	}
 	contexts, size := scope.Contexts(), 0

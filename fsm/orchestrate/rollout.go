@@ -114,15 +114,15 @@ func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan
 		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool { return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true) })
 }
 
-// checkNoLeak refuses a write in waves while an earlier one without waves is being planned. Its changes are rendered from the newest
-// description, so they would take this write to all hosts at once.
+// checkNoLeak refuses a write in waves while an earlier one without waves, or without its canary, is being planned. Its changes are
+// rendered from the newest description, so they would take this write along.
 func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	if !ro.InWaves() || tx.IsDryRun() {
 		return nil
 	}
 	for _, p := range state.List[model.DeferredPlan](tx, model.DeferredPlansOf(ro.OrgID)) {
-		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); ok && !earlier.InWaves() {
-			return model.Errorf(model.Unavailable, "an earlier write without waves is still being planned, and would take this one along: try again in a moment")
+		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); ok && (!earlier.InWaves() || ro.Waves.Canary != "" && ro.Waves.Canary != earlier.Waves.Canary) {
+			return model.Errorf(model.Unavailable, "an earlier write is still being planned, and would take this one along: try again in a moment")
 		}
 	}
 	return nil

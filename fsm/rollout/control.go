@@ -101,7 +101,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbResume, now.Open() && !cancelling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !cancelling)
 	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling)
-	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil || s.kind.reversible))
+	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.kind.reversible))
 	return verbs
 }
 
@@ -114,7 +114,7 @@ func (s status) check(r state.Reader, verb string) error {
 	why := "its state is " + string(s.state())
 	switch {
 	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
-		why = "it recorded no earlier description; write the opposite instead"
+		why = "no earlier description is kept for it; write the opposite instead"
 	case s.Halt == model.RolloutCancelled:
 		why = "it is being cancelled"
 	case s.ReplacedBy != "":

@@ -96,7 +96,8 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 	return nil
 }
 
-// driverDone reports whether a host is running without changes, and the driver no longer works on its machine.
+// driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new machine
+// must also have got its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	if row.State != model.RolloutRunning || len(row.Changes) > 0 {
 		return false
@@ -104,6 +105,9 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	i, ok := state.Get[model.InstanceRow](r, row.HostID)
 	if !ok || i.State == model.InstanceError {
 		return true
+	}
+	if first := agents.FirstOpen(r, row.HostID); first != nil && first.OrderNum < i.Installs && !i.Created.Before(row.Started) {
+		return false
 	}
 	work, working := state.Get[model.MachineWork](r, i.ID)
 	return working && work.Failed || !working && !i.Provisioning
@@ -116,6 +120,13 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "its machine was deleted")
 	case i.Error != "" || i.State == model.InstanceError:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(i.Error, "its machine has failed"))
+	case !i.Created.Before(row.Started) && len(plan.Failures(tx, i)) > 0:
+		for _, f := range plan.Failures(tx, i) {
+			row.Changes = append(row.Changes, f.Num)
+		}
+		slices.Sort(row.Changes)
+		row.Changes = slices.Compact(row.Changes)
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "")
 	}
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 }

@@ -140,7 +140,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
 	}
-	for _, f := range slices.Concat([]string{"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs",
+	for _, f := range slices.Concat([]string{"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs",
 		"locked", "accessKey", "secretKey", "lastUsed"}, n.elsewhere()) {
 		o.RemoveValueForKey(f)
 	}

@@ -35,7 +35,8 @@ func hostCommands() []command {
 	all := []command{
 		{use: "clone HOST", short: "Copy one; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
 		{use: "install HOST APPLICATION", short: "Install an application on a host", route: "host.applications.create", extra: 1, waits: waitsForHost, request: attach("application"),
-			flags: fileFlag("document of the context (settings, services) in JSON or YAML")},
+			example: "  muster host install web1 web --wait\n  muster host install web -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait",
+			flags:   fileFlag("document of the context (settings, services) in JSON or YAML")},
 		{use: "uninstall HOST APPLICATION", short: "Uninstall an application from a host", route: "host.applications.delete", waits: waitsForHost,
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("purge", false, "also remove packages and files and stop services that were there before, and delete the packages' configuration")
