@@ -87,7 +87,7 @@ function openPort() {
 function receive({ data }) {
   lostSince.value = data.status === "live" ? 0 : lostSince.value || Date.now();
   if (data.status === "live") store.outdate(data);
-  const rightsChanged = data.types?.some((type) => type === "group" || type === "organization");
+  const rightsChanged = data.types?.some((type) => ["group", "organization", "environment"].includes(type));
   if (rightsChanged || data.status === "refused") loadAccount().catch(() => {}); // the connection status shows a failure
 }
 

@@ -1,7 +1,7 @@
 package web
 
 import (
-	"net/url"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -39,7 +39,6 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		p.Visit("{O}" + screen[0])
 		p.See(screen[1])
 		p.Axe()
-		p.Screenshot("screen-" + url.PathEscape(screen[0]))
 		p.Click("Command")
 		runShownCommand(p, "")
 		p.Press(kb.Escape)
@@ -74,9 +73,7 @@ func checkReflow(p *Page) {
 	p.t.Helper()
 	for _, width := range []int64{640, 320, 1440} {
 		p.Resize(width, 900)
-		if p.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
-			p.t.Errorf("%s scrolls sideways at %d pixels", p.Eval("location.pathname"), width)
-		}
+		p.Wait(fmt.Sprintf("innerWidth === %d && document.documentElement.scrollWidth <= innerWidth", width))
 	}
 }
 

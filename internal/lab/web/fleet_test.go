@@ -2,9 +2,10 @@ package web
 
 import (
 	"os"
-	"path/filepath"
+	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/chromedp/cdproto/input"
@@ -12,7 +13,6 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/internal/lab/site"
 )
 
 func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
@@ -32,9 +32,13 @@ func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 	p.Click("Create command")
 	p.See("Waiting for an agent")
 	inspect(p, "guide-command")
-	terminal := site.NewProcess("terminal", filepath.Join(t.TempDir(), "log"), "sh", "-c", p.Eval(`document.querySelector(".guide .command code").innerText`))
+	terminal := exec.Command("sh", "-c", p.Eval(`document.querySelector(".guide .command code").innerText`))
+	terminal.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must(t, terminal.Start())
-	t.Cleanup(terminal.Kill)
+	t.Cleanup(func() {
+		must(t, syscall.Kill(-terminal.Process.Pid, syscall.SIGKILL))
+		_ = terminal.Wait() // it was killed
+	})
 	p.See("is connected")
 	p.Click("Create example")
 	p.See("Hello from agent-")
@@ -129,7 +133,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	p.Click("Run handler")
 	p.Click("restart")
 	submit(p)
-	p.See("Succeeded: 1 of 1 host")
+	m.WaitFor("{O}/changes/?limit=1", `"state":"succeeded"`)
 	if _, err := os.Stat(m.roots["web1"] + "/srv/cache"); !os.IsNotExist(err) {
 		t.Errorf("the cancelled install has run: %v", err)
 	}
@@ -257,4 +261,43 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	if i := slices.IndexFunc(hosts, func(host string) bool { return !strings.Contains(m.read(host), "listen 80;") }); i >= 0 {
 		t.Errorf("%s has:\n%s", hosts[i], m.read(hosts[i]))
 	}
+}
+
+func TestHostTabsReadFilesRunCommandsAndRetry(t *testing.T) {
+	t.Parallel()
+	m := startMachines(lab.Organization(t, "Host tabs"), "web1")
+	m.edit("web1")
+	p := m.Open("{O}/hosts/Production/web1/files")
+	p.See("client_max_body_size 8m;")
+	p.Click("Read from the machine")
+	p.Click("Read file")
+	p.See("client_max_body_size 512m;")
+	p.Click("Try a template")
+	p.Fill("Settings of", "web")
+	p.Fill("Template", "${_host.name}:${port}")
+	p.See("web1:80")
+
+	p.Click("Facts")
+	p.Click("Run command")
+	p.Click("facter")
+	submit(p)
+	p.Click(`css:a[href*="document=facter"]`)
+	waitText(p, ".facets [aria-current]", "facter")
+	p.Wait(`document.querySelector("tbody tr")`)
+
+	m.block("web1")
+	m.Do("PUT", "{E}/hosts/web1/compliance/_rebuild", nil)
+	p.Click("View details")
+	p.See("a directory is in its place")
+	m.unblock("web1")
+	p.Click("Retry change")
+	submit(p)
+	waitText(p, ".head .status", "In sync")
+
+	p.Click("Log")
+	p.See("A machine enrolled")
+	p.Fill("Filter events", "result:failed")
+	p.Eval(`addEventListener("copy", () => (window.copied = getSelection().anchorNode.textContent))`)
+	p.Press(kb.Tab + kb.Enter)
+	p.Wait(`/^Time,Kind,What happened,Result,By\n.*,Change,.*,failed,admin\n$/.test(window.copied)`)
 }

@@ -71,11 +71,11 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	if after := p.Eval(place); after != before {
 		t.Errorf("scroll position, focus, selection and rows were\n%s\nand are\n%s", before, after)
 	}
-	p.Eval("scrollTo(0, 5000 * 32)")
-	p.Wait(`document.querySelector('[aria-rowindex="5005"]')`)
+	p.Eval("scrollTo(0, 4000 * 32)")
+	p.Wait(`document.querySelector('[aria-rowindex="4005"]')`)
 	waitFocus(p, `[aria-rowindex="307"]`, "")
-	p.Eval(`document.querySelector('[aria-rowindex="5005"] input').dispatchEvent(new MouseEvent("click", { shiftKey: true }))`)
-	p.Wait(`/4,(699|70[0-2]) selected/.test(probe.text())`) // the first three may be within the range now
+	p.Eval(`document.querySelector('[aria-rowindex="4005"] input').dispatchEvent(new MouseEvent("click", { shiftKey: true }))`)
+	p.Wait(`/3,(699|70[0-2]) selected/.test(probe.text())`) // the first three may be within the range now
 }
 
 // seededWith counts the seeded hosts whose names contain all words of a query.
@@ -115,6 +115,7 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 		must(t, node.Start())
 	}
 	m.power(drivers.Start, hosts[213])
+	followProgress(p)
 	waitText(p, ".topbar > [role=status], .progress .keys", "Live|214 of 214 214 succeeded")
 	checkOneMoreChange(s, before, hosts)
 }
@@ -148,6 +149,7 @@ func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
 	m.block(broken...)
 	submit(p)
 	p.Click("View change")
+	followProgress(p)
 	waitText(p, ".progress .keys", "214 of 214 211 succeeded 3 failed")
 	p.See("3 hosts with this error")
 	p.Wait(`document.querySelectorAll(".grid .succeeded").length === 211`)
@@ -159,6 +161,14 @@ func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
 	submit(p)
 	waitText(p, ".progress .keys", "214 of 214 214 succeeded")
 	checkOneMoreChange(m.Server, before, broken)
+}
+
+// followProgress waits for a change in steps, so that a busy machine has more time as long as the change advances.
+func followProgress(p *Page) {
+	p.t.Helper()
+	for done := 40; done <= 200; done += 40 {
+		p.Wait(fmt.Sprintf(`parseInt(document.querySelector(".progress strong")?.innerText) >= %d`, done))
+	}
 }
 
 // checkOneMoreChange checks that the named hosts got exactly one change since before, and the others none.

@@ -33,7 +33,8 @@ const pastTense = {
 /** describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other messages stay. */
 export function describeRecord(message) {
   const [, verb, path] = message.match(/^([a-z_]+) ([a-z]+\/.*)$/) ?? [];
-  if (!path) return [`– ${message}`];
+  const [, title] = message.match(/^rollout \w+: (.*)$/) ?? [];
+  if (!path) return title ? ["started", title] : [message];
   const levels = [];
   for (const parts = path.split("/"); parts.length > 0;) {
     const type = parts.shift();

@@ -16,15 +16,14 @@ function Result({ result }) {
   return state && html`<${Status} kind=${changeKind(state)}>${sentence(state)}<//>`;
 }
 
-/** HostLog shows the timeline of a host: provisioning, edits, changes, drift, notices and its agent, newest first. */
+/** HostLog shows the timeline of a host: provisioning, edits, changes, drift, notices, and messages of agent and server, newest first. */
 export default function HostLog({ org, env, host, path }) {
   const source = useData(withQuery(`${path}/timeline`, { limit, until: param("until") }), { keep: true });
   const entries = source.data?.items;
   const since = entries?.length === limit ? new Date(entries[0].time).toISOString() : "";
-  const lines =
-    useData(withQuery(`${path}/other/`, { text: "agent", order: "newest", limit, since, until: param("until") })).data?.items ?? [];
+  const lines = useData(withQuery(`${path}/other/`, { order: "newest", limit, since, until: param("until") })).data?.items ?? [];
   const rows = entries
-    ?.concat(lines.map((line) => ({ time: line.timestamp, kind: "agent", message: line.message })))
+    ?.concat(lines.map((line) => ({ time: line.timestamp, kind: "message", message: line.message.replace(/^.*?: /, "") })))
     .sort((a, b) => Date.parse(a.time) - Date.parse(b.time))
     .map((entry, id) => ({ ...entry, id }))
     .reverse();

@@ -150,6 +150,7 @@ export default function Hosts({ org }) {
     setOffset(0);
     scrollTo(0, 0);
   }, [q, sort]);
+  useLayoutEffect(() => void (list.total === 0 && setOffset(0)), [list.total]);
 
   function readRange(from, to) {
     const isKnown = from >= order.offset && to <= order.offset + order.rows.length;
