@@ -18,7 +18,7 @@ func otherBuild(t *testing.T, program string) string {
 	content, err := os.ReadFile(program)
 	must(t, err)
 	other := filepath.Join(t.TempDir(), "muster")
-	must(t, os.WriteFile(other, bytes.ReplaceAll(content, []byte("// Starts the page."), []byte("// STARTS THE PAGE.")), 0o755))
+	must(t, os.WriteFile(other, bytes.ReplaceAll(content, []byte("keeps your drafts."), []byte("keeps your drafts!")), 0o755))
 	return other
 }
 
