@@ -106,6 +106,7 @@ type Password struct {
 type Preview struct {
 	Template    string           `json:"template"`
 	Application string           `json:"application,omitempty"` // application on the host whose settings are used; default the host's settings
+	Context     string           `json:"context,omitempty"`     // "platform" or "distribution" of the host, in place of an application
 	Delimiter   *model.Delimiter `json:"delimiter,omitempty"`   // default ${ and }
 }
 

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -16,15 +17,18 @@ import (
 // Machine describes the files that are rendered for a new machine: those of its platform and distribution.
 func (o *HostPlan) Machine() []model.PlanTask {
 	var out []model.PlanTask
+	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}} // the leader fills these in when it creates the machine
 	add := func(k model.TemplatedRow, owner model.Owner) {
-		re := newRenderer(o.After, o.Host, owner, o.masked)
+		re, failure := rendererFor(context.Background(), o.After, o.Host, owner, o.masked, boot)
 		for i := range *k.FileList() {
 			f := &(*k.FileList())[i]
 			t := model.PlanTask{
 				OrderNum: len(out), Description: "Render file " + f.Name + " of " + k.Table() + " " + k.Base().Name,
 				Collection: model.TypeFiles, Resource: f.Name, Action: "render",
 			}
-			if is, _, err := re.file(k, f); err != nil {
+			if failure != nil {
+				t.Error = failure.Error()
+			} else if is, _, err := re.file(k, f); err != nil {
 				t.Error = "file " + f.Name + ": " + err.Error()
 				t.Note = o.unknownProperties()
 			} else {

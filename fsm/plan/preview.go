@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Preview renders a template for a host, with the settings of an application on it, or of the host itself if app is "". What see hides
-// is masked. It stops when ctx ends. Errors: NotFound; Invalid, the template's error with line and column, without values.
-func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text string, o freemarker.Options, see See, boot Boot) ([]byte, error) {
+// Preview renders a template for a host, with the settings of an application on it, of its "platform" or "distribution", or else its own.
+// What see hides is masked. It stops when ctx ends. Errors: NotFound; Invalid, the template's error with line and column, without values.
+func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, of, text string, o freemarker.Options, see See, boot Boot) ([]byte, error) {
 	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -25,6 +25,14 @@ func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, text strin
 			return nil, err
 		}
 		owner = lookup.OwnerOf(row)
+	}
+	if of != "" {
+		owners := machineOwners(r, host)
+		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
+		if i < 0 || app != "" {
+			return nil, model.Errorf(model.Invalid, "context %q: give platform or distribution, if the host has one, and no application", of)
+		}
+		owner = owners[i]
 	}
 	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
 	var fault *freemarker.Error
