@@ -10,7 +10,7 @@ import { account, expiresSoon, startSession } from "./session.js";
 import { closeDialogs, Dialogs } from "./parts/dialog.js";
 import { ErrorMessage } from "./parts/error.js";
 import { Layout } from "./parts/layout.js";
-import { Notifications } from "./parts/notification.js";
+import { Notifications, notify } from "./parts/notification.js";
 import { EmptyState, Page } from "./parts/page.js";
 import { Screen } from "./parts/screen.js";
 import { SignIn, SignInDialog } from "./parts/sign-in.js";
@@ -50,10 +50,14 @@ function App() {
 }
 
 function connect() {
-  startSession().catch((error) => {
-    startError.value = error;
-    setTimeout(connect, 2000);
-  });
+  const { signInError } = document.body.dataset; // without a session, the sign-in form shows it
+  startSession().then(
+    () => account.value && signInError && notify(signInError),
+    (error) => {
+      startError.value = error;
+      setTimeout(connect, 2000);
+    },
+  );
 }
 
 connect();

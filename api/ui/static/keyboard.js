@@ -66,7 +66,7 @@ function back() {
 }
 
 function move(step, event) {
-  const from = focusedRow();
+  const from = /** @type {HTMLElement} */ (focusedRow());
   if (!from && event.key.startsWith("Arrow")) return false;
   const rows = [...document.querySelectorAll(rowSelector)];
   const to = from ? rows[rows.indexOf(from) + step] : rows[0];
@@ -103,7 +103,7 @@ export function startKeyboard() {
     if (shortcut && shortcut.run(event) !== false) event.preventDefault();
   });
   document.addEventListener("click", (event) => {
-    const row = event.target.closest?.(rowSelector);
+    const row = /** @type {HTMLElement} */ (event.target).closest?.(rowSelector);
     if (row) visitedList = [...row.parentElement.children].map((other) => other.querySelector("a")?.pathname).filter(Boolean);
   });
 }

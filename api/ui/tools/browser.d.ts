@@ -6,6 +6,7 @@ interface JSON {
 
 // The pages select HTML elements only.
 interface ParentNode {
+  querySelector(selectors: `a${string}`): HTMLAnchorElement | null;
   querySelector(selectors: string): HTMLElement | null;
   querySelectorAll(selectors: string): NodeListOf<HTMLElement>;
 }

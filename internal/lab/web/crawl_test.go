@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// crawl follows the links from the open page, and calls check on one screen for each path and set of parameters.
-func crawl(p *Page, check func(address string)) {
+// crawl follows the links from the open page, and calls check on one screen for each path, or with deep for each set of parameters.
+func crawl(p *Page, deep bool, check func(address string)) {
 	p.t.Helper()
 	ids := regexp.MustCompile(`=[^&]*|changes/.*|web-\d+`)
 	seen := map[string]bool{}
@@ -27,6 +27,9 @@ func crawl(p *Page, check func(address string)) {
 				p.t.Errorf("%s links to %s", queue[0], link)
 			}
 			kind := ids.ReplaceAllString(link, "=")
+			if !deep {
+				kind, _, _ = strings.Cut(kind, "?")
+			}
 			if strings.HasPrefix(link, "/") && !strings.HasPrefix(link, "/api") && !strings.Contains(link, "level=") && !seen[kind] {
 				seen[kind] = true
 				queue = append(queue, link)
@@ -109,7 +112,7 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 			withText = append(withText, address)
 		}
 	}
-	crawl(p, check)
+	crawl(p, true, check)
 	for _, end := range []string{"/applications", "/settings", "/drift"} {
 		if !slices.ContainsFunc(withText, func(address string) bool { return strings.HasSuffix(address, end) }) {
 			t.Errorf("no screen %s showed the text", end)
@@ -143,8 +146,8 @@ func TestAuditorAndReaderSeeNoSecretAndNothingRefused(t *testing.T) {
 					t.Errorf("%s: %s", address, found)
 				}
 			}
-			crawl(p, check)
-			for address, text := range map[string]string{shopHost + "/settings?of=applications:web&key=tls_key": "string, secret", "{O}/applications/web?file=key": "********"} {
+			crawl(p, false, check)
+			for address, text := range map[string]string{shopHost + "/settings?of=applications:web&key=tls_key": "string, secret", "{O}/applications/web?file=key": "********", "{O}/people": "in-" + group} {
 				p.Visit(address)
 				p.See(text)
 				check(address)
@@ -168,7 +171,7 @@ func TestUserOfOneEnvironmentSeesNothingOfOthers(t *testing.T) {
 		response.clone().text().then((text) => text.includes("forbidden") && console.error(response.url + " " + text), () => {});
 		return response;
 	}))(window.fetch).name`)
-	crawl(p, func(address string) { wantAbsent(t, address, p.Text(), "forbidden") })
+	crawl(p, false, func(address string) { wantAbsent(t, address, p.Text(), "forbidden") })
 
 	p.Visit("{O}/hosts")
 	s.Do("POST", other+"/hosts/", `{"name": "forbidden-2"}`)

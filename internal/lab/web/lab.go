@@ -73,7 +73,7 @@ func (l *Lab) Bin(t testing.TB) string {
 
 // findChromium prefers the build without tabs and toolbars, whose windows cost much less.
 func findChromium() (string, error) {
-	for _, name := range []string{"chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
+	for _, name := range []string{"/usr/lib/chromium/chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path, nil
 		}

@@ -46,6 +46,7 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	p.Screenshot("host-new")
 	p.Click("Create host")
 	p.See("Provision a machine", "Plan: 1 host will change")
+	wantAbsent(t, "the plan", p.Text(), "Would fail")
 	p.Screenshot("machine-plan")
 	p.Click("Provision")
 	p.See("Timeline", "Succeeded", "In sync", "Serial console")
@@ -58,7 +59,7 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	p.Click("Create image")
 	p.Fill("Name", "golden")
 	submitDialog(p)
-	for tab, text := range map[string]string{"/hv1/images": "golden", "/hv1/machines": "Production/web-01", "": "hv1"} {
+	for tab, text := range map[string]string{"/hv1/images": "golden", "/hv1/machines": "Production/web-01", "/hv1/files": ">10240</capacity>"} {
 		p.Visit("{O}/platforms" + tab)
 		p.See(text)
 		p.Axe()

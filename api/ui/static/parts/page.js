@@ -8,7 +8,7 @@ export const page = signal({});
  * usePage names the screen and its equivalent command. It returns the ref for the heading, which gets the focus.
  * A crumb is {label, href, siblings}; siblings is an element that shows the MenuItems of its menu.
  */
-export function usePage({ title, crumbs, siblings, command }) {
+export function usePage({ title = "", crumbs = undefined, siblings = undefined, command = "" }) {
   const heading = useRef(null);
   useLayoutEffect(() => {
     page.value = { title, crumbs, siblings, command };

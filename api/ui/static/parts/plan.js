@@ -94,10 +94,12 @@ export function affectedHosts(plan) {
 /** objectsText says what is stored: "1 setting updated". */
 function objectsText(objects) {
   const nouns = { context: "installation", enroltoken: "enrolment token", applicationkey: "key", selector: "view", instance: "machine" };
-  const texts = objects.map(({ kind, count: n }) => {
-    const [type, verb] = kind.split(".");
-    return `${count(n, nouns[type] ?? type)} will be ${verb}.`;
-  });
+  const texts = objects
+    .filter(({ kind }) => !/^(platform|distribution)context/.test(kind))
+    .map(({ kind, count: n }) => {
+      const [type, verb] = kind.split(".");
+      return `${count(n, nouns[type] ?? type)} will be ${verb}.`;
+    });
   return texts.join(" ");
 }
 

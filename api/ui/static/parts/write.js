@@ -8,7 +8,7 @@ import { write } from "./notification.js";
 import { affectedHosts, Plan, usePlan } from "./plan.js";
 
 /** Waves edits how a change reaches many hosts. planned is what the server would do, which includes the organization's default. */
-function Waves({ waves, planned = {}, onChange }) {
+function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), onChange }) {
   const field = (name, label, placeholder) => html`
     <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
   `;
@@ -97,4 +97,5 @@ export function WriteDialog({ onClose, onDone, wide, ...form }) {
 }
 
 /** confirmWrite opens a WriteDialog for a request that needs no input. text says what it does. */
-export const confirmWrite = ({ text, ...props }) => openDialog(WriteDialog, { children: text ? html`<p>${text}</p>` : null, ...props });
+export const confirmWrite = ({ text = "", ...props }) =>
+  openDialog(WriteDialog, { children: text ? html`<p>${text}</p>` : null, ...props });

@@ -169,7 +169,7 @@ export default function Change({ org, plan }) {
   const hosts = useData(orgPath(org, "plans", plan, "hosts", ""), onChanges).data?.items ?? [];
   useProgressAnnouncement(change);
   const offered = change ? Object.entries(describeActions(change)).filter(([action]) => change.actions?.includes(action)) : [];
-  const button = ([action, { verb, danger }]) => html`
+  const button = ([action, { verb, danger = false }]) => html`
     <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, change, action)}>${verb}</button>
   `;
   const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;

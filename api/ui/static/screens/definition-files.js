@@ -45,16 +45,14 @@ function editFile({ kind, path, flags }, file) {
   });
 }
 
-/** Renders a file for a host. The API previews drafts of applications; for other files the result is that of the saved version. */
-function usePreview({ kind, name, file, host, text, version }) {
+/** Renders the text of a file for a host, once the user has stopped typing. */
+function usePreview({ kind, name, file, host, text }) {
   const [result, setResult] = useState({ data: undefined, error: undefined });
-  const ofDraft = kind === "application";
   useEffect(() => {
     if (!host || text === undefined) return;
-    const body = { template: text, application: name, delimiter: file.template?.delimiter };
-    const request = ofDraft
-      ? { method: "POST", path: `${host.path}/_preview`, query: { obfuscate: true }, body }
-      : { path: filePath(`${host.path}/${kind}`, file) };
+    const owner = kind === "application" ? { application: name } : { context: kind };
+    const body = { ...owner, template: text, delimiter: file.template?.delimiter ?? file.delimiter };
+    const request = { method: "POST", path: `${host.path}/_preview`, query: { obfuscate: true }, body };
     const abort = new AbortController();
     const render = () =>
       send({ ...request, as: "text", signal: abort.signal }).then(
@@ -66,7 +64,7 @@ function usePreview({ kind, name, file, host, text, version }) {
       clearTimeout(timer);
       abort.abort();
     };
-  }, [host?.path, ofDraft && text, version, file.version]);
+  }, [host?.path, text, file.version]);
   return result;
 }
 
@@ -108,14 +106,14 @@ function File({ definition, file }) {
   const text = binary ? undefined : edit.value;
   const request = useMemo(() => upload(path, text), [text]);
   const { host, control, none } = useHostChoice(definition);
-  const preview = usePreview({ kind, name, file, host, text, version: source.etag });
+  const preview = usePreview({ kind, name, file, host, text });
   const syntax = file.path || file.name;
   const note = [file.path, [file.owner, file.group].filter(Boolean).join(":"), file.mode].filter(Boolean).join(" · ");
   const menu = html`<${Menu} class="btn quiet s" name="Actions for ${file.name}" items=${fileActions(definition, file)} />`;
   const result = html`
     <div class="pane">
       <div class="pane-head">
-        <span class="grow truncate">${host ? `${kind === "application" ? "Result" : "Saved version"} on ${host.name}` : "No host matches"}</span>
+        <span class="grow truncate">${host ? `Result on ${host.name}` : "No host matches"}</span>
         ${control}
       </div>
       <${ErrorMessage} error=${preview.error?.message.replace(/^template: /, "")} />

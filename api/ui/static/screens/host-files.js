@@ -37,6 +37,7 @@ function OnMachine({ path }) {
   const [result, setResult] = useState({});
   function read(event) {
     event.preventDefault();
+    /** @type {import("../api.js").Request} */
     const request = { path: withQuery(`${path}/instance/files`, { path: param("path") }), as: "text", reveal: true };
     send(request).then(setResult, (error) => setResult({ error }));
   }
@@ -73,7 +74,7 @@ function Preview({ path, doc }) {
 
 /** HostFiles shows the expected content of managed files, any file of the machine, and the result of any template. */
 export default function HostFiles({ org, env, host, path, doc, summary }) {
-  const { data, loading } = useData(may("read", org) && orgPath(org, "applications", ""), { on: ["application"] });
+  const { data, loading } = useData(may("secrets", org, env, host) && orgPath(org, "applications", ""), { on: ["application"] });
   const readsMachine = may("secrets", org, env, host) && summary.agent === "online";
   const installed = data?.items.filter((app) => doc.applications.includes(app.name)) ?? [];
   const files = installed.flatMap((app) => (app.files ?? []).map((file) => ({ ...file, application: app.name })));

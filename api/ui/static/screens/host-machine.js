@@ -75,7 +75,7 @@ function Provision(props) {
   return html`
     <${Card} title="Provision a machine">
       <${WriteForm} key="${doc.platform}/${doc.distribution}" ...${write} request=${doc.platform && doc.distribution ? write.request : null}>
-        <dl class="pairs">
+        <dl class="machine-choices">
           ${choice("platform")}${choice("distribution")}
           <dt>Size and network</dt>
           <dd><a class="link" href=${hostURL(org, env, host, "settings")}>Review the settings</a></dd>

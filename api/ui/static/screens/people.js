@@ -120,7 +120,8 @@ function Invitations({ org }) {
 
 /** People shows who is in which group, at each level of an organization. */
 export default function People({ org }) {
-  const tree = useData(orgPath(org, "groups", "tree"), { on: ["group", "invitation", "environment"] });
+  const seesTree = may("manage", org); // others see the groups of the organization itself
+  const tree = useData(orgPath(org, "groups", seesTree ? "tree" : ""), { on: ["group", "invitation", "environment"] });
   const person = (row) => html`${row.username} ${row.invited && html`<span class="tag">Invited</span>`}`;
   const columns = [
     textColumn("Person", "username", { cell: person, class: "name" }),
@@ -133,7 +134,7 @@ export default function People({ org }) {
   return html`
     <${OrganizationPage} org=${org} tab="people" command=${command("group", "tree", { org })}>${button(add, "primary")}<//>
     <div class="stack">
-      <div><${List} source=${tree} rows=${tree.data && membersOf(tree.data)} noun="member" columns=${columns} empty=${empty} /></div>
+      <div><${List} source=${tree} rows=${tree.data && membersOf(seesTree ? tree.data : { groupViews: tree.data.items })} noun="member" columns=${columns} empty=${empty} /></div>
       ${may("manage", org) && html`<${Invitations} org=${org} />`}
     </div>
   `;
