@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Every command has examples, and each line in them must have flags and arguments that the command accepts.
@@ -44,6 +45,7 @@ func checkLine(t *testing.T, root *cobra.Command, place, line string) {
 	t.Helper()
 	cmd, rest, err := root.Find(words(line)[1:])
 	if err == nil {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Changed = false })
 		err = cmd.ParseFlags(append(rest, "--")) // without arguments it would keep those of the line before
 	}
 	if err == nil {
