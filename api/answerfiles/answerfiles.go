@@ -23,6 +23,9 @@ func Of(flavor string) (content []byte, used []model.Parameter) {
 		return nil, nil
 	}
 	for _, p := range parameters() {
+		if flavor == "cloud-init" && p.Key == "install_locale" {
+			p.Value = model.ToJSON("C.UTF-8") // many images have no other
+		}
 		if strings.Contains(string(content), p.Key) {
 			used = append(used, p)
 		}

@@ -32,7 +32,7 @@ END`)
 		return `./comodit platforms add acme -d -t -j '{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 			"settings": [{"key": "libvirt.connectUrl", "value": "` + url + `"}, {"key": "libvirt.type", "value": "qemu"}]}'`
 	}
-	r.sh(addPlatform("qemu:///nowhere")+" || :", "400", "libvirt.connectUrl")
+	r.sh(addPlatform("qemu:///nowhere")+" || :", "Could not create", "libvirt.connectUrl")
 	r.sh(addPlatform("qemu:///system"), "libvirt.domain.fmt", "libvirt.disk.fmt")
 	r.sh("./comodit platforms files show-content acme lab libvirt.domain.fmt", "<domain")
 	r.sh(`./comodit distributions add acme -j '{"name": "debian", "settings": [{"key": "image", "value": "debian.img"}]}'`)
