@@ -157,7 +157,7 @@ func reapplyAndRetry(p *Page, m *machineSet, hosts []string) {
 	before := m.lastChanges()
 	m.unblock(broken...)
 	p.Click("Retry 3 failed hosts")
-	p.See("Plan: 3 hosts will change")
+	p.See("Plan: 3 hosts will change", strings.Join(broken, ", "))
 	submit(p)
 	waitText(p, ".progress .keys", "214 of 214 214 succeeded")
 	checkOneMoreChange(m.Server, before, broken)

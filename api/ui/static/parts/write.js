@@ -27,10 +27,23 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
 /**
  * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
  * typeName is a text that the user must type first. onError also gets the errors of the plan. buttons are further buttons, or a function
- * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout. fields makes children that show the messages
+ * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout. known has fields that complete the plan. fields makes children that show the messages
  * of invalid input themselves.
  */
-export function WriteForm({ request, title, verb = "Save", command, danger, typeName, noWaves, buttons, fields, children, ...handlers }) {
+export function WriteForm({
+  request,
+  title,
+  verb = "Save",
+  command,
+  danger,
+  typeName,
+  noWaves,
+  known,
+  buttons,
+  fields,
+  children,
+  ...handlers
+}) {
   const { onDone, onError, onCancel } = handlers;
   const [waves, setWaves] = useState({});
   const [typed, setTyped] = useState("");
@@ -47,7 +60,7 @@ export function WriteForm({ request, title, verb = "Save", command, danger, type
     setFailure(undefined);
     try {
       // An action runs on the hosts that its plan has shown, also if its query matches others by now.
-      const body = plan.selected ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
+      const body = plan.selected && request.body?.q ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
       const answer = await write({ ...request, body, query: { ...request.query, ...waves, ...query } }, title);
       await onDone?.(answer);
     } catch (refusal) {
@@ -71,7 +84,7 @@ export function WriteForm({ request, title, verb = "Save", command, danger, type
           ${fields?.(atFields)}
           ${children}${typeName ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />` : null}
         </div>
-        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan} />`}
+        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...known }} />`}
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
       ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}

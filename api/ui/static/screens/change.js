@@ -38,7 +38,15 @@ function describeActions({ counts }) {
   };
 }
 
-function confirmAction(org, change, action, host = "") {
+/** laterSteps returns the plan of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
+function laterSteps(change, action, rows) {
+  const state = { retry: "failed", resume: "pending" }[action];
+  const step = (row) => ({ description: row.step ? `From step ${row.step}` : change.description });
+  const hosts = rows.filter((row) => row.state === state).map((row) => ({ host: row.host, changes: [{ tasks: [step(row)] }] }));
+  return state && { count: hosts.length, hosts };
+}
+
+function confirmAction(org, change, action, rows, host = "") {
   const description = describeActions(change)[action];
   const verb = host ? `Retry ${host.split("/")[1]}` : description.verb;
   confirmWrite({
@@ -47,6 +55,7 @@ function confirmAction(org, change, action, host = "") {
     title: `${verb}: ${sentence(change.description)}`,
     request: { method: "PUT", path: orgPath(org, "plans", change.id, `_${action}`), query: { host } },
     command: command("rollout", action, change.id, { host, org }),
+    known: laterSteps(change, action, rows),
     noWaves: action !== "revert",
     onDone: ({ data }) => data.id && data.id !== change.id && navigate(orgURL(org, "changes", data.id)),
   });
@@ -131,7 +140,7 @@ function Hosts({ org, change, hosts }) {
   const states = worstFirst.filter((state) => byState[state] || state === filter);
   const shown = states.filter((state) => byState[state] && (!filter || state === filter));
   const current = hosts.find((row) => hostKey(row) === param("host")) ?? byState[shown[0]]?.[0];
-  const retry = change.actions?.includes("retry") && ((row) => confirmAction(org, change, "retry", hostKey(row)));
+  const retry = change.actions?.includes("retry") && ((row) => confirmAction(org, change, "retry", [row], hostKey(row)));
   const tag = (state) => html`
     <a key=${state} class="tag ${state === filter ? "on" : state === "failed" ? "error" : ""}" aria-current=${state === filter || undefined}
       href=${urlWith({ state: state === filter ? "" : state })}>${sentence(state)} ${number(byState[state]?.length)}</a>
@@ -170,7 +179,7 @@ export default function Change({ org, plan }) {
   useProgressAnnouncement(change);
   const offered = change ? Object.entries(describeActions(change)).filter(([action]) => change.actions?.includes(action)) : [];
   const button = ([action, { verb, danger = false }]) => html`
-    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, change, action)}>${verb}</button>
+    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, change, action, hosts)}>${verb}</button>
   `;
   const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;
   return html`
