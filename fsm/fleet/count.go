@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unique"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -36,16 +37,14 @@ func (q *query) distinctOf(values valuesFunc, h *Host, buffer []string) []string
 }
 
 // count returns how many hosts have each of the first maxGroups values.
-func (q *query) count(values valuesFunc, lists ...[]*Host) map[string]int {
+func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 	counts := map[string]int{}
 	var buffer []string
-	for _, hosts := range lists {
-		for _, h := range hosts {
-			buffer = q.distinctOf(values, h, buffer)
-			for _, value := range buffer {
-				if len(counts) < maxGroups || counts[value] > 0 {
-					counts[value]++
-				}
+	for _, h := range hosts {
+		buffer = q.distinctOf(values, h, buffer)
+		for _, value := range buffer {
+			if len(counts) < maxGroups || counts[value] > 0 {
+				counts[value]++
 			}
 		}
 	}
@@ -55,17 +54,42 @@ func (q *query) count(values valuesFunc, lists ...[]*Host) map[string]int {
 // Facets counts the hosts by state, environment, application, system, platform and agent. Except for applications, the terms of
 // a facet's own key are left out, so that it shows what other values would select.
 func (s *Selection) Facets() map[string][]model.Facet {
-	all := map[string][]model.Facet{}
+	all, matching := map[string][]model.Facet{}, classify(s.Hosts)
 	for _, key := range facetKeys() {
 		f, _ := s.query.field(key) // the keys are known
 		facets := []model.Facet{}
-		for value, count := range s.query.count(f.values, s.Hosts, s.nearMisses[key]) {
+		counts := map[string]int{}
+		for _, c := range append(classify(s.nearMisses[key]), matching...) {
+			for _, value := range f.values(c.example, nil) {
+				counts[value] += c.hosts
+			}
+		}
+		for value, count := range counts {
 			facets = append(facets, model.Facet{Value: value, Count: count, Query: model.Term(key, value)})
 		}
 		slices.SortFunc(facets, func(a, b model.Facet) int { return compareFacets(key, a, b) })
 		all[key] = facets[:min(len(facets), maxFacetValues)]
 	}
 	return all
+}
+
+// classCount is the number of hosts of one class.
+type classCount struct {
+	example *Host
+	hosts   int
+}
+
+func classify(hosts []*Host) (counts []classCount) {
+	index := map[unique.Handle[class]]int{}
+	for _, h := range hosts {
+		i, ok := index[h.class]
+		if !ok {
+			i, counts = len(counts), append(counts, classCount{example: h})
+			index[h.class] = i
+		}
+		counts[i].hosts++
+	}
+	return counts
 }
 
 // compareFacets orders states by urgency, and other values by their number of hosts.

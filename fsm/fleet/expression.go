@@ -86,8 +86,10 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 	if err != nil {
 		return nil, err
 	}
+	var others []string
 	return e.anyValue(sides[0], func(h *Host, value string) bool {
-		return slices.ContainsFunc(sides[1].values(h, nil), func(other string) bool {
+		others = sides[1].values(h, others[:0])
+		return slices.ContainsFunc(others, func(other string) bool {
 			return e.spend(len(value)+len(other)) && sides[0].holds(h, value, operator, other)
 		})
 	}), nil

@@ -51,20 +51,19 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 }
 
 func (q *query) packageField(f *field, name string) {
-	installed := func(h *Host) bool { return inventory.PackagesOf(q.own, h.Summary.UUID).Versions(name) != nil }
+	versions := func(h *Host) []string { return inventory.PackagesIn(q.own, h.packages).Versions(name) }
+	installed := func(h *Host) bool { return versions(h) != nil }
 	if q.typed() && !slices.ContainsFunc(q.hosts, installed) {
 		q.warn(fmt.Sprintf("no host has the package %.80q", name))
 	}
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
-		if h.instance != nil && !slices.ContainsFunc(h.documents, func(d *model.DocumentRow) bool { return d.Command == model.DocumentPackages }) {
+		if h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
-		return append(list, inventory.PackagesOf(q.own, h.Summary.UUID).Versions(name)...)
+		return append(list, versions(h)...)
 	}
-	f.compare = func(h *Host, have, given string) int {
-		return version.Installed(h.fact("osFamily", q.own.Now()), have, given)
-	}
+	f.compare = func(h *Host, have, given string) int { return version.Installed(h.osFamily, have, given) }
 	f.normalize = func(text string) (string, error) {
 		if !beginsWithDigit(text) {
 			return "", fmt.Errorf("%.80q is not a version like 3.0.2; package:%s selects hosts with any version", text, name)
@@ -112,7 +111,7 @@ func (q *query) namesIn(family string) valuesFunc {
 				}
 			}
 		case keyPackage:
-			for name := range inventory.PackagesOf(q.own, h.Summary.UUID).All() {
+			for name := range inventory.PackagesIn(q.own, h.packages).All() {
 				list = append(list, name)
 			}
 		case keyDocument:

@@ -141,13 +141,17 @@ func BenchmarkPage(b *testing.B) {
 		_, _, err := s.Page(fleet.PageRequest{Limit: 100})
 		must(b, err)
 	}
-	b.Run("empty cache", func(b *testing.B) {
+	envID := selected(b, index, db, "").Hosts[0].Row.EnvID()
+	b.Run("after a write", func(b *testing.B) {
 		for b.Loop() {
-			index = &fleet.Index{}
+			must(b, db.Update(b.Context(), func(tx *state.Tx) error {
+				_, err := orchestrate.UpdateEnvironment(tx, orgID, envID, []byte(`{"description": "new"}`))
+				return err
+			}))
 			page("")
 		}
 	})
-	for _, text := range []string{"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10"} {
+	for _, text := range []string{"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}"} {
 		b.Run(text, func(b *testing.B) {
 			for b.Loop() {
 				page(text)

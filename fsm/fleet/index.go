@@ -102,12 +102,12 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	})
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
-		for len(old) > 0 && old[0].Summary.UUID < id {
+		for len(old) > 0 && old[0].Summary.UUID != id && old[0].Summary.UUID < id {
 			old = old[1:]
 		}
 		var h *Host
 		switch {
-		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies) || old[0].halt != halt(old[0].rollout):
+		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies) || old[0].rollout != "" && old[0].halt != halt(old[0].rollout):
 			rec := readRecord(ownView, id)
 			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
 			rec.dependencies, rec.halt = own.Take(), halt(rec.rollout)

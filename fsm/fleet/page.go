@@ -40,7 +40,7 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
 	if value, name, ok := strings.Cut(req.After, "\x00"); ok {
 		all = slices.DeleteFunc(all, func(p placed[T]) bool { return compare(p, placed[T]{value: value, name: name}) <= 0 })
 	}
-	slices.SortFunc(all, compare)
+	all = smallest(all, min(req.Offset, len(all))+req.Limit+1, compare)
 	if all = all[min(req.Offset, len(all)):]; len(all) > req.Limit {
 		all = all[:req.Limit]
 		next = all[req.Limit-1].value + "\x00" + all[req.Limit-1].name
@@ -52,6 +52,22 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
 	return items, next
 }
 
+// smallest returns the n smallest items in order, without sorting the others. It overwrites items.
+func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
+	kept, bounded := items[:0], false
+	for _, item := range items {
+		if bounded && compare(item, kept[n-1]) > 0 {
+			continue
+		}
+		if kept = append(kept, item); len(kept) == 2*n {
+			slices.SortFunc(kept, compare)
+			kept, bounded = kept[:n], true
+		}
+	}
+	slices.SortFunc(kept, compare)
+	return kept[:min(n, len(kept))]
+}
+
 // Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and environment.
 // Error: Invalid.
 func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
@@ -61,7 +77,7 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 	}
 	all := make([]placed[*Host], len(s.Hosts))
 	for i, h := range s.Hosts {
-		all[i] = placed[*Host]{value(h), h.Summary.Name + "\x00" + h.Summary.Environment, h}
+		all[i] = placed[*Host]{value(h), h.sortName, h}
 	}
 	hosts, next = page(all, req)
 	return hosts, next, s.query.checkWork()
@@ -69,12 +85,7 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 
 // SortByName sorts the hosts by name and environment.
 func (s *Selection) SortByName() {
-	slices.SortFunc(s.Hosts, func(a, b *Host) int {
-		if a.Summary.Name == b.Summary.Name {
-			return strings.Compare(a.Summary.Environment, b.Summary.Environment)
-		}
-		return strings.Compare(a.Summary.Name, b.Summary.Name)
-	})
+	slices.SortFunc(s.Hosts, func(a, b *Host) int { return strings.Compare(a.sortName, b.sortName) })
 }
 
 // sortValue returns the function that gives the text by which a host is sorted.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unique"
 
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/document"
@@ -42,6 +43,8 @@ type record struct {
 	drift     []*model.ComplianceRow
 	documents []*model.DocumentRow
 	facts     inventory.Facts
+	packages  *model.DocumentRow // nil until they are reported
+	osFamily  string
 	addresses []string // the main one first
 	profile   profile
 	idle      bool   // see document.SetOwnState
@@ -65,6 +68,9 @@ func readRecord(r state.Reader, id string) *record {
 		drift:     state.List[model.ComplianceRow](r, model.ComplianceOf(id)),
 		documents: state.List[model.DocumentRow](r, model.ObjectsOf(id)),
 		facts:     inventory.FactsOf(r, id),
+	}
+	if d, ok := inventory.Get(r, id, model.DocumentPackages); ok {
+		rec.packages = d
 	}
 	var applications []string
 	for _, c := range rec.contexts {
@@ -113,6 +119,7 @@ func (rec *record) readMachine(r state.Reader) {
 	}
 	rec.base.Address = shorten(cmp.Or(candidates...))
 	rec.base.OS = shorten(strings.TrimSpace(fact("os") + " " + fact("osVersion")))
+	rec.osFamily = unique.Make(fact("osFamily")).Value()
 	rec.base.Power, rec.base.Locked = rec.instance.State, rec.instance.Locked
 }
 

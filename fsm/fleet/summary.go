@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unique"
 
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -16,12 +17,22 @@ import (
 // Host is a host with its summary. All readers share it: do not change it.
 type Host struct {
 	*record
+	class    unique.Handle[class]
+	sortName string // name and environment
+
 	Summary    model.HostSummary
 	RuleLabels model.Labels // those of Summary.Labels that come from rules
 
 	names        *names
 	awaited      document.Awaited
 	rulesSkipped bool // the rules took too much work
+}
+
+// class is what facets count of a host. Many hosts have the same.
+type class struct {
+	names     *names
+	status    model.HostStatus
+	os, agent string
 }
 
 // names are the names of the objects in a profile.
@@ -74,6 +85,8 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
+	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent})
+	h.sortName = h.Summary.Name + "\x00" + n.environment
 	h.Summary.Path = n.hostsPath + url.PathEscape(h.Summary.Name)
 	if h.RuleLabels != nil {
 		h.Summary.Labels = maps.Clone(h.RuleLabels)

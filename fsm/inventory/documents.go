@@ -96,6 +96,10 @@ func decoded[T any](r state.Reader, hostID, command string) *T {
 	if !ok {
 		return nil
 	}
+	return decodedRow[T](r, d)
+}
+
+func decodedRow[T any](r state.Reader, d *model.DocumentRow) *T {
 	if t, ok := d.Decoded.Load().(*T); ok {
 		return t
 	}

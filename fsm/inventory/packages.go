@@ -63,6 +63,16 @@ func (p Packages) Matching(pattern string) (found Packages) {
 	return found
 }
 
+// PackagesIn returns the packages in a host's document of packages, which may be nil.
+func PackagesIn(r state.Reader, d *model.DocumentRow) Packages {
+	if d != nil {
+		if p := decodedRow[Packages](r, d); p != nil {
+			return *p
+		}
+	}
+	return nil
+}
+
 // Versions returns the installed versions of a package, or nil.
 func (p Packages) Versions(name string) []string {
 	i, ok := p.search(name)
