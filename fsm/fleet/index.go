@@ -2,10 +2,12 @@
 package fleet
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -62,6 +64,34 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 		c.newest = f.snapshot
 	}
 	return f
+}
+
+// Organizations with more than warmFrom hosts are refreshed every warmEvery.
+const (
+	warmFrom  = 200
+	warmEvery = 5 * time.Second
+)
+
+// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. local returns the
+// state of this node.
+func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(warmEvery):
+		}
+		view := local()
+		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+			if ctx.Err() == nil && state.Exceeds[model.HostRow](view, model.HostsOfOrganization(orgID), warmFrom) {
+				// A node that has not got its keys yet cannot read rows. Requests report that.
+				_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
+					x.Get(tx, orgID)
+					return nil
+				})
+			}
+		}
+	}
 }
 
 // cacheOf returns the cache of an organization. Before it adds one, it drops those of deleted organizations.

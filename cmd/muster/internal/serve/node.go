@@ -300,6 +300,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	m.backups.Store(kept)
 	c.wg.Go(func() { kept.run(run) })
 	c.wg.Go(func() { logWarnings(run, n.Warnings, m.log) })
+	c.wg.Go(func() { duties.fleet.KeepWarm(run, n.Local) })
 	if fresh {
 		c.wg.Go(func() { m.cfg.deleteStalePassword(run, n.Local, m.log) })
 	}
