@@ -24,7 +24,6 @@ const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|
 // page's main thread, but for that from commit to pixel.
 func BenchmarkBudgets(b *testing.B) {
 	s := startLargeFleet(b, largeFleet)
-	s.waitHosts("agent:online", 0) // the seeded agents do not run
 	p := s.Open("/account")
 	_, err := chromedp.Call(p.Ctx, performance.Enable, performance.EnableParams{TimeDomain: "threadTicks"})
 	must(b, err)
@@ -123,16 +122,25 @@ func measureScreens(p *Page) {
 	withinBudget(p.t, "largest further screen ("+name+"), gzip", largest, 30, "KB")
 }
 
-// measureMemory labels all hosts again and again. Without a shared worker the page reads the stream itself, so its heap includes that.
+// measureMemory writes settings and labels, which outdate the list, and goes on as soon as the page shows the labels.
+// Without a shared worker the page reads the stream itself, so its heap includes that.
 func measureMemory(p *Page) {
 	_, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete window.SharedWorker"})
 	must(p.t, err)
 	p.Go("{O}/hosts")
 	events := countEvents(p.server)
+	p.server.Do("POST", "{O}/environments/", `{"name": "Events"}`)
+	settings := make([]map[string]any, 250)
 	for round := 0; events.Load() < 100_000; round++ {
-		p.Visit(fmt.Sprintf("{O}/hosts?q=label.round:%d", round))
-		p.server.Do("POST", "{O}/hosts/_run", fmt.Sprintf(`{"q": "-name:added*", "action": "label", "labels": {"round": "%d"}}`, round))
-		painted(p, `document.querySelector('[aria-rowcount="10001"]')`)
+		p.Eval(call("probe.visit", p.address(fmt.Sprintf("{O}/hosts?q=label.round:%d", round))))
+		for write := range 16 {
+			for i := range settings {
+				settings[i] = map[string]any{"key": fmt.Sprint("key", i), "value": write}
+			}
+			p.server.Do("PUT", "{O}/environments/Events/settings/", map[string]any{"newOrUpdatedSettings": settings})
+		}
+		p.server.Do("POST", "{O}/hosts/_run", fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
+		painted(p, `document.querySelector('[aria-busy=false] [aria-rowcount="101"]')`)
 	}
 	_, err = chromedp.Call(p.Ctx, heapprofiler.CollectGarbage, struct{}{})
 	must(p.t, err)

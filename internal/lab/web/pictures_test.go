@@ -23,6 +23,7 @@ func BenchmarkPictures(b *testing.B) {
 	m.WaitFor("{O}/changes/?state=open", `"succeeded":90,"failed":3`)
 
 	p := m.Open("{O}")
+	p.See("3 causes on 10 hosts")
 	p.Screenshots("overview")
 	p.Click("css:a.change")
 	p.See("3 hosts with this error")
@@ -31,11 +32,13 @@ func BenchmarkPictures(b *testing.B) {
 	for _, host := range staging[:3] {
 		p.Click("Select " + host)
 	}
+	p.Eval("document.activeElement.blur()")
 	p.Screenshots("hosts")
 	p.Visit("{O}/hosts/Staging/" + staging[0])
 	p.See("512m")
 	p.Screenshots("host-drift")
 	p.Click("Same drift on")
 	p.See("Identical on 3 hosts", "512m")
-	p.Screenshots("drift")
+	p.Settle()
+	p.Screenshot("drift-light")
 }

@@ -27,10 +27,14 @@ func startLargeFleet(t testing.TB, machines int) *Server {
 	org, env := decodeAs[model.Organization](t, s.Do("GET", "{O}", nil)), decodeAs[model.Environment](t, s.Do("GET", "{E}", nil))
 	must(t, fleetseed.EditSite(t.Context(), nodes, lab.Bin(t), func(store state.Updater) error {
 		err := fleetseed.Seed(t.Context(), store, s.Org, machines)
-		for first := machines; first < largeFleet && err == nil; first += 100 {
+		for first := 0; first < largeFleet && err == nil; first += 100 {
 			err = store.Update(t.Context(), func(tx *state.Tx) (err error) {
 				for i := first; i < first+100 && err == nil; i++ {
-					err = state.Put(tx, &model.HostRow{Object: model.NewObject(org.UUID, env.UUID, fleetseed.Name(i))})
+					if i < machines {
+						err = markOffline(tx, org.UUID, i)
+					} else {
+						err = state.Put(tx, &model.HostRow{Object: model.NewObject(org.UUID, env.UUID, fleetseed.Name(i))})
+					}
 				}
 				return err
 			})
@@ -38,6 +42,14 @@ func startLargeFleet(t testing.TB, machines int) *Server {
 		return err
 	}))
 	return s
+}
+
+// markOffline spares the leader from finding out, during the test, that the agent of a seeded host is absent.
+func markOffline(tx *state.Tx, orgID string, i int) error {
+	env, _ := state.Find[model.EnvironmentRow](tx, model.ObjectNamed(orgID, fleetseed.Environment(i)))
+	host, _ := state.Find[model.HostRow](tx, model.ObjectNamed(env.ID, fleetseed.Name(i)))
+	agent, _ := state.Find[model.Agent](tx, model.AgentOfHost(host.ID))
+	return state.Put(tx, &model.Presence{AgentID: agent.ID, Since: tx.Now()})
 }
 
 func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
