@@ -80,6 +80,7 @@ type Agent struct {
 	problems     problems
 	queries      *queries
 	inventory    *inventory.Inventory // may be nil
+	box          *wire.Box            // for its messages
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
 	watches      map[string]*watch
@@ -137,9 +138,12 @@ func Open(o Options) (*Agent, error) {
 	if a.contents, err = openContents(filepath.Join(o.State, contentsDir), boot != a.journal.Seen().Boot); err != nil {
 		return nil, errors.Join(err, a.journal.Close())
 	}
-	a.clock = newClock(a.journal.Seen(), bootTime)
+	a.clock = newClock(a.journal.Seen(), func() (string, time.Duration) { return boot, sinceBoot() })
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
+		if a.box, err = wire.NewBox(o.Identity.Agent, o.Key, o.Identity.Key); err != nil {
+			return nil, errors.Join(err, a.journal.Close())
+		}
 		a.inventory = inventory.New(o.Inventory, a.log)
 	}
 	for _, c := range o.Collections {

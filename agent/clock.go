@@ -62,9 +62,13 @@ func bootTime() (id string, since time.Duration) {
 	if data, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
 		id = strings.TrimSpace(string(data))
 	}
+	return id, sinceBoot()
+}
+
+func sinceBoot() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return "", 0
+		return 0
 	}
-	return id, time.Duration(ts.Nano())
+	return time.Duration(ts.Nano())
 }

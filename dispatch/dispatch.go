@@ -96,6 +96,7 @@ type Dispatcher struct {
 	queries  *pendingQueries
 	binaries *Binaries
 	answers  *answerQueues
+	boxes    sync.Map // agentBox by agent id
 }
 
 // New returns a dispatcher for one term.
@@ -209,6 +210,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		for id := range known {
 			if !current[id] {
 				d.presence.forget(id)
+				d.boxes.Delete(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
 					return bus.DeleteAgentQueue(ctx, s, id)
 				})

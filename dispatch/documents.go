@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
@@ -135,7 +134,7 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 // until its answer is in the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
-	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
+	a, err := d.openDocument(data, &doc)
 	if err != nil {
 		return err
 	}
@@ -165,6 +164,24 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	return nil
 }
 
+// openDocument decrypts a document with the key of the agent that it names, and returns that agent.
+func (d *Dispatcher) openDocument(data []byte, into *wire.Document) (*model.Agent, error) {
+	id, err := wire.PeekKeyID(data)
+	if err != nil {
+		return nil, err
+	}
+	view := d.cfg.Store.Local()
+	a, ok := state.Get[model.Agent](view, id)
+	if !ok {
+		return nil, fmt.Errorf("document from an unknown agent %.40q", id)
+	}
+	box, err := d.boxOf(view, a)
+	if err != nil {
+		return nil, err
+	}
+	return a, box.Open(data, wire.KindDocument, into)
+}
+
 // lacksDocument reports whether an agent has announced a digest, or its beginning, that its document does not have.
 func lacksDocument(r state.Reader, a *model.Agent, command, digest string) bool {
 	if digest == "" {
@@ -188,12 +205,7 @@ func (d *Dispatcher) requestNative(ctx context.Context, l *link, a *model.Agent,
 }
 
 func (d *Dispatcher) publishNativeRequest(ctx context.Context, l *link, a *model.Agent, command string) error {
-	view := d.cfg.Store.Local()
-	key, err := agents.SigningKey(view, a.OrgID)
-	if err != nil {
-		return fmt.Errorf("signing key: %w", err)
-	}
-	body, err := encodeCollect(view, key, a, "", command)
+	body, err := d.encodeCollect(d.cfg.Store.Local(), a, "", command)
 	if err != nil {
 		return err
 	}

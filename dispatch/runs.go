@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"crypto/ed25519"
 	"slices"
 	"time"
 
@@ -37,7 +36,6 @@ type runAgent struct{ run, agent string }
 type runRequest struct {
 	run   *model.RunRow
 	agent *model.Agent
-	key   ed25519.PrivateKey
 	again bool
 }
 
@@ -70,9 +68,8 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	var runs []inventory.Run
 	attempts, ofAgent, ofOrganization, now := map[runAgent]attempt{}, map[string]int{}, map[string]int{}, time.Now()
 	for _, row := range slices.Backward(rows) {
-		key, keyErr := agents.SigningKey(view, row.OrgID)
 		run, err := inventory.LoadRun(view, row)
-		if err != nil || keyErr != nil { // the organization is being deleted
+		if err != nil { // the organization is being deleted
 			continue
 		}
 		runs = append(runs, run)
@@ -89,7 +86,7 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 				more = true
 			default:
 				ofOrganization[row.OrgID]++
-				due = append(due, runRequest{run: row, agent: a, key: key, again: at.wait > 0})
+				due = append(due, runRequest{run: row, agent: a, again: at.wait > 0})
 				at.wait = min(2*max(at.wait, s.d.cfg.MinBackoff), s.d.cfg.MaxBackoff)
 				at.next = now.Add(at.wait)
 			}
@@ -123,7 +120,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 	for range min(maxPublishing, len(due)) {
 		group.Go(func() (failed error) {
 			for r := range requests {
-				body, err := encodeCollect(view, r.key, r.agent, r.run.ID, r.run.Command)
+				body, err := s.d.encodeCollect(view, r.agent, r.run.ID, r.run.Command)
 				if err == nil {
 					err = s.d.sendToAgent(ctx, r.agent.ID, body, r.again)
 				}
@@ -143,14 +140,40 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 	}
 }
 
-// encodeCollect returns the signed request for a command.
-func encodeCollect(view *state.View, key ed25519.PrivateKey, a *model.Agent, runID, command string) ([]byte, error) {
+// encodeCollect returns the encrypted request for a command.
+func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, command string) ([]byte, error) {
 	now := view.WithTime(time.Now()).Now() // Issued is a committed time, since the agent's clock follows it and never goes back
-	c := wire.Collect{Agent: a.ID, Run: runID, Command: command, Issued: view.Now(), Expires: now.Add(collectTTL)}
+	c := wire.Collect{Run: runID, Command: command, Issued: view.Now(), Expires: now.Add(collectTTL)}
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
 		c.Known = doc.Latest.Digest
 	}
-	return wire.Sign(wire.KindCollect, key, c)
+	box, err := d.boxOf(view, a)
+	if err != nil {
+		return nil, err
+	}
+	return box.Seal(wire.KindCollect, c)
+}
+
+// agentBox is the box of an agent in an organization. A deleted agent may enrol in another one with the same key.
+type agentBox struct {
+	orgID string
+	box   *wire.Box
+}
+
+// boxOf returns the box for an agent's inventory messages.
+func (d *Dispatcher) boxOf(view *state.View, a *model.Agent) (*wire.Box, error) {
+	if known, ok := d.boxes.Load(a.ID); ok && known.(agentBox).orgID == a.OrgID {
+		return known.(agentBox).box, nil
+	}
+	key, err := agents.SigningKey(view, a.OrgID)
+	if err != nil {
+		return nil, err
+	}
+	box, err := wire.NewBox(a.ID, key, a.PublicKey)
+	if err == nil {
+		d.boxes.Store(a.ID, agentBox{a.OrgID, box})
+	}
+	return box, err
 }
 
 // runInventoryCleanup deletes old runs every minute, and old versions of documents every hour.

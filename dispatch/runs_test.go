@@ -11,12 +11,30 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+func (a *FakeAgent) box() *wire.Box {
+	box, err := wire.NewBox(a.id, a.key, a.r.key)
+	if err != nil {
+		a.r.t.Fatal(err)
+	}
+	return box
+}
+
+func (a *FakeAgent) sendDocument(s *bus.Session, d wire.Document) {
+	body, err := a.box().Seal(wire.KindDocument, d)
+	if err == nil {
+		err = s.Publish(a.r.ctx, bus.ExchangeAgents, bus.RoutingKey(a.id, bus.TopicFact), true, body)
+	}
+	if err != nil {
+		a.r.t.Fatal(err)
+	}
+}
+
 // nextCollect waits for the request of a run, and skips other messages.
 func (a *FakeAgent) nextCollect(ds <-chan bus.Delivery, run string) wire.Collect {
 	a.r.t.Helper()
 	for {
 		var c wire.Collect
-		if wire.Open(a.nextMessage(ds).Body, wire.KindCollect, a.r.key, &c) == nil && c.Run == run {
+		if a.box().Open(a.nextMessage(ds).Body, wire.KindCollect, &c) == nil && c.Run == run {
 			return c
 		}
 	}
@@ -34,7 +52,7 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 	digest := state.Digest(value)
 
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Inventory: wire.NativeDigests{Facts: digest[:16]}})
-	a.send(s, wire.KindDocument, bus.TopicFact, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
+	a.sendDocument(s, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
 	r.eventually("the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
 
 	var run inventory.Run
@@ -45,10 +63,10 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 	a.nextCollect(ds, run.ID)
 	r.newTerm()
 	a.nextCollect(ds, run.ID)
-	if c := a.nextCollect(ds, run.ID); c.Known != digest || c.Agent != a.id {
+	if c := a.nextCollect(ds, run.ID); c.Known != digest {
 		t.Errorf("request %+v, want the digest %s", c, digest)
 	}
-	a.send(s, wire.KindDocument, bus.TopicFact, wire.Document{Run: run.ID, Command: "facts", Digest: digest})
+	a.sendDocument(s, wire.Document{Run: run.ID, Command: "facts", Digest: digest})
 	r.eventually("the end of the run", func() bool {
 		row, _ := state.Get[model.RunRow](r.db.Local(), run.ID)
 		return row.State == model.RunDone

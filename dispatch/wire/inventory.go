@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// The kinds of messages about the inventory.
+// The kinds of messages about the inventory. They travel in a Box.
 const (
-	KindCollect  Kind = "collect"  // signed with the organization's key
-	KindDocument Kind = "document" // signed with the agent's key
+	KindCollect  Kind = "collect"  // to an agent
+	KindDocument Kind = "document" // from an agent
 )
 
 // The inventory commands that every agent has without plugins.
@@ -24,7 +24,6 @@ const MaxDocument = 4 << 20
 // Collect asks an agent to execute an inventory command. It carries only the command's name: the machine decides what that means.
 // The orchestrator repeats it until the Document is recorded.
 type Collect struct {
-	Agent   string    `json:"agent"`
 	Run     string    `json:"run,omitempty"` // "": the orchestrator lacks a native document that the agent announced
 	Command string    `json:"command"`
 	Known   string    `json:"known,omitempty"` // digest of the value that the orchestrator has

@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing/fstest"
 	"time"
@@ -98,9 +101,12 @@ func runOnAgents(ctx context.Context, admin *client.Client, command string, agen
 }
 
 // startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message to all, and waits
-// for their replies. There are acknowledgements and confirms, but no TLS, signatures, JSON or state.
+// for their replies. Like agents, they use TLS, acknowledgements and confirms.
 func startFanOut(ctx context.Context, clients int) (round func() error, err error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	certified := httptest.NewTLSServer(nil) // only for its certificate
+	certified.Close()
+	trust := certified.Client().Transport.(*http.Transport).TLSClientConfig
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", certified.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +114,7 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 	context.AfterFunc(ctx, func() { broker.Close() })
 	go broker.ServeTrusted(ctx, listener)
 	for i := range clients {
-		ch, requests, err := consumeBare(listener.Addr(), fmt.Sprint("client", i), "amq.fanout")
+		ch, requests, err := consumeBare(listener.Addr(), trust, fmt.Sprint("client", i), "amq.fanout")
 		if err != nil {
 			return nil, err
 		}
@@ -119,7 +125,7 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 			}
 		}()
 	}
-	ch, replies, err := consumeBare(listener.Addr(), "replies", "amq.direct")
+	ch, replies, err := consumeBare(listener.Addr(), trust, "replies", "amq.direct")
 	return func() error {
 		err := ch.PublishWithContext(ctx, "amq.fanout", "", false, false, amqp.Publishing{Body: make([]byte, 400)})
 		for i := 0; i < clients && err == nil; i++ {
@@ -130,8 +136,8 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 }
 
 // consumeBare opens a connection that consumes a new queue.
-func consumeBare(broker net.Addr, queue, exchange string) (*amqp.Channel, <-chan amqp.Delivery, error) {
-	conn, err := amqp.Dial("amqp://orchestrator@" + broker.String())
+func consumeBare(broker net.Addr, trust *tls.Config, queue, exchange string) (*amqp.Channel, <-chan amqp.Delivery, error) {
+	conn, err := amqp.DialTLS("amqps://orchestrator@"+broker.String(), trust)
 	if err != nil {
 		return nil, nil, err
 	}
