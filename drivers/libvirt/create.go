@@ -148,7 +148,14 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	if complete, err := p.pool.has(marker); exists && complete || err != nil || diskErr != nil {
 		return false, cmp.Or(diskErr, err)
 	}
-	if err := p.pool.deleteAll(p.part(partCopied)); err != nil {
+	// A delayed call of an old leader must not replace the disk that the new leader has put to use.
+	if _, err := p.ownDomain(); !errors.Is(err, errNoDomain) {
+		return false, cmp.Or(err, errors.New("another call has defined the machine meanwhile"))
+	}
+	if err = p.pool.deleteAll(p.part(partCopied)); err == nil && exists {
+		err = p.pool.delete(name)
+	}
+	if err != nil {
 		return false, err
 	}
 	err = p.during(drivers.StepDisk, "creating the disk", cloneTimeout, func() error {
@@ -156,10 +163,10 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 			if err := p.pool.touch(p.part(partDisk)); err != nil {
 				return err
 			}
-			return p.pool.clone(name, formatRaw, base)
+			return p.pool.createFrom(name, formatRaw, base)
 		}
 		doc, err := p.renderDisk(ctx, base)
-		if err = cmp.Or(err, p.pool.delete(name)); err != nil {
+		if err != nil {
 			return err
 		}
 		if err = p.pool.create(doc); refused(err) {
@@ -233,7 +240,7 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, name string) error {
 func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	m := p.machine(dom)
 	if m.State == drivers.Paused {
-		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine")
+		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine") + " (virsh resume)"
 	}
 	m.State, m.Step, m.Progress = drivers.Preparing, drivers.StepInstall, progress
 	return m

@@ -34,12 +34,16 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 }
 
 func (s *session) destroy(now time.Time) error {
-	if _, err := s.ownDomain(); err != nil && !errors.Is(err, errNoDomain) {
+	own, err := s.ownDomain()
+	if err != nil && !errors.Is(err, errNoDomain) {
 		return err
 	}
 	p, err := s.openPool()
 	if drivers.IsFinal(err) { // the pool no longer exists
 		return s.deleteOwnDomain()
+	}
+	if err == nil && own == nil {
+		err = s.checkDiskUnused(p)
 	}
 	if err != nil {
 		return err
@@ -52,6 +56,22 @@ func (s *session) destroy(now time.Time) error {
 	}
 	p.expireMarkers(now)
 	return nil
+}
+
+// checkDiskUnused returns an error if somebody has given the machine's disk to another domain.
+func (s *session) checkDiskUnused(p *pool) error {
+	disks, err := p.parts(partDisk)
+	if len(disks) == 0 {
+		return err
+	}
+	var inUse error
+	err = s.eachDomain(func(d *domain) {
+		paths := storagePaths(d.doc)
+		if d.meta.Instance != s.call.Key && (slices.Contains(paths, p.path(disks[0].Name)) || slices.Contains(paths, p.path(s.loopPart(partDisk)))) {
+			inUse = drivers.Final(fmt.Errorf("the machine's disk is in use by the domain %s, so Muster leaves it alone: detach it there first", d.doc.Name))
+		}
+	})
+	return cmp.Or(err, inUse)
 }
 
 func (s *session) deleteOwnDomain() error {

@@ -27,11 +27,12 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 }
 
 func (s *session) discover() (found []drivers.Found, err error) {
-	attached := map[string]int{} // domains by path
+	attached, foreign := map[string]int{}, map[string]bool{} // by path: the number of domains, and whether a person made one
 	err = s.eachDomain(func(d *domain) {
 		found = append(found, s.foundMachine(d))
 		for _, path := range storagePaths(d.doc) {
 			attached[path]++
+			foreign[path] = foreign[path] || d.meta.Instance == ""
 		}
 	})
 	if err != nil {
@@ -62,7 +63,7 @@ func (s *session) discover() (found []drivers.Found, err error) {
 		case ours && n.key == imageKey:
 			f.Kind, f.Name, f.Owner = drivers.KindImage, cmp.Or(labels[v.path], incomplete), s.ownerOf(n)
 			f.Overlays += attached[v.path]
-		case ours:
+		case ours && !foreign[v.path]:
 			f.Key, f.Owner = n.key, s.ownerOf(n)
 			f.Size += sizes[n.loopName()]
 		case attached[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):

@@ -56,17 +56,9 @@ type domain struct {
 func (d *domain) active() bool { return d.state != virt.DomainShutoff }
 
 // parseDomain parses domain XML. Devices and Metadata of the result are not nil.
-func parseDomain(text string) (doc *libvirtxml.Domain, err error) {
-	defer func() {
-		if recover() != nil { // libvirtxml relies on attributes that a template may lack
-			err = errors.New("an element lacks a required attribute")
-		}
-	}()
-	doc = &libvirtxml.Domain{Devices: &libvirtxml.DomainDeviceList{}, Metadata: &libvirtxml.DomainMetadata{}}
-	if err = doc.Unmarshal(text); err == nil {
-		_, err = doc.Marshal()
-	}
-	return doc, err
+func parseDomain(text string) (*libvirtxml.Domain, error) {
+	doc := &libvirtxml.Domain{Devices: &libvirtxml.DomainDeviceList{}, Metadata: &libvirtxml.DomainMetadata{}}
+	return doc, parseXML(text, doc)
 }
 
 func (s *session) domainXML(ref virt.Domain, flags virt.DomainXMLFlags) (*libvirtxml.Domain, error) {

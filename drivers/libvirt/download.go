@@ -41,7 +41,10 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 	if offset > 0 {
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
-	client := http.Client{Transport: &http.Transport{DialContext: s.call.Reach.DialContext, DisableKeepAlives: true, DisableCompression: true}}
+	client := http.Client{Transport: &http.Transport{
+		DialContext: s.call.Reach.DialContext, DisableKeepAlives: true, DisableCompression: true,
+		TLSHandshakeTimeout: connectTimeout, ResponseHeaderTimeout: connectTimeout, MaxResponseHeaderBytes: 64 << 10,
+	}}
 	response, err := client.Do(request)
 	fail := unavailable
 	if err != nil {
@@ -91,11 +94,15 @@ func (s *session) progress(what string, done, total uint64) io.Writer {
 type untilError struct {
 	r      io.Reader
 	failed atomic.Bool
+	room   atomic.Int64 // bytes that may follow; below 0 the stream ends too
 }
 
 // Read implements io.Reader.
 func (u *untilError) Read(p []byte) (int, error) {
 	n, err := u.r.Read(p)
+	if u.room.Add(-int64(n)) < 0 {
+		return 0, io.EOF
+	}
 	if err != nil {
 		u.failed.Store(err != io.EOF)
 		return n, io.EOF
@@ -111,7 +118,7 @@ func (s *session) fileSize(ref virt.StorageVol) (uint64, error) {
 // fetch appends to a volume what it lacks of a download, and reports whether it had any data before.
 func (p *plan) fetch(ctx context.Context, d download, name, what string) (resumed bool, err error) {
 	p.call.Report(drivers.StepImage, what)
-	if err := p.pool.touch(name); err != nil {
+	if err := cmp.Or(p.pool.touch(name), p.pool.refresh(), p.pool.load()); err != nil {
 		return false, err
 	}
 	offset, err := p.fileSize(p.pool.ofName(name))
@@ -119,6 +126,7 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 		return false, err
 	}
 	resumed = offset > 0
+	largest := int64(offset+p.pool.free) - reserve // a full pool would pause all its machines
 	response, err := p.open(ctx, d, offset)
 	if err != nil {
 		return resumed, err
@@ -135,8 +143,13 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 		total = offset + uint64(response.ContentLength)
 	}
 	body := &untilError{r: io.TeeReader(response.Body, p.progress(what, offset, total))}
+	body.room.Store(largest - int64(offset))
 	if err := p.rpc.StorageVolUpload(p.pool.ofName(name), body, offset, 0, 0); err != nil {
 		return resumed, wrap(what, err)
+	}
+	if body.room.Load() < 0 {
+		return resumed, cmp.Or(p.pool.delete(name),
+			invalid(d.setting, "%s is too large for the pool %q: free some space", publicURL(d.url), p.handle.Pool))
 	}
 	if body.failed.Load() {
 		return resumed, unavailable(d.setting, "the download of %s broke off", publicURL(d.url))

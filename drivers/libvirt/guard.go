@@ -16,7 +16,18 @@ const (
 	maxPacket     = 8 << 20
 	remoteProgram = 0x20008086
 
+	procCreateDomain       = 10
+	procDefineDomain       = 11
+	procDomainXML          = 14
+	procFindNetwork        = 46
 	procAuthList           = 66
+	procCreatePool         = 76
+	procFindPool           = 84
+	procPoolXML            = 88
+	procCreateVolume       = 93
+	procFindVolume         = 95
+	procVolumeXML          = 99
+	procCloneVolume        = 125
 	procOpenConsole        = 201
 	procUpload             = 208
 	procDownload           = 209
@@ -25,14 +36,20 @@ const (
 	procListPools          = 281
 	procListVolumes        = 282
 	procLifecycleEvent     = 318
+	procCapabilities       = 342
 	procInterfaceAddresses = 353
+	procFindPoolByPath     = 391
 )
 
+// maxReceived bounds the bytes of all replies and events of a connection, which callers may collect. Streams do not count.
+const maxReceived = 64 << 20
+
 // guard passes on only those packets that the one running call expects. A tenant chooses the peer, and go-libvirt
-// trusts it: it panics on a short packet, allocates lists of any announced length, and deadlocks on a second reply.
+// trusts it: it panics on a short packet, allocates lists and texts of any announced length, and deadlocks on a second reply.
 type guard struct {
 	net.Conn
-	unread []byte
+	unread   []byte
+	received int
 
 	mu       sync.Mutex
 	unsent   int           // bytes that remain of the packet being written
@@ -69,12 +86,15 @@ func (g *guard) Write(p []byte) (int, error) {
 func (g *guard) Read(p []byte) (int, error) {
 	for len(g.unread) == 0 {
 		packet := readPacket(g.Conn)
-		if packet == nil || !wellFormed(parseHeader(packet), packet[headerSize:]) {
+		if packet == nil || g.received > maxReceived || !wellFormed(parseHeader(packet), packet[headerSize:]) {
 			g.Close()
 			return 0, io.EOF
 		}
 		if g.expects(parseHeader(packet), len(packet) == headerSize) {
 			g.unread = packet
+		}
+		if h := parseHeader(packet); h.Type != socket.Stream || h.Status == socket.StatusError {
+			g.received += len(packet)
 		}
 	}
 	n := copy(p, g.unread)
@@ -118,11 +138,13 @@ func (g *guard) expects(h socket.Header, empty bool) bool {
 	return true
 }
 
-// wellFormed reports whether the lists in a packet are as long as they announce. Every procedure that the driver
-// calls and that returns a list needs a case here.
+// wellFormed reports whether the lists and texts in a packet are as long as they announce.
 func wellFormed(h socket.Header, payload []byte) bool {
 	x := xdrScanner{rest: payload}
 	switch {
+	case h.Procedure == procLifecycleEvent: // go-libvirt decodes it as an event, whatever its status
+		x.skip(4)
+		x.text()
 	case h.Status == socket.StatusError:
 		if x.word() == 0 { // go-libvirt would decode the packet as a result
 			return false
@@ -131,23 +153,51 @@ func wellFormed(h socket.Header, payload []byte) bool {
 		x.text()
 	case h.Type == socket.Stream:
 		return h.Status == socket.StatusContinue || len(payload) == 0
-	case h.Procedure == procLifecycleEvent:
-		x.skip(4)
+	default:
+		x.reply(h.Procedure)
+	}
+	return !x.short
+}
+
+// reply skips the result of a procedure. Each one that the driver calls and that returns a list or text needs a case.
+func (x *xdrScanner) reply(procedure uint32) {
+	const uuid, number = 16, 4
+	named := func(rest uint64) func() {
+		return func() {
+			x.text()
+			x.skip(rest)
+		}
+	}
+	volume := func() {
+		for range 3 { // pool, name and key
+			x.text()
+		}
+	}
+	switch procedure {
+	case procCreateDomain, procDefineDomain, procDomainXML, procFindNetwork, procCreatePool, procFindPool, procFindPoolByPath,
+		procPoolXML, procVolumeXML, procCapabilities:
 		x.text()
-	case slices.Contains([]uint32{procAuthList, procListDomains, procListPools, procListVolumes}, h.Procedure):
-		x.skip(4 * x.word())
-	case h.Procedure == procInterfaceAddresses:
+	case procCreateVolume, procFindVolume, procCloneVolume:
+		volume()
+	case procAuthList:
+		x.skip(number * x.word())
+	case procListDomains:
+		x.list(named(uuid + number))
+	case procListPools:
+		x.list(named(uuid))
+	case procListVolumes:
+		x.list(volume)
+	case procInterfaceAddresses:
 		x.list(func() {
 			x.text()
 			x.list(x.text)
 			x.list(func() {
-				x.skip(4)
+				x.skip(number)
 				x.text()
-				x.skip(4)
+				x.skip(number)
 			})
 		})
 	}
-	return !x.short
 }
 
 // xdrScanner skips over XDR values.

@@ -52,7 +52,7 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 		if err != nil {
 			return err
 		}
-		name := s.imageName(c.Key + label)
+		name := s.imageName(c.Key + label + image.ID)
 		others, err := p.list(volumeName{imageKey, ownerTag(c.Owner), ""}.String())
 		if err != nil {
 			return err
@@ -95,6 +95,12 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 	disk, err := p.get(s.disk())
 	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
 		return cmp.Or(err, drivers.Final(errors.New("the machine does not run on the disk that Muster created")))
+	}
+	for _, used := range d.doc.Devices.Disks {
+		// libvirt guesses formats, and a guest can give a raw disk a header that names any file of the hypervisor.
+		if diskPath(used) == disk.path && (used.Driver == nil || used.Driver.Type != formatQCOW2) {
+			return drivers.Final(errors.New("only a disk in the format qcow2 can become an image"))
+		}
 	}
 	if d.active() {
 		if err := p.touch(s.part(partHalted)); err != nil {

@@ -20,16 +20,19 @@ const Class = drivers.ClassPrefix + "LibvirtDriver"
 // maxCopies is how many downloads a Driver runs at once.
 const maxCopies = 2
 
+// copyTurn is how long a download counts towards maxCopies. Otherwise two endless ones would block all organizations.
+const copyTurn = 10 * time.Minute
+
 // Driver implements drivers.Driver and its optional interfaces, except Attacher. A node has one.
 type Driver struct {
 	now func() time.Time
 
 	mu      sync.Mutex
-	copying map[string]bool // by organization
+	copying map[string]time.Time // since when, by organization
 }
 
 // New returns a driver.
-func New() *Driver { return &Driver{now: time.Now, copying: map[string]bool{}} }
+func New() *Driver { return &Driver{now: time.Now, copying: map[string]time.Time{}} }
 
 // Describe implements drivers.Driver.
 func (*Driver) Describe() drivers.Description {
@@ -44,10 +47,16 @@ func (*Driver) Describe() drivers.Description {
 func (d *Driver) beginCopy(organization string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.copying[organization] || len(d.copying) >= maxCopies {
+	recent := 0
+	for _, since := range d.copying {
+		if d.now().Sub(since) < copyTurn {
+			recent++
+		}
+	}
+	if _, busy := d.copying[organization]; busy || recent >= maxCopies {
 		return false
 	}
-	d.copying[organization] = true
+	d.copying[organization] = d.now()
 	return true
 }
 

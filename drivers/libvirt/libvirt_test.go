@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/digitalocean/go-libvirt/socket"
 
@@ -78,6 +79,10 @@ func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
 	if d.endCopy("a"); !d.beginCopy("c") {
 		t.Error("a finished download keeps its place")
 	}
+	d.now = func() time.Time { return time.Now().Add(copyTurn) }
+	if d.beginCopy("b") || !d.beginCopy("a") {
+		t.Error("endless downloads block other organizations, or not their own")
+	}
 }
 
 // fakeDaemon returns a call to a peer that answers the first request with what answer returns, and then waits.
@@ -119,6 +124,64 @@ func TestHostileFakeDaemonOnlyFailsTheCall(t *testing.T) {
 	} {
 		if found := New().Test(t.Context(), fakeDaemon(t, func() []byte { return answer })); len(found) != 1 || !found[0].Temporary {
 			t.Errorf("%s: %v", name, found)
+		}
+	}
+}
+
+func TestAnnouncedTextsMustBeInTheirPacket(t *testing.T) {
+	const huge = 1<<31 - 4
+	for h, payload := range map[socket.Header][]byte{
+		{Procedure: procDomainXML}:   words(huge),
+		{Procedure: procFindVolume}:  words(0, 0, huge),
+		{Procedure: procListDomains}: words(2, 0, 0, 0, 0, 0, 0, huge),
+		{Procedure: procLifecycleEvent, Type: socket.Message, Status: socket.StatusError}: words(1, huge, 0, 0),
+	} {
+		if wellFormed(h, payload) {
+			t.Errorf("%+v passes", h)
+		}
+	}
+}
+
+func TestFloodOfEventsEndsTheConnection(t *testing.T) {
+	ours, theirs := net.Pipe()
+	event := make([]byte, 1<<20)
+	copy(event, words(1<<20, remoteProgram, 1, procLifecycleEvent, socket.Message))
+	go func() {
+		defer theirs.Close()
+		for range 2 * maxReceived >> 20 {
+			theirs.Write(event)
+		}
+	}()
+	if n, _ := io.Copy(io.Discard, struct{ io.Reader }{&guard{Conn: ours}}); n != maxReceived+1<<20 {
+		t.Errorf("%d bytes pass", n)
+	}
+}
+
+func TestHugeXMLIsRefused(t *testing.T) {
+	for _, devices := range []string{"<disk>" + strings.Repeat("<backingStore>", 1000), strings.Repeat("<disk/>", maxXMLElements), strings.Repeat(" ", maxXMLBytes)} {
+		if _, err := parseDomain("<domain><devices>" + devices); err == nil || !strings.Contains(err.Error(), "too large") {
+			t.Errorf("%.30q: %v", devices, err)
+		}
+	}
+}
+
+func TestInstallerSettingsReachNeitherXMLNorOtherMachines(t *testing.T) {
+	key := strings.Repeat("A", 32)
+	other := "/pool/" + volumeName{key, ownerTag(drivers.Owner{}), ""}.String()
+	for _, c := range []struct {
+		key, value string
+		valid      bool
+	}{
+		{keyArgs, `ks=http://node/ks?a&b c="d e"`, true},
+		{keyKernel, "http://mirror/linux?a&b", true},
+		{keyArgs, "</cmdline></os><devices><disk/></devices><os><cmdline>", false},
+		{keyInitrd, other + partDisk, false},
+		{keyInitrd, other + "credentials.d/muster.token", false},
+		{keyInitrd, "/pool/&#109;uster-", false},
+	} {
+		_, err := newPlan(drivers.Call{Key: key}, drivers.Spec{Distribution: &drivers.Distribution{Settings: callWith(c.key, c.value).Settings}})
+		if (err == nil) != c.valid {
+			t.Errorf("%s = %s: %v", c.key, c.value, err)
 		}
 	}
 }

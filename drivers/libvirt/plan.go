@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	virt "github.com/digitalocean/go-libvirt"
@@ -28,7 +29,7 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	id, keyErr := uuidOf(c.Key)
 	o, optionsErr := parseOptions(c.Settings, c.Key)
 	src, sourceErr := parseSource(spec.Distribution)
-	return &plan{options: o, source: src, spec: spec, id: id}, errors.Join(keyErr, optionsErr, sourceErr)
+	return &plan{options: o, source: src, spec: spec, id: id}, errors.Join(keyErr, optionsErr, sourceErr, src.checkBoot())
 }
 
 // firstMode returns the mode in which the machine first starts.
@@ -64,6 +65,7 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		vars["_log"] = "/var/log/libvirt/qemu/" + namePrefix + p.call.Key + "-serial.log"
 	}
 	paths := map[string]string{}
+	maps.Copy(paths, p.boot) // as they were checked: rendering them again may give other values
 	for _, d := range p.installerDownloads() {
 		paths[d.setting] = p.pool.path(p.part(d.part))
 	}
@@ -147,7 +149,7 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 		return nil, err
 	}
 	doc := newVolume("", formatQCOW2)
-	if err := doc.Unmarshal(string(text)); err != nil {
+	if err := parseXML(string(text), doc); err != nil {
 		return nil, invalid(diskFile, "the result is not volume XML: %.200s", err)
 	}
 	doc.Name, doc.Target.Path = p.disk(), ""

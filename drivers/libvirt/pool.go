@@ -64,7 +64,7 @@ func (s *session) openPool() (*pool, error) {
 func (p *pool) load() error {
 	var doc libvirtxml.StoragePool
 	text, err := p.s.rpc.StoragePoolGetXMLDesc(p.ref, 0)
-	if err = cmp.Or(err, doc.Unmarshal(text)); err != nil {
+	if err = cmp.Or(err, parseXML(text, &doc)); err != nil {
 		return wrap("read the pool", err)
 	}
 	if !slices.Contains([]string{"dir", "fs", "netfs"}, doc.Type) || doc.Target == nil {
@@ -149,7 +149,7 @@ func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 	}
 	doc := newVolume("", formatRaw) // a hypervisor may leave out any element
 	doc.BackingStore, doc.Target.Timestamps = &libvirtxml.StorageVolumeBackingStore{}, &libvirtxml.StorageVolumeTargetTimestamps{}
-	if err = cmp.Or(err, doc.Unmarshal(text)); err != nil {
+	if err = cmp.Or(err, parseXML(text, doc)); err != nil {
 		return nil, wrap("read the volume "+ref.Name, err)
 	}
 	return &volume{
@@ -192,10 +192,18 @@ func (p *pool) touch(name string) error { return p.create(newVolume(name, format
 
 // clone replaces a volume by a copy of source that depends on no other volume.
 func (p *pool) clone(name, format string, source *volume) error {
+	if err := p.delete(name); err != nil {
+		return err
+	}
+	return p.createFrom(name, format, source)
+}
+
+// createFrom is clone for a volume that must not exist.
+func (p *pool) createFrom(name, format string, source *volume) error {
 	doc := newVolume(name, format)
 	doc.Capacity.Value = source.capacity
 	text, err := doc.Marshal()
-	if err = cmp.Or(err, p.delete(name)); err != nil {
+	if err != nil {
 		return err
 	}
 	_, err = p.s.rpc.StorageVolCreateXMLFrom(p.ref, text, source.ref, 0)

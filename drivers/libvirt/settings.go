@@ -39,6 +39,7 @@ const (
 	keyChecksum = "image.checksum"
 	keyKernel   = "vmlinuzPath"
 	keyInitrd   = "initrdPath"
+	keyArgs     = "kernelParams"
 	keyMirror   = "mirror"
 
 	domainFile   = "libvirt.domain.fmt"

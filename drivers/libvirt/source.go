@@ -5,7 +5,9 @@ import (
 	"crypto/sha256"
 	"crypto/sha512"
 	"encoding/hex"
+	"errors"
 	"hash"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -18,6 +20,7 @@ type source struct {
 	image, algorithm, checksum string
 	kernel, initrd             string
 	files                      []string
+	boot                       map[string]string // the settings for kernel, initrd and parameters, by key
 }
 
 func isURL(text string) bool { return strings.Contains(text, "://") }
@@ -27,7 +30,12 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		return source{}, nil
 	}
 	s := settings(d.Settings)
-	src := source{image: strings.TrimPrefix(s.text(keyImage), "file://"), files: d.Files}
+	src := source{image: strings.TrimPrefix(s.text(keyImage), "file://"), files: d.Files, boot: map[string]string{}}
+	for _, key := range []string{keyKernel, keyInitrd, keyArgs} {
+		if s[key] != nil {
+			src.boot[key] = s.text(key)
+		}
+	}
 	if src.image == "" {
 		src.kernel, src.initrd = belowMirror(s, keyKernel), belowMirror(s, keyInitrd)
 		return src, nil
@@ -44,6 +52,21 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		return src, invalid(keyChecksum, "give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
 	}
 	return src, nil
+}
+
+// checkBoot refuses values with which the operator of one host would reach other machines.
+func (s source) checkBoot() (err error) {
+	for _, key := range slices.Sorted(maps.Keys(s.boot)) {
+		name := path.Base(path.Clean(s.boot[key]))
+		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnrol+folderSuffix) {
+			err = errors.Join(err, invalid(key, "it names a volume of another machine or an image"))
+		}
+		// Exported templates do not escape these values.
+		if strings.Contains(s.boot[key], "<") || key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`) {
+			err = errors.Join(err, invalid(key, "give a value without XML"))
+		}
+	}
+	return err
 }
 
 func belowMirror(s settings, key string) string {

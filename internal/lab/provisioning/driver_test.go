@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/drivertest"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 )
 
@@ -202,4 +203,54 @@ func TestMachineOnAnotherNodesHypervisorDoesNotSeemDeleted(t *testing.T) {
 	c.Handle = strings.Replace(c.Handle, `"poolId":"`, `"poolId":"other-`, 1)
 	_, err := r.driver.Status(t.Context(), c)
 	r.must(lacks(fmt.Sprint(err), "the machine is on other-"))
+}
+
+func TestLateCreateKeepsTheDiskOfTheRunningMachine(t *testing.T) {
+	r := newRig(t, "test")
+	direct := r.newCall()
+	var overtaken atomic.Bool
+	r.settings["libvirt.connectUrl"] = r.proxy(func(p, _ packet) bool {
+		switch {
+		case !strings.Contains(string(p), ".disk"):
+		case p.procedure() == procDeleteVolume:
+			t.Error("the late call deletes the disk")
+		case p.procedure() == procFindVolume && !overtaken.Swap(true):
+			c := direct
+			return r.tryCreate(&c, "web1") == nil && r.driver.CleanUp(t.Context(), c) == nil
+		}
+		return true
+	})
+	late := r.newCall()
+	late.Key = direct.Key
+	r.must(lacks(fmt.Sprint(r.tryCreate(&late, "web1")), "another call has defined"))
+}
+
+func TestDiskThatAPersonGaveToAnotherDomainIsKept(t *testing.T) {
+	r := newRig(t, "test")
+	c := r.create("web1")
+	file := t.TempDir() + "/clone.xml"
+	clone := strings.Replace(r.virsh("dumpxml web1"), r.virsh("domuuid web1"), model.NewID(), 1)
+	r.must(os.WriteFile(file, []byte(clone), 0o644))
+	r.virsh("destroy web1; undefine web1; define " + file)
+	r.final(r.driver.Destroy(t.Context(), c), "in use by the domain web1")
+	found, err := r.driver.Discover(t.Context(), c)
+	r.must(err)
+	for _, f := range found {
+		if r.final(r.driver.Delete(t.Context(), c, f)); strings.HasSuffix(f.ID, ".disk") && f.Owner == c.Owner {
+			t.Errorf("it would be listed as an orphan: %+v", f)
+		}
+	}
+	r.virsh("undefine web1")
+	r.must(r.driver.Destroy(t.Context(), c))
+}
+
+func TestImageNeedsANewNameAndADiskThatIsNotRaw(t *testing.T) {
+	r := newRig(t, "test")
+	c := r.create("web1")
+	for range 2 {
+		r.must(r.driver.CreateImage(t.Context(), c, model.Image{ID: "first", Name: "gold"}))
+	}
+	r.final(r.driver.CreateImage(t.Context(), c, model.Image{ID: "second", Name: "gold"}), "already")
+	r.files["libvirt.domain.fmt"] = []byte(strings.ReplaceAll(string(r.files["libvirt.domain.fmt"]), "qcow2", "raw"))
+	r.final(r.driver.CreateImage(t.Context(), r.create("web2"), model.Image{Name: "raw"}), "qcow2")
 }

@@ -187,3 +187,20 @@ func TestConcurrentCallsShareAnImageOutsideThePool(t *testing.T) {
 	}
 	r.must(r.leftovers())
 }
+
+func TestEndlessDownloadDoesNotFillThePool(t *testing.T) {
+	r := newRig(t, "lxc")
+	_, err := r.Run(t.Context(), "mkdir /run/small; mount -t tmpfs -o size=258M,mode=755 none /run/small")
+	r.must(err)
+	r.virsh("pool-create-as small dir --target /run/small")
+	r.settings["libvirt.pool"], r.distribution["image.checksum"] = "small", "sha256:"+strings.Repeat("0", 64)
+	r.distribution["image"] = r.serveLocally(func(w http.ResponseWriter, request *http.Request) {
+		for block := make([]byte, 64<<10); request.Context().Err() == nil; {
+			w.Write(block)
+		}
+	})
+	r.final(r.tryCreate(new(r.newCall()), "web1"), "too large for the pool")
+	if left := r.virsh("vol-list small"); strings.Contains(left, "muster-") {
+		t.Errorf("left:\n%s", left)
+	}
+}

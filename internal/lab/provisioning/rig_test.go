@@ -279,6 +279,7 @@ const (
 	procStart        = 9
 	procDefine       = 11
 	procRefreshPool  = 83
+	procFindVolume   = 95
 	procReadVolume   = 99
 	procDeleteVolume = 94
 	procCloneVolume  = 125
