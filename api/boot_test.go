@@ -169,3 +169,14 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 func TestTimelineNamesTheLinesThatInstallTheOldAgent(t *testing.T) {
 	newInstallation(t, "", "%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")
 }
+
+func TestUserOfOneEnvironmentCreatesNoDistributionFromAnImage(t *testing.T) {
+	dora := newInstallation(t, "", "").user("dora", "users", "acme/Dev")
+	op := client.Op{Name: "host.instance.create_image", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
+	for creates, want := range map[bool]model.Code{true: model.Forbidden, false: model.Conflict} {
+		op.Body = map[string]bool{"createDistribution": creates}
+		if err := dora.Call(t.Context(), op, nil); model.CodeOf(err) != want {
+			t.Errorf("with createDistribution %v: %v", creates, err)
+		}
+	}
+}

@@ -120,7 +120,7 @@ func instanceEndpoints() map[string]endpoint {
 		"host.instance.off":    power(model.ActionOff),
 		"host.instance.reboot": power(model.ActionReboot),
 		"host.instance.create_image": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
-			if bool(image.CreateDistribution) && !at.role.May(auth.Design) {
+			if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) { // distributions belong to the organization
 				return nil, forbidden()
 			}
 			return nil, orchestrate.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)

@@ -190,6 +190,7 @@ func TestInstancesRefuse(t *testing.T) {
 		{"PUT", at + "busy/instance/_stop", "", 409, "locked"},
 		{"PUT", at + "busy/instance/_off", "", 409, "locked"},
 		{"DELETE", at + "busy/instance/", "", 409, "locked"},
+		{"PUT", at + "busy/instance/_create_image", "{}", 409, "locked"},
 		{"PUT", at + "busy/instance/_pause", "", 202, ""},
 		{"PUT", at + "busy/instance/_create_image", "{}", 409, "pause of the machine of host"},
 		{"PUT", web1 + "/instance/_start", "", 409, "not made by a platform"},

@@ -18,6 +18,9 @@ import (
 // silenceLimit is how long a running machine may show no sign of life before the driver's guess at the cause is shown.
 const silenceLimit = 2 * time.Minute
 
+// maxError is how many bytes of an error are masked and logged. The platform chooses its length.
+const maxError = 16 << 10
+
 type result = orchestrate.DriverResult
 
 // attempt is one try of a step.
@@ -62,7 +65,7 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 // failed converts an error, with the delay before the next attempt.
 func (a *attempt) failed(err error) result {
 	return result{
-		Error: plan.MaskJobSecrets(err.Error()), Final: drivers.IsFinal(err), Inputs: a.cfg.inputs(a.view, a.w),
+		Error: plan.MaskMachineOutput(a.view, a.w.HostID, model.CutText(err.Error(), maxError)), Final: drivers.IsFinal(err), Inputs: a.cfg.inputs(a.view, a.w),
 		RetryAfter: min(a.cfg.MinBackoff<<min(a.w.Attempts, 16), a.cfg.MaxBackoff),
 	}
 }
@@ -162,7 +165,7 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		answer.Error = withReason("the machine stopped before its agent enrolled", m) + "; provision the host again to start it"
 		answer.Final = true
 	case drivers.Paused:
-		text = withReason("the machine is paused", m)
+		text = withReason("the machine is paused", m) + "; until its agent enrols, only the platform's own tools resume it"
 	case drivers.Running:
 		answer.Next = model.StepEnrol
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {

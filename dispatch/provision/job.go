@@ -110,6 +110,9 @@ func (j *job) step(ctx context.Context, platformID string) {
 	}
 	if isNews(view, w, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, j.id, j.mark, result) })
+		if result.Next == w.Step && w.Error == "" && before.Step == j.previous.Step {
+			pause(ctx, j.cfg.Poll) // a platform may report new properties each time
+		}
 	} else if before.Step == j.previous.Step && before.Progress == j.previous.Progress {
 		wait(ctx, ws, j.event, time.Now().Add(j.pollInterval(w)))
 	}

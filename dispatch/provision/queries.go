@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -147,5 +148,5 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	if refused != nil || ctx.Err() != nil || !needsChange(findings) {
 		return refused
 	}
-	return &model.Error{Code: model.Conflict, Messages: findingLines(findings)}
+	return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx, hostID, findingLines(findings)...)}
 }

@@ -2,6 +2,7 @@ package provision
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -63,8 +64,25 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		s.Distribution.Files = append(s.Distribution.Files, f.Name)
 		s.URLs[f.Name] = boot.FileURL(f.Name)
 	}
-	s.Distribution.Settings, err = plan.DistributionSettings(r, host, boot)
+	s.Distribution.Settings, err = distributionSettings(r, host, boot)
 	return s, drivers.Final(err)
+}
+
+// distributionSettings has the addresses of the job only in the kernel's parameters. Drivers quote other values in errors
+// and send them to servers, and people who may see no secret can set them.
+func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (map[string]json.RawMessage, error) {
+	withLink, err := plan.DistributionSettings(r, host, boot)
+	if err != nil {
+		return nil, err
+	}
+	boot.Link = ""
+	all, err := plan.DistributionSettings(r, host, boot)
+	for _, key := range model.Spellings(model.FlavorArgs) {
+		if all[key] != nil {
+			all[key] = withLink[key]
+		}
+	}
+	return all, err
 }
 
 // Boot returns what the templates of a host's platform and distribution get besides the state. It has secrets if the host has a machine.

@@ -32,12 +32,18 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 // InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrols. Error: NotFound.
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Provisioning && lookup.OrganizationThere(r, i.OrgID) {
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) && lookup.OrganizationThere(r, i.OrgID) {
 		if want, err := BootLink(r, i); err == nil && subtle.ConstantTimeCompare([]byte(link), []byte(want)) == 1 {
 			return i, nil
 		}
 	}
 	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrols or its machine is destroyed")
+}
+
+// isBeingInstalled is false for a machine that awaits a second enrolment: its old addresses are in logs and on its copies.
+func isBeingInstalled(r state.Reader, i *model.InstanceRow) bool {
+	w, ok := state.Get[model.MachineWork](r, i.ID)
+	return ok && w.Provisions() && i.Provisioning
 }
 
 // warnOfOldAgent says in the timeline which lines of a distribution's files install ComodIT's agent.

@@ -24,5 +24,8 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	if report == "failed" {
 		return recordFailure(tx, w, i, DriverResult{Error: "the installer has failed", Final: true, Console: log})
 	}
+	if report == "done" && w.Failed { // after the time limit: the installed system has yet to be started
+		return restartWork(tx, w)
+	}
 	return state.Put(tx, w)
 }

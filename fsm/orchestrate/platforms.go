@@ -24,18 +24,32 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 }
 
 // UpdatePlatform changes a platform except its settings, files and parameters, which have their own collections (contract section
-// 1.6). Errors: NotFound, Invalid, Conflict (the name is taken).
+// 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, or machines need the driver).
 func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.PlatformRow, error) {
 	if _, err := lookup.ByID[model.PlatformRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
 	p, _ := state.Edit[model.PlatformRow](tx, id)
 	return p, updateTemplated(tx, p, func() (name string, err error) {
+		class := p.Document.Driver.ClassName
 		p.Document, err = model.Merge(p.Document, patch)
+		if err == nil && p.Document.Driver.ClassName != class && hasMachines(tx.Untracked(), p) {
+			err = model.Errorf(model.Conflict, "platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
+		}
 		p.Document.ClearServerFields()
 		p.Document.Settings = nil
 		return p.Document.Name, err
 	})
+}
+
+// hasMachines reports whether a host has a machine that the platform's driver has created.
+func hasMachines(r state.Reader, p *model.PlatformRow) bool {
+	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
+		if i.PlatformID == p.ID && i.Handle != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // DeletePlatform deletes a platform that no host has. Errors: NotFound, Conflict (InUseError, or machines are still to be destroyed).

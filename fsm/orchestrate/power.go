@@ -140,6 +140,10 @@ func CreateImage(tx *state.Tx, orgID, hostID string, image model.Image, driver f
 	if err := checkIdle(tx, h, i); err != nil {
 		return err
 	}
+	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped { // the driver shuts it down
+		return err
+	}
+	image.ID = model.NewID() // tells a repeated call from a second request
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionImage, Step: model.StepCall, Image: &image})
 }
 
