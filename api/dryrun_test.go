@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"mime/multipart"
 	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -19,6 +21,8 @@ import (
 var tried = map[string]string{
 	"hosts.run": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"runs.create": `{"command": "ps", "q": "name:web1"}`, "designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
+	"selectors.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
+	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
 	"host.groups.update": `{"users": []}`, "applicationkeys.create": `{"name": "other", "method": "TOKEN", "group": "users"}`,
 	"settings.create": `{"key": "other", "value": 1}`, "settings.update": `{"value": 82}`, "settings.bulk": `{"newOrUpdatedSettings": [{"key": "port", "value": 83}]}`,
@@ -59,6 +63,8 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	}
 	seeded := s.seedInventory()
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
+	seeded["run"] = s.startRun("web1")
+	rollouts := s.seedRollouts()
 	before, rows := s.db.Local().Index(), s.allRows()
 	count, plans := 0, 0
 	for _, r := range spec.Routes() {
@@ -69,6 +75,7 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 		for param, name := range seeded {
 			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
 		}
+		r.Pattern = strings.Replace(r.Pattern, "{plan}", rollouts[r.Name], 1)
 		a := s.try(r)
 		var plan model.Plan
 		err := json.Unmarshal([]byte(a.body), &plan)
@@ -87,9 +94,27 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	if !bytes.Equal(rows, s.allRows()) {
 		t.Error("the rows are not what they were")
 	}
-	if count < 120 || plans < count*3/4 {
+	if count < 120 || plans < count*4/5 {
 		t.Errorf("%d writes were tried, of which %d answered a plan", count, plans)
 	}
+}
+
+// seedRollouts gives web1 drift, a maintenance window and rollouts. It returns the id of one that allows it for each route.
+func (s *site) seedRollouts() map[string]string {
+	s.t.Helper()
+	restart := func() string {
+		return s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
+	}
+	paused, failed := restart(), restart()
+	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderPlan)
+	s.play([]exchange{{"PUT", inAcme + "/plans/" + paused + "/_pause", "", 200, ""}, {"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""}})
+	s.update(func(tx *state.Tx) error {
+		org, _ := lookup.OrganizationByName(tx, "acme")
+		row := *state.List[model.RolloutHostRow](tx, model.ObjectsOf(model.RolloutKey(org.ID, failed)))[0]
+		row.State = model.RolloutFailed
+		return errors.Join(state.Put(tx, &row), putDrift(tx, row.HostID, `{"mode": "0644"}`, `{"mode": "0600"}`))
+	})
+	return map[string]string{"plans.pause": edit, "plans.cancel": edit, "plans.revert": edit, "plans.resume": paused, "plans.retry": failed}
 }
 
 // try sends the dry run of a write.
