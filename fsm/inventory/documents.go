@@ -111,25 +111,28 @@ func decodedRow[T any](r state.Reader, d *model.DocumentRow) *T {
 }
 
 // AtPath returns the parts of a value at a dotted path. Keys may contain dots. In a list, a number selects an element, and any
-// other key is looked up in all elements.
+// other key is looked up in all elements. The work does not grow with the length of the path.
 func AtPath(value any, path string) (found []any) {
 	if path == "" {
 		return []any{value}
 	}
 	switch v := value.(type) {
 	case map[string]any:
-		for end := range len(path) + 1 {
-			if end < len(path) && path[end] != '.' {
-				continue
-			}
-			if child, ok := v[path[:end]]; ok {
-				found = append(found, AtPath(child, path[min(end+1, len(path)):])...)
+		var keys []string
+		for key := range v {
+			if rest, ok := strings.CutPrefix(path, key); ok && (rest == "" || rest[0] == '.') {
+				keys = append(keys, key)
 			}
 		}
+		slices.Sort(keys)
+		for _, key := range keys {
+			found = append(found, AtPath(v[key], path[min(len(key)+1, len(path)):])...)
+		}
 	case []any:
-		first, rest, _ := strings.Cut(path, ".")
-		if i, err := strconv.Atoi(first); err == nil && i >= 0 && i < len(v) {
-			return AtPath(v[i], rest)
+		const maxDigits = 10
+		first, _, _ := strings.Cut(path[:min(len(path), maxDigits+1)], ".")
+		if i, err := strconv.Atoi(first); err == nil && len(first) <= maxDigits && i >= 0 && i < len(v) {
+			return AtPath(v[i], path[min(len(first)+1, len(path)):])
 		}
 		for _, element := range v {
 			found = append(found, AtPath(element, path)...)

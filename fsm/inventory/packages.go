@@ -127,7 +127,8 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 	before := PackagesOf(tx, d.HostID)
 	first, known := DatesOfPackages(tx, d.HostID)
 	next := map[string]PackageDates{}
-	for name := range after.All() {
+	for _, entry := range after { // not All, which repeats a package for each of its versions
+		name := entry.Value().name
 		dates, dated := known[name]
 		switch old := before.Versions(name); {
 		case old == nil:
