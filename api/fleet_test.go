@@ -127,6 +127,15 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 	if f.hosts("q=web*").BareWords || !f.hosts("q=app:web+-fra").BareWords {
 		t.Error("bare words are not told from patterns")
 	}
+	f.expect(map[string]string{"-label:teir": "!did you mean"})
+	for text, asks := range map[string]bool{
+		"-label.tier:bd": true, "-bd*": true, "-env:prd*": true, "-(app:db or os:debain)": true,
+		"-label.tier:db": false, "-db*": false, "-label.hold:yes": false, "-state:updating": false, "os:debain": false,
+	} {
+		if f.hosts("q="+url.QueryEscape(text)).BareWords != asks {
+			t.Errorf("%s needs confirmation: want %v", text, asks)
+		}
+	}
 	var inEnvironment spec.List[model.Host]
 	if f.read(inProd+"/hosts/?q=app:web", &inEnvironment); inEnvironment.Count != 4 {
 		t.Errorf("prod has %d web servers", inEnvironment.Count)

@@ -38,6 +38,9 @@ type query struct {
 	work      int // that is left
 	bareWords bool
 	warnings  []string
+
+	excluding     bool // the term that is being compiled is negated
+	excludesLabel bool
 }
 
 // spend counts the work for a value of a size, and reports whether it may be done.
@@ -81,12 +84,43 @@ func (q *query) compile(node selector.Node) (predicate, error) {
 		parts, err := compileEach(q, node, q.compile)
 		return anyOf(parts...), err
 	case selector.Not:
+		q.excluding = !q.excluding
 		part, err := q.compile(node.Node)
+		q.excluding = !q.excluding
 		return not(part), err
 	case selector.Expression:
 		return q.expression(string(node))
 	}
-	return q.term(node.(selector.Term))
+	matches, err := q.term(node.(selector.Term))
+	if err == nil && q.excluding {
+		q.checkExclusion(node.(selector.Term))
+	}
+	return matches, err
+}
+
+// maxChecked is how many values of an exclusion are checked. Longer lists are not typed by hand.
+const maxChecked = 10
+
+// checkExclusion warns of an excluded value that no host has. If it is a typing error, the hosts that were to be spared are selected.
+func (q *query) checkExclusion(t selector.Term) {
+	family, name, _ := strings.Cut(t.Key, ".")
+	family = canonicalKey(family)
+	q.excludesLabel = q.excludesLabel || family == keyLabel
+	if !q.typed() || t.Key != "" && t.Operator != selector.Equal || family == keyLabel && !q.someHostHas(keyLabel, name) {
+		return
+	}
+	freeText := slices.Contains([]string{"", keyName, keyID, keyAddress, keyOS, keyLabel, keyFact}, family)
+	defer func(terms int) { q.terms = terms }(q.terms) // they were counted
+	for _, v := range t.Values[:min(len(t.Values), maxChecked)] {
+		if !freeText && (!v.Pattern || q.objectField(family) == nil) {
+			continue
+		}
+		matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
+		if err == nil && !slices.ContainsFunc(q.hosts, matches) {
+			q.bareWords = true
+			q.warn(fmt.Sprintf("-%.80s excludes no host", strings.TrimPrefix(t.Key+":"+v.Text, ":")))
+		}
+	}
 }
 
 // compileEach compiles items, each of which counts as a term.
@@ -121,7 +155,7 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	case t.Operator != selector.Equal:
 	case key == keyGroup:
 		each = q.group
-	case key == keyPackage || key == keyFact || key == keySetting:
+	case key == keyPackage || key == keyFact || key == keySetting || key == keyLabel:
 		each = func(v selector.Value) (predicate, error) { return q.has(key, v) }
 	default:
 		if address, err := netip.ParseAddr(t.Key + ":" + t.Values[0].Text); err == nil {

@@ -28,7 +28,7 @@ func FullAccess() Access {
 type Selection struct {
 	Hosts     []*Host
 	All       int  // number of hosts that the caller may read
-	BareWords bool // the selector matches parts of names, so it may match more than was meant
+	BareWords bool // the selector may match more than was meant: it has parts of names, or an exclusion that may miss its hosts
 	Warnings  []string
 
 	query *query
@@ -60,6 +60,9 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	s := &Selection{All: len(q.hosts), BareWords: q.bareWords, query: q, nearMisses: map[string][]*Host{}}
 	for _, h := range q.hosts {
 		s.add(h, conditions)
+		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
+			s.BareWords = true
+		}
 		if h.rulesSkipped {
 			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
 		}

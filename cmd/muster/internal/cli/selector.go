@@ -21,8 +21,26 @@ const selectorArgument = "[QUERY...]"
 const fleetPage = "10000"
 
 func queryFlag(f *pflag.FlagSet) {
-	f.StringP("query", "q", "", "selector of hosts, like 'app:web env:prod': see muster help selectors")
+	f.VarP(new(queryValue), "query", "q", "selector of hosts, like 'app:web env:prod': see muster help selectors")
 }
+
+// queryValue is the value of -q. If the flag is repeated, hosts must match all its selectors.
+type queryValue string
+
+// Set adds a selector.
+func (v *queryValue) Set(text string) error {
+	if *v != "" {
+		text = bothSelectors(string(*v), text)
+	}
+	*v = queryValue(text)
+	return nil
+}
+
+// String returns the selector.
+func (v *queryValue) String() string { return string(*v) }
+
+// Type names the value in the help.
+func (*queryValue) Type() string { return "string" }
 
 // selectorFlags adds the flags of a command that acts on the hosts of a selector.
 func selectorFlags(f *pflag.FlagSet) {
@@ -119,7 +137,7 @@ func (s *session) confirmedSelector(action string) (string, error) {
 		ids[i] = h.UUID
 		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
-	question := fmt.Sprintf("%s: a bare word matches any part of a name, address or id. These are %d of %d hosts.", action, list.Total, list.All)
+	question := fmt.Sprintf("%s: a bare word or an exclusion may select more than you mean. These are %d of %d hosts.", action, list.Total, list.All)
 	return model.Term("id", ids...), s.confirm("yes", question)
 }
 
