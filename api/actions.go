@@ -47,6 +47,11 @@ func (c *call) world() rollout.World {
 
 // runAction begins an action on a selection, if the caller may do it on each of its hosts.
 func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, error) {
+	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary"} {
+		if model.Sends(c.body, name) { // ignoring it would reach all hosts at once
+			return nil, model.Errorf(model.Invalid, "%s: give batch, max_failures and canary as parameters of the URL, not in the body", name)
+		}
+	}
 	view := tx.Before()
 	hosts, bare, err := c.actionHosts(view, at, req)
 	if err != nil {
@@ -64,7 +69,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	}
 	if bare && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Invalid,
-			`q has bare words, which also match parts of names and addresses: send "yes": true if these %d hosts are meant`, len(hosts))}
+			`q has bare words, which match parts of names, or an exclusion that may miss its hosts: send "yes": true if these %d hosts are meant`, len(hosts))}
 	}
 	waves, err := c.waves(view, at)
 	if err != nil {

@@ -78,6 +78,8 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"action": "reapply"}`:                                                   "which hosts?",
 		`{"q": "h0", "action": "reapply"}`:                                        "Dev/h02",
+		`{"q": "-name:h00,h0l", "action": "forget"}`:                              "an exclusion",
+		`{"q": "*", "action": "reapply", "batch": "1"}`:                           "parameters of the URL",
 		`{"q": "x*", "action": "reapply"}`:                                        "no host matches",
 		`{"q": "*", "action": "revert"}`:                                          "give one of",
 		`{"q": "*", "action": "install"}`:                                         "application is missing",
@@ -194,4 +196,44 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	w.write("PUT", h+"/_resume", "")
 	w.settle()
 	w.expectFiles("h00", "listen 80;", "listen 80;")
+}
+
+func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
+	w := newWaveSite(t, 2)
+	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
+	h := waveEnv + "/hosts/h01"
+	for _, c := range []struct{ fields, path, edit string }{
+		{`"action": "set", "key": "limits", "value": {"b": "<", "a": 1.0}`, h + "/settings/limits", `{"value": 2}`},
+		{`"action": "label", "labels": {"tier": "web"}`, h, `{"labels": {"tier": "db"}}`},
+		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`, h + "/applications/web", `{"services": []}`},
+	} {
+		plan := w.act(c.fields)
+		w.settle()
+		w.write("PUT", c.path, c.edit)
+		w.expect(w.write("PUT", plan+"/_revert", ""), "succeeded", hostCounts{Succeeded: 1, Skipped: 1})
+	}
+	plan := w.write("POST", runOnHosts+"?batch=1", `{"q": "env:Dev h*", "action": "remove", "application": "web"}`)
+	w.lead()
+	w.write("PUT", h, `{"environment": "Prod"}`)
+	w.expect(plan, "cancelled", hostCounts{Succeeded: 1, Cancelled: 1})
+}
+
+func TestRevertRevealsNoSecret(t *testing.T) {
+	w := newWaveSite(t, 2)
+	w.setTemplate("${tls_key}", "")
+	for _, owner := range []string{waveEnv, waveEnv + "/hosts/h00"} {
+		w.write("POST", owner+"/settings/", `{"key": "tls_key", "value": "s3cret"}`)
+	}
+	w.user("eve", "auditors", "acme")
+	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
+	edit := w.write("DELETE", waveEnv+"/settings/tls_key", "", eve...)
+	action := w.write("POST", runOnHosts, `{"q": "h*", "action": "unset", "key": "tls_key"}`, eve...)
+	w.settle()
+	w.write("PUT", edit+"/_revert?dry_run=true", "", eve...)
+	w.write("PUT", inAcme+"/applications/web/parameters/Key", `{"value": "plain", "schema": {"type": "string"}}`, eve...)
+	for plan, want := range map[string]int{edit: 409, action: 403} {
+		if a := w.raw("PUT", plan+"/_revert", "", eve...); a.status != want {
+			t.Errorf("%d %s, want %d", a.status, a.body, want)
+		}
+	}
 }

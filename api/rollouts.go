@@ -56,6 +56,9 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 
 // waves reads the parameters batch, max_failures and canary. Error: Invalid.
 func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
+	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
+		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
+	}
 	w.Batch = c.query.Get("batch")
 	if text := c.query.Get("max_failures"); text != "" {
 		n, err := strconv.Atoi(text)
@@ -154,7 +157,12 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	may := func(h *model.HostRow, a *model.HostAction) error { return at.mayAct(tx.Before(), h, a) }
+	may := func(h *model.HostRow, a *model.HostAction) error {
+		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) { // their parameters may no longer hide them
+			return model.Errorf(model.Forbidden, "the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
+		}
+		return at.mayAct(tx.Before(), h, a)
+	}
 	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
 		return nil, err
 	}

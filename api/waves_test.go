@@ -39,7 +39,9 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 	plan = w.setPort("82", "")
 	w.play([]exchange{{"PUT", waveEnv + "/settings/port?batch=40", `{"value": "83"}`, 503, "would take this one along"}})
 	w.expect(plan, "succeeded", hostCounts{Succeeded: 70})
-	w.expect(w.setPort("83", "batch=40"), "succeeded", hostCounts{Succeeded: 70})
+	plan = w.setPort("83", "batch=40")
+	w.play([]exchange{{"PUT", waveEnv + "/settings/port?batch=1", `{"value": "84"}`, 503, "would take this one along"}})
+	w.expect(plan, "succeeded", hostCounts{Succeeded: 70})
 	w.expectWaves(70, 40, 30)
 }
 
@@ -138,7 +140,7 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 	before := w.db.Local().Index()
 	for query, want := range map[string]string{
 		"batch=0": "batch is", "batch=101%25": "batch is", "batch=x": "batch is", "max_failures=-1": "max_failures is",
-		"canary=nobody": "there is no host", "canary=web1": "does not change that host",
+		"max-failures=1": "parameter max_failures", "canary=nobody": "there is no host", "canary=web1": "does not change that host",
 	} {
 		w.play([]exchange{{"POST", waveEnv + "/settings/?" + query, `{"key": "port", "value": "81"}`, 400, want}})
 	}
@@ -164,4 +166,45 @@ func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
 	w.write("PUT", plan+"/_revert", "")
 	w.expect(plan, "reverted", hostCounts{Failed: 1, Cancelled: 63})
 	w.expectFiles("h63")
+}
+
+func TestWavesAreNotOvertakenByARevert(t *testing.T) {
+	w := newWaveSite(t, 3)
+	earlier := w.setPort("81", "")
+	w.settle()
+	broken := w.setTemplate("broken ${port}", "canary=h00")
+	w.settle()
+	w.play([]exchange{{"PUT", earlier + "/_revert", "", 409, "revert that one first"}})
+	revert := w.write("PUT", broken+"/_revert", "")
+	w.settle()
+	w.expect(w.write("PUT", revert+"/_revert", ""), "stopped", hostCounts{Failed: 1, Pending: 2})
+	correction := w.setTemplate("good", "")
+	w.settle()
+	w.expect(w.write("PUT", correction+"/_revert", ""), "stopped", hostCounts{Failed: 1, Pending: 2})
+	w.expectFiles("h02", "listen 81;", "good")
+}
+
+func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
+	w := newWaveSite(t, 2)
+	w.setTemplate("one", "batch=1")
+	w.expect(w.setTemplate("two", "batch=1"), "succeeded", hostCounts{Succeeded: 2})
+	w.expectWaves(1, 1, 1, 1)
+	for _, text := range []string{"broken 1", "broken 2", "broken 3", "broken 4"} {
+		w.setTemplate(text, "canary=h00")
+	}
+	w.settle()
+	w.expect(w.setTemplate("good", ""), "succeeded", hostCounts{Succeeded: 2})
+	w.expectFiles("h01", "one", "two", "good")
+}
+
+func TestWavesContinueWhileARetryCannotBegin(t *testing.T) {
+	w := newWaveSite(t, 3)
+	w.failing = []string{"h00"}
+	first := w.setPort("81", "canary=h00")
+	second := w.setTemplate("other", "canary=h02") // it waits for the first, whose retry waits for it
+	w.settle()
+	w.failing = nil
+	w.write("PUT", first+"/_retry", "")
+	w.expect(w.write("PUT", first+"/_resume", ""), "succeeded", hostCounts{Succeeded: 3})
+	w.expect(second, "succeeded", hostCounts{Succeeded: 3})
 }

@@ -15,6 +15,8 @@ type Rollout struct {
 
 	mu    sync.Mutex
 	plans []plan
+
+	succeeded sync.Map // the final model.PlanProgress by plan, which is not asked for again
 }
 
 // plan identifies the changes that one write caused.
@@ -65,8 +67,7 @@ func (f *Rollout) Progress(ctx context.Context) (model.PlanProgress, error) {
 	f.mu.Unlock()
 	all := model.PlanProgress{Failures: []model.PlanFailure{}}
 	for _, p := range plans {
-		var one model.PlanProgress
-		err := f.c.Call(ctx, Op{Name: "plans.show", Params: map[string]string{"org": p.org, "plan": p.token}}, &one)
+		one, err := f.progressOf(ctx, p)
 		if model.CodeOf(err) == model.NotFound {
 			continue // the changes were deleted, or concern hosts that the caller may not read
 		}
@@ -80,6 +81,17 @@ func (f *Rollout) Progress(ctx context.Context) (model.PlanProgress, error) {
 		all.Failures, all.Waiting = append(all.Failures, one.Failures...), append(all.Waiting, one.Waiting...)
 	}
 	return all, nil
+}
+
+func (f *Rollout) progressOf(ctx context.Context, p plan) (progress model.PlanProgress, err error) {
+	if known, ok := f.succeeded.Load(p); ok {
+		return known.(model.PlanProgress), nil
+	}
+	err = f.c.Call(ctx, Op{Name: "plans.show", Params: map[string]string{"org": p.org, "plan": p.token}}, &progress)
+	if err == nil && progress.State == model.RolloutSucceeded {
+		f.succeeded.Store(p, progress)
+	}
+	return progress, err
 }
 
 // Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress. report, unless nil, is

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -38,7 +39,7 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	}
 	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
 	var err error
-	e.After = fingerprint(tx, e)
+	e.After = fingerprint(tx.Untracked(), tx.Before(), e)
 	e.Undo, err = state.PutList(tx, orgID, undo)
 	return e, err
 }
@@ -72,8 +73,10 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 }
 
 // fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits are reverted.
-func fingerprint(r state.Reader, e *model.Edit) string {
+// It covers which parts of the values before the edit are secret: if a parameter has stopped hiding them, a revert would reveal them.
+func fingerprint(r, before state.Reader, e *model.Edit) string {
 	var parts []any
+	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
 	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
 		doc, files := a.Document, a.Files
 		if len(a.FileIndexes) > 0 { // they stand for thousands of files
@@ -85,6 +88,9 @@ func fingerprint(r state.Reader, e *model.Edit) string {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
 			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema)
 		}
+		if s, ok := state.Get[model.SettingRow](before, model.SettingKey(e.Owner.ID, key)); ok && len(s.Value) > 0 {
+			parts = append(parts, declared()[key].Secrecy.Mask(s.Value))
+		}
 	}
 	return state.Digest(model.ToJSON(parts))
 }
@@ -92,13 +98,13 @@ func fingerprint(r state.Reader, e *model.Edit) string {
 // RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors: Conflict (they
 // were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
 func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
-	if fingerprint(tx, e) != e.After {
-		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
-	}
 	undo, _ := state.Content(tx, orgID, e.Undo)
 	before, err := state.ViewWithUndo(tx.Before(), undo)
 	if err != nil {
 		return fmt.Errorf("read the description before the rollout: %w", err)
+	}
+	if fingerprint(tx, before, e) != e.After {
+		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
 	}
 	if old, ok := state.Get[model.ApplicationRow](before, e.AppID); ok {
 		return restoreApplication(tx, *old)

@@ -28,10 +28,15 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
 		defaults = org.Waves
 	}
-	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && old.InWaves() {
+	old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces))
+	proven := ro.Reverts && ok && old.Replaces == "" // reverting a correction or a revert brings back what had failed
+	if ok && old.Reverts && ro.Reverts {
+		old, ok = state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, old.Replaces))
+	}
+	if ok && old.InWaves() {
 		defaults = old.Waves
 	}
-	if !ro.Reverts && w.Batch != model.BatchAll {
+	if !proven && w.Batch != model.BatchAll {
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
 	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
@@ -114,26 +119,32 @@ func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan
 		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool { return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true) })
 }
 
-// checkNoLeak refuses a write in waves while an earlier one without waves, or without its canary, is being planned. Its changes are
+// checkNoLeak refuses a write in waves while an earlier one with other waves, or with none, is being planned. Its changes are
 // rendered from the newest description, so they would take this write along.
 func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	if !ro.InWaves() || tx.IsDryRun() {
 		return nil
 	}
 	for _, p := range state.List[model.DeferredPlan](tx, model.DeferredPlansOf(ro.OrgID)) {
-		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); ok && (!earlier.InWaves() || ro.Waves.Canary != "" && ro.Waves.Canary != earlier.Waves.Canary) {
+		if _, older := state.Get[model.DeferredPlan](tx.Before(), p.Key()); !older || p.Unsent {
+			continue
+		}
+		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); !ok || earlier.Waves != ro.Waves {
 			return model.Errorf(model.Unavailable, "an earlier write is still being planned, and would take this one along: try again in a moment")
 		}
 	}
 	return nil
 }
 
-// replaceStopped makes ro the correction of a stopped rollout that edited the same application or setting.
+// replaceStopped makes ro the correction of the oldest stopped rollout that edited the same application or setting. The changes of later
+// ones wait behind its own, so they are taken over, too.
 func replaceStopped(tx *state.Tx, ro *model.RolloutRow) error {
 	if ro.Edit == nil || ro.Reverts {
 		return nil
 	}
-	for _, found := range state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID)) {
+	active := state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))
+	slices.SortFunc(active, func(a, b *model.RolloutRow) int { return a.Created.Compare(b.Created) })
+	for _, found := range active {
 		if found.Halt == model.RolloutStopped && found.ReplacedBy == "" && ro.Edit.Overlaps(found.Edit) {
 			old := *found
 			ro.Replaces, old.ReplacedBy, old.Outcome = old.ID, ro.ID, model.RolloutReplaced
@@ -235,6 +246,9 @@ func applicationsOf(c *model.Change) (names []string) {
 // WithdrawChanges deletes the unsent changes of a host in a rollout. It also deletes the later changes of the same applications, since
 // they were rendered from the description that the host is not to get.
 func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
+	if err := CatchUp(tx, hostID); err != nil {
+		return err
+	}
 	var apps []string
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
 		if c.Order != "" || c.Plan == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
@@ -254,4 +268,26 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 		}
 	}
 	return agents.CompareApplied(tx, hostID)
+}
+
+// CheckNothingHeld returns Conflict if a later rollout holds back a change of an application that a host's rollout has changed. A revert
+// is rendered from the newest description, so it would take that change along.
+func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
+	for _, c := range state.List[model.Change](r, model.OpenChangesOf(row.HostID)) {
+		if c.Plan == row.Rollout || c.OrderNum < row.First || c.Order != "" {
+			continue
+		}
+		later, ok := state.Get[model.RolloutRow](r, c.Plan)
+		if !ok || later.Reverts || !c.Held && later.Halt != model.RolloutPaused {
+			continue
+		}
+		var apps []string // none if the changes were deleted
+		for _, own := range agents.ChangesOf(r, row) {
+			apps = append(apps, applicationsOf(lookup.WithTasks(r, own))...)
+		}
+		if apps == nil || slices.ContainsFunc(applicationsOf(lookup.WithTasks(r, c)), func(name string) bool { return slices.Contains(apps, name) }) {
+			return model.Errorf(model.Conflict, "the revert would take the later rollout %s to hosts that it has not reached: revert that one first, or let it end", later.ID)
+		}
+	}
+	return nil
 }

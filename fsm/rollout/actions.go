@@ -1,9 +1,11 @@
 package rollout
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -114,6 +116,9 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 			return nil, skip("there is nothing to revert")
 		}
 		t.HostAction = *old.Undo
+		if of, ok := state.Get[model.RolloutRow](tx, old.Rollout); ok && !t.stillHas(of.Action) {
+			return nil, skip("it was edited again")
+		}
 	}
 	k := kinds()[t.Action]
 	if k.machine && !hasMachine(tx, hostID) {
@@ -132,6 +137,40 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 		return nil, err
 	}
 	return t.undo, nil
+}
+
+// stillHas reports whether the host has what an action wrote, so that undoing it overwrites no later edit.
+func (t *target) stillHas(a *model.HostAction) bool {
+	if a.Application != "" && !t.has(a.Application) {
+		return a.Action == "remove"
+	}
+	switch a.Action {
+	case "set", "unset":
+		now, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(t.owner().ID, a.Key))
+		if !exists || a.Action == "unset" {
+			return !exists && a.Action == "unset"
+		}
+		return bytes.Equal(model.ToJSON(now.Value), model.ToJSON(a.Value))
+	case "configure":
+		return slices.EqualFunc(t.context().Services, a.Services, func(x, y model.ServiceSwitch) bool { return reflect.DeepEqual(x, y) })
+	case "move":
+		return environmentName(t.tx, t.host.EnvID()) == a.Environment
+	case "label":
+		for key, value := range a.Labels {
+			if now, ok := t.host.Labels[key]; ok != (value != nil) || ok && now != *value {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// owner returns the owner of the action's setting.
+func (t *target) owner() model.Owner {
+	if t.Application != "" {
+		return lookup.OwnerOf(t.context())
+	}
+	return lookup.OwnerOf(t.host)
 }
 
 func hasMachine(r state.Reader, hostID string) bool {
@@ -175,10 +214,7 @@ func (t *target) configure() error {
 
 // set writes or deletes a setting of the host, or of its application. An undo has the whole earlier setting instead of a value.
 func (t *target) set() error {
-	owner, trigger := lookup.OwnerOf(t.host), orchestrate.Trigger{Handlers: true}
-	if t.Application != "" {
-		owner = lookup.OwnerOf(t.context())
-	}
+	owner, trigger := t.owner(), orchestrate.Trigger{Handlers: true}
 	doc := model.Setting{Key: t.Key, Value: t.Value}
 	t.undo = &model.HostAction{Action: "unset", Application: t.Application, Key: t.Key}
 	old, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(owner.ID, t.Key))

@@ -168,8 +168,8 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 	if err := s.check(tx.Before(), VerbRevert); err != nil {
 		return nil, found, err
 	}
-	if s.planning {
-		return nil, found, model.Errorf(model.Unavailable, "rollout %s is still being planned: pause it now, or try again in a moment", of.ID)
+	if s.planning || of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0 {
+		return nil, found, model.Errorf(model.Unavailable, "a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
 	}
 	ro = orchestrate.NewRollout(tx, of.OrgID)
 	ro.Replaces, ro.Reverts, ro.Title = of.ID, true, "Revert: "+strings.TrimPrefix(of.Title, "Revert: ")
@@ -180,6 +180,11 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 		return nil, found, err
 	}
 	if of.Edit != nil {
+		for _, row := range s.rows {
+			if err := orchestrate.CheckNothingHeld(tx.Before(), row); err != nil {
+				return nil, found, err
+			}
+		}
 		if err = orchestrate.RevertEdit(tx, of.OrgID, of.Edit); err == nil {
 			_, err = orchestrate.BeginRollout(tx, ro, waves)
 		}

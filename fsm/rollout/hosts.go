@@ -20,6 +20,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	case retry:
 		err = tx.Atomic(func() error { return repeat(tx, row, changes) })
 		changes = orchestrate.OwnChanges(tx)
+	case ro.Action != nil && row.State == model.RolloutPending && moved(tx, row):
+		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
 	case ro.Action != nil:
 		row.Undo, err = w.carryOut(tx, ro, row.HostID)
 		changes = orchestrate.OwnChanges(tx)
@@ -47,6 +49,12 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 	}
 	return state.Put(tx, row)
+}
+
+// moved reports whether a host has left the environment in which it was selected, and in which the rights to it were checked.
+func moved(r state.Reader, row *model.RolloutHostRow) bool {
+	h, ok := state.Get[model.HostRow](r, row.HostID)
+	return ok && h.EnvID() != row.EnvID
 }
 
 // repeat queues the failed tasks of a host again, unless a later change has repaired them. A host that failed without a failed change,

@@ -66,8 +66,9 @@ func unsent(c *model.Change) bool { return !c.Done && c.Order == "" }
 func (w World) nextWave(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
-	limit := s.limitReached()
-	onlyRetries := limit != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, s.retries)
+	limit := s.limitReached(r)
+	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
+	onlyRetries := limit != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
 	busy := len(s.awaited(r)) > 0
 	if free := ro.WaveSize - len(wave); free > 0 && busy {
 		if rows := s.candidates(r, onlyRetries, free); len(rows) > 0 {
@@ -93,11 +94,28 @@ func (w World) nextWave(r state.Reader, s status) step {
 	if len(rows) > 0 && s.needsCanary() {
 		rows, ro.Waves.Canary = rows[:1], rows[0].HostID
 	}
-	if len(rows) == 0 {
+	if len(rows) == 0 || s.siblingAtWork(r) {
 		return step{}
 	}
 	ro.Wave, ro.WaveSize = ro.Wave+1, len(rows)
 	return step{rollout: &ro, rows: rows, each: w.release}
+}
+
+// siblingAtWork reports whether hosts are working on a wave of another edit of the same application or setting. Such rollouts take
+// turns, so that their batches do not add up.
+func (s status) siblingAtWork(r state.Reader) bool {
+	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)), func(ro *model.RolloutRow) bool {
+		if ro.ID == s.ID || ro.Wave == 0 || ro.Halt != "" || !s.Edit.Overlaps(ro.Edit) {
+			return false
+		}
+		other := load(r, ro)
+		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool { return other.waitsFor(r, row) == "" })
+	})
+}
+
+// retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays no other host.
+func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
+	return s.retries(row) && s.waitsFor(r, row) == ""
 }
 
 // needsCanary reports whether the next host must go alone. Another host stands in for a canary that had nothing to do.
@@ -124,9 +142,9 @@ func brokenService(r state.Reader, row *model.RolloutHostRow) string {
 }
 
 // limitReached returns why no further wave may begin, or "".
-func (s status) limitReached() string {
+func (s status) limitReached(r state.Reader) string {
 	failed := s.where(func(row *model.RolloutHostRow) bool {
-		return s.stateOf(row) == model.RolloutFailed && row.Wave > s.Accepted
+		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
 	})
 	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
 		return "the canary failed"
@@ -159,7 +177,10 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*mod
 	if onlyRetries {
 		pending = s.where(s.retries)
 	}
-	if i := slices.IndexFunc(pending, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }); i >= 0 {
+	goesFirst := func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
+	}
+	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
 		pending = pending[i : i+1]
 	}
 	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return cmp.Compare(a.Name, b.Name) })

@@ -15,9 +15,10 @@ import (
 
 // ApplyOptions are the options of Apply. The functions may be nil.
 type ApplyOptions struct {
-	Prune  bool                                     // delete objects and items that only the server has
-	Before func(d *Difference)                      // called before each difference is applied
-	Plan   func(d *Difference, p *client.PlanError) // called for each write of a client with DryRun
+	Prune   bool                                     // delete objects and items that only the server has
+	Between func() error                             // called between two differences; an error ends Apply
+	Before  func(d *Difference)                      // called before each difference is applied
+	Plan    func(d *Difference, p *client.PlanError) // called for each write of a client with DryRun
 }
 
 // Apply applies the differences in order, and returns how many were applied. It stops at the first error, which names the object.
@@ -27,6 +28,11 @@ func Apply(ctx context.Context, c *client.Client, org string, all []Difference, 
 		d := &all[i]
 		if d.Extra() && !how.Prune {
 			continue
+		}
+		if how.Between != nil && done > 0 {
+			if err := how.Between(); err != nil {
+				return done, err
+			}
 		}
 		if how.Before != nil {
 			how.Before(d)

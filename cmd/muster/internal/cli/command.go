@@ -165,6 +165,11 @@ func (c command) execute(s *session) (err error) {
 	if err := s.checkForm(); err != nil {
 		return err
 	}
+	for name, values := range s.waves() {
+		if values[0] == "" { // as from a variable that is not set
+			return usagef("--%s is empty: give a value, or leave the flag out", name)
+		}
+	}
 	switch c.access {
 	case asUser:
 		s.cl, err = s.connect()

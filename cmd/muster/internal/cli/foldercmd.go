@@ -81,6 +81,8 @@ have. For example, a folder without environments/ deletes no environment. Secret
 --dry-run shows the differences and how each would change hosts, and writes nothing. It cannot show the effect of a step that
 depends on an earlier one, like a host in an environment that does not exist yet.
 
+With --batch, --max-failures or --canary, each object must have reached its hosts before the next is written.
+
 If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6): see
 muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
 			example: "  muster apply -f ./acme --dry-run\n  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
@@ -238,7 +240,7 @@ func (s *session) apply(org string, all []folder.Difference) error {
 		return s.tryApply(org, all)
 	}
 	line, n := newStatusLine(s.cmd.ErrOrStderr()), 0
-	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Before: func(d *folder.Difference) {
+	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(&line), Before: func(d *folder.Difference) {
 		n++
 		line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
 	}})

@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -126,9 +128,44 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 			t.Errorf("%s sent %s, then %s; want a dry run, then %s", line, plan, got, want)
 		}
 	}
+	if out := sh.ask("host delete -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
+		t.Fatalf("an empty batch: %s", out)
+	}
+	if out := sh.ask("host delete -q env:e -q h*"); len(sent) != 2 || strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
+		t.Fatalf("one of two selectors is lost: %s", out)
+	}
 	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {
 		if out := sh.ask(line); !strings.Contains(out, "not both") {
 			t.Errorf("%s: %s", line, out)
 		}
+	}
+}
+
+func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
+	writes := make(chan string, 10)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method != http.MethodGet:
+			writes <- r.URL.Path
+			w.Header().Set(spec.HeaderPlan, strings.Repeat("a", len(writes)))
+		case !strings.Contains(r.URL.Path, "/plans/"):
+			w.WriteHeader(http.StatusNotFound)
+		}
+		_, _ = io.WriteString(w, `{"state": "failed", "failed": 1}`)
+	}))
+	defer server.Close()
+	sh, dir := &shell{t: t, dir: t.TempDir()}, t.TempDir()
+	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "MUSTER_ORGANIZATION": "o"}
+	for _, name := range []string{"a", "b", "c"} {
+		folder := filepath.Join(dir, "environments", name)
+		if err := os.MkdirAll(folder, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(folder, "definition.json"), []byte(`{"name": "`+name+`"}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if out := sh.ask("apply --max-failures 2 -f " + dir); len(writes) != 2 || !strings.Contains(out, "hosts have failed") {
+		t.Errorf("%d writes, want 2: %s", len(writes), out)
 	}
 }

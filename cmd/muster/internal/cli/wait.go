@@ -165,3 +165,28 @@ func (s *session) noteWaves() {
 		s.note("%s", oneLine("hosts get this in waves: muster rollout show "+id))
 	}
 }
+
+// paceWrites returns a function that waits for the command's writes so far, and fails if no more may follow. Otherwise writes to one host
+// each would reach all hosts at once. It returns nil unless the command asks for waves.
+func (s *session) paceWrites(line *statusLine) func() error {
+	if len(s.waves()) == 0 || s.text("batch") == model.BatchAll {
+		return nil
+	}
+	limit, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+	return func() error {
+		return s.wait(func(ctx context.Context) error {
+			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.PlanProgress) {
+				if len(p.Waiting) > 0 {
+					line.set(planWait(p.Waiting[0]))
+				}
+			})
+			switch {
+			case err != nil && len(end.Waiting) > 0:
+				return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
+			case err == nil && (end.Failed >= max(limit, 1) || end.State == model.RolloutStopped || end.Counts.Cancelled > 0):
+				return &statusError{status: exitTasksFailed, err: fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID)}
+			}
+			return err
+		})
+	}
+}
