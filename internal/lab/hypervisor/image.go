@@ -31,6 +31,8 @@ cp --sparse=always "$base" "$image"
 mkdir -p "$work/root" "$work/files"
 mount -o loop,nobarrier "$image" "$work/root"
 tar -C "$work/files" -c . | tar -C "$work/root" -x --keep-directory-symlink --no-overwrite-dir
+# Without KVM, a guest on a busy machine exceeds systemd's time limits.
+printf 'DefaultTimeoutStartSec=30min\nDefaultDeviceTimeoutSec=30min\n' >>"$work/root/etc/systemd/system.conf"
 if [ -n "$repository" ]; then
 	cp "$repository/bin/muster-agent" "$work/root/usr/bin"
 	cp "$repository"/deploy/systemd/muster-agent*.service "$work/root/usr/lib/systemd/system"
