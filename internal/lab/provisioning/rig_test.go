@@ -28,9 +28,15 @@ import (
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 )
 
-const limit = 8 * time.Minute // of each wait
+const limit = 12 * time.Minute // of each wait
 
-func long() bool { return os.Getenv("MUSTER_TEST_PROVISION") == "long" }
+func optedIn(t *testing.T) bool {
+	long := os.Getenv("MUSTER_TEST_PROVISION") == "long"
+	if !long {
+		t.Log("this takes minutes without KVM: MUSTER_TEST_PROVISION=long runs it")
+	}
+	return long
+}
 
 type values = map[string]any
 

@@ -261,9 +261,8 @@ func TestVirtualMachineEnrolsByFirmwareAndReportsEvents(t *testing.T) {
 	s.wait(s.leftovers)
 }
 
-func TestVirtualMachineEnrolsBySeedAndBecomesAnImage(t *testing.T) {
-	if !long() {
-		t.Log("MUSTER_TEST_PROVISION=long runs this test")
+func TestVirtualMachineEnrolsBySeedWithoutUserData(t *testing.T) {
+	if !optedIn(t) {
 		return
 	}
 	s := newRig(t, "qemu").withNodes(1)
@@ -273,8 +272,23 @@ func TestVirtualMachineEnrolsBySeedAndBecomesAnImage(t *testing.T) {
 	t.Log(s.sh("muster setting set libvirt.handover seed --host web1; muster host provision web1 --wait"))
 	s.waitForCleanUp()
 	s.until("muster machine list -o json", "[]")
+	s.sh("muster host off web1 --wait; muster host start web1 --wait") // without the seed
+}
+
+func TestImageOfAVirtualMachineEnrolsAsAnotherHost(t *testing.T) {
+	if !optedIn(t) {
+		return
+	}
+	s := newRig(t, "qemu").withNodes(1)
+	s.describe("qemu:///system", "--setting image=debian.img")
+	s.sh("muster host provision web1 --wait")
+	s.until("muster host console web1", "login:")
+	s.until("muster machine list -o json", "[]")
 	s.sh("muster host stop web1 --wait")
 	t.Log(s.sh(provisionFromImage))
+	if info := s.run("qemu-img", "info", "-U", s.inPool("muster-image*")[0]); strings.Contains(info, "backing") {
+		t.Errorf("the image depends on another:\n%s", info)
+	}
 	s.sh("muster host destroy web1; muster host destroy web2")
 	s.wait(s.leftovers)
 }
