@@ -40,7 +40,7 @@ func TestExplanationsListOnlyWhatTheCallerMaySee(t *testing.T) {
 		{"POST", inAcme + "/settings/", `{"key": "vault", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
 		{"POST", "/users/", `{"username": "ben", "password": "ben-password"}`, 201, ""},
 		{"PUT", web1 + "/groups/users", `{"users": [{"username": "ben"}]}`, 200, ""},
-		{"GET", web1 + "/explanations/", "", 200, `"key":"outer","value":"1","from":"organizations/acme/settings/outer"`},
+		{"GET", web1 + "/explanations/", "", 200, `"key":"outer","value":"1","from":"organizations/acme"`},
 		{"GET", web1 + "/explanations/", "", 200, "s3cret"},
 		{"GET", web1 + "/applications/web/explanations/", "", 200, `"key":"port","value":"80"`},
 	})

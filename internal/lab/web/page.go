@@ -42,6 +42,7 @@ type Page struct {
 
 	mu                                  sync.Mutex
 	faults, allowed, requests, commands []string
+	loading                             []network.RequestID // of modules, which the page itself cannot see
 }
 
 // Browser opens an empty tab in a new profile, without cookies and storage.
@@ -114,7 +115,14 @@ func (p *Page) observe(event any) {
 		if e.Entry.Level == "error" && !refusal {
 			p.faults = append(p.faults, e.Entry.Text+" "+e.Entry.URL)
 		}
+	case *network.EventLoadingFinished:
+		p.loading = slices.DeleteFunc(p.loading, func(id network.RequestID) bool { return id == e.RequestID })
+	case *network.EventLoadingFailed, *page.EventFrameNavigated:
+		p.loading = nil
 	case *network.EventRequestWillBeSent:
+		if e.Type == "Script" && e.LoaderID != "" { // the script of a worker has no loader, and ends elsewhere
+			p.loading = append(p.loading, e.RequestID)
+		}
 		p.requests = append(p.requests, e.Request.Method+" "+e.Request.URL)
 		if strings.HasPrefix(e.Request.URL, "http") && !strings.HasPrefix(e.Request.URL, p.Origin+"/") {
 			p.faults = append(p.faults, "request to another host: "+e.Request.URL)
@@ -181,7 +189,16 @@ func (p *Page) Visit(path string) {
 // Settle waits until the page has no request under way and does not change.
 func (p *Page) Settle() {
 	p.t.Helper()
-	p.Wait("probe.settled()")
+	loaded := func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return len(p.loading) == 0
+	}
+	Eventually(p.t, "the modules of the screen", func() bool {
+		before := loaded()
+		p.Wait("probe.settled()")
+		return before && loaded()
+	})
 }
 
 // Eval returns the value of an expression or its promise: a string as it is, anything else as JSON.

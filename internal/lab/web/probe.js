@@ -12,7 +12,7 @@
     if (/\/events|[?&]wait=/.test(address)) return plainFetch(address, options);
     pending++;
     const record = (response) => {
-      if (response.status >= 400) probe.refusals.push(`${response.status} ${address}`);
+      if ([400, 403, 404].includes(response.status)) probe.refusals.push(`${response.status} ${address}`);
       return response;
     };
     return plainFetch(address, options).then(record).finally(() => {

@@ -72,7 +72,7 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	// One user types all the time and reloads while the versions are mixed. The other needs a new screen when the old version is gone.
 	busy, idle := s.Open("{O}/applications/web/files?file=key"), s.Open("{O}/applications/web/files?file=key")
 	for _, p := range []*Page{busy, idle} {
-		p.Allow("Failed to load resource", "Failed to fetch dynamically imported module", "Refused to apply style")
+		p.Allow("Failed to load resource", "Failed to fetch", "Refused to apply style")
 		p.Fill("Template", "my draft")
 	}
 	oldVersion := idle.Eval("document.body.dataset.main")

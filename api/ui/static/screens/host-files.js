@@ -57,7 +57,13 @@ function Preview({ path, doc }) {
   const [result, setResult] = useState({});
   useEffect(() => {
     const abort = new AbortController();
-    const request = { method: "POST", path: `${path}/_preview?obfuscate=true`, body: { template, application }, signal: abort.signal };
+    const request = {
+      method: "POST",
+      path: `${path}/_preview`,
+      query: { obfuscate: true },
+      body: { template, application },
+      signal: abort.signal,
+    };
     const timer = setTimeout(() => send(request).then(setResult, (error) => abort.signal.aborted || setResult({ error })), 300);
     return () => {
       clearTimeout(timer);
