@@ -26,7 +26,7 @@ default_profile = default
 api = $MUSTER_API
 username = admin
 password = $(cat "$MUSTER_PASSWORD_FILE")
-vnc_viewer_call = echo viewer of %%h:%%p
+vnc_viewer_call = echo viewer of %h:%p
 END`)
 	addPlatform := func(url string) string {
 		return `./comodit platforms add acme -d -t -j '{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
