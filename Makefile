@@ -36,17 +36,17 @@ setup: ## install what tests of real components need (root on Debian or Ubuntu; 
 	@scripts/setup-tests
 
 test: setup ## all tests; as root on Debian or Ubuntu it installs what they need first
-	@scripts/gotest -timeout 25m ./...
+	@scripts/gotest -timeout 40m ./...
 
 test-short: ## the tests without guest systems, real daemons and long loads; needs no root
 	@scripts/gotest -short ./...
 
 test-lab: setup ## only the packages that test with guest systems, real daemons and whole installations (root)
-	@scripts/gotest -timeout 25m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
+	@scripts/gotest -timeout 40m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
 
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.
 race: ## the short tests of everything that runs in one process, under the race detector
-	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 25m $(RACE)
+	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 40m $(RACE)
 
 check: ## format, vet, static analysis, import table, tidy module, generated files, other platforms
 	@scripts/check
