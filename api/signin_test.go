@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 func TestSignInCodeWorksOnce(t *testing.T) {
@@ -44,6 +46,23 @@ func TestScriptsGetNoPasswordDialog(t *testing.T) {
 	} {
 		if a := s.raw("GET", "/account", "", "Authorization", "", header[0], header[1]); (a.header.Get("WWW-Authenticate") != "") != asks {
 			t.Errorf("%v: %d %v", header, a.status, a.header)
+		}
+	}
+}
+
+func TestAnswersCannotBeFramed(t *testing.T) {
+	if a := newSite(t).raw("GET", "/account", ""); !strings.Contains(a.header.Get("Content-Security-Policy"), "frame-ancestors 'none'") {
+		t.Error(a.header)
+	}
+}
+
+func TestVNCWithTLSRefusesItsOwnHostWithout(t *testing.T) {
+	s := newSite(t, withMachines, withConsoles, func(cfg *api.Config) { cfg.Login.TLS = true }).seed()
+	s.machine("vm", model.InstanceRunning)
+	for scheme, refused := range map[string]bool{"http": true, "https": false} {
+		a := s.raw("GET", installed+"/instance/vnc/ws", "", "Origin", scheme+"://"+s.server.Listener.Addr().String())
+		if strings.Contains(a.body, "other sites") != refused {
+			t.Errorf("%s: %d %s", scheme, a.status, a.body)
 		}
 	}
 }
