@@ -8,6 +8,7 @@ import { signal } from "./vendor/preact.js";
  * @property {Record<string, any>} [query]
  * @property {any} [body] sent as JSON, unless it is a string, FormData or a Blob
  * @property {string} [etag] of the version that a write replaces
+ * @property {string} [key] the idempotency key of a write; default a new one
  * @property {Record<string, string>} [headers]
  * @property {"text" | "blob" | ((text: string) => any)} [as] how to decode the answer; default by its content type
  * @property {boolean} [reveal] read secrets in clear, which is audited
@@ -74,8 +75,10 @@ export const randomKey = () => crypto.getRandomValues(new Uint32Array(6)).join("
  */
 export async function send(request) {
   const { method = "GET", path, anonymous } = request;
+  // The browser would resolve these, and send a request for the environment ".." to its organization.
+  if (/\/\.\.?(\/|$)/.test(path.split("?")[0])) throw new ApiError(400, ['"." and ".." are not names']);
   const isWrite = method !== "GET" && !request.query?.dry_run && !path.endsWith("/_preview") && !anonymous;
-  let key = isWrite && !path.startsWith("/cluster") ? randomKey() : "";
+  let key = isWrite && !path.startsWith("/cluster") ? (request.key ?? randomKey()) : "";
   for (let attempt = 1; ; attempt++) {
     try {
       const answer = await sendOnce(request, key);

@@ -49,15 +49,19 @@ function App() {
   `;
 }
 
+/** reportSignIn says what came of a sign-in code. It names the user, since anybody can send a link into their own account. */
+function reportSignIn() {
+  if (!account.value) return; // the sign-in form shows the error
+  const { signInError, signedInByLink } = document.body.dataset;
+  if (signInError) notify(signInError);
+  if (signedInByLink) notify(`This link signed you in as ${account.value.username}.`);
+}
+
 function connect() {
-  const { signInError } = document.body.dataset; // without a session, the sign-in form shows it
-  startSession().then(
-    () => account.value && signInError && notify(signInError),
-    (error) => {
-      startError.value = error;
-      setTimeout(connect, 2000);
-    },
-  );
+  startSession().then(reportSignIn, (error) => {
+    startError.value = error;
+    setTimeout(connect, 2000);
+  });
 }
 
 connect();

@@ -66,7 +66,8 @@ async function signIn() {
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify({ code }),
     });
-    if (!response.ok) document.body.dataset.signInError = (await response.json()).error[0];
+    if (response.ok) document.body.dataset.signedInByLink = "true";
+    else document.body.dataset.signInError = (await response.json()).error[0];
   } catch {
     document.body.dataset.signInError = "The server did not answer.";
   }

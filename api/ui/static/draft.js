@@ -1,10 +1,9 @@
 // Input that is not saved yet. It survives a change of screen in memory, and a closed tab in localStorage, without secrets.
 import { useEffect, useState } from "./vendor/preact.js";
 import { changedFields, formOf, parseExact, same, withoutSecrets } from "./schema.js";
-import { account } from "./session.js";
+import { storageKey } from "./session.js";
 
 const inMemory = new Map();
-const storageKey = (key) => `muster.draft:${account.peek()?.uuid}:${key}`;
 
 /** Returns the draft with a key, or undefined. @param {string} key */
 export function readDraft(key) {

@@ -37,6 +37,9 @@ export function isRequired(schema, key) {
   return schema.properties[key]?.required === true || (Array.isArray(schema.required) && schema.required.includes(key));
 }
 
+/** Returns a property of a value. One named "constructor" is not the inherited function. */
+export const propertyOf = (value, key) => (Object.hasOwn(value ?? {}, key) ? value[key] : undefined);
+
 /** Returns the JSON type of a value. */
 export function typeOf(value) {
   if (Array.isArray(value)) return "array";
@@ -113,7 +116,9 @@ export function validate(schema, value, required = false) {
   const kind = value == null ? "" : fieldKind(schema, value);
   if (kind === "table") faults.push(...value.flatMap((item) => validate(schema.items, item)));
   if (kind === "group") {
-    for (const [key, part] of Object.entries(schema.properties)) faults.push(...validate(part, value[key], isRequired(schema, key)));
+    for (const [key, part] of Object.entries(schema.properties)) {
+      faults.push(...validate(part, propertyOf(value, key), isRequired(schema, key)));
+    }
   }
   return faults.filter(Boolean);
 }

@@ -76,7 +76,10 @@ export async function signIn(username, password, code) {
   tabs.postMessage("in");
 }
 
-/** signOut ends the session on the server and in all tabs. */
+/** storageKey returns the name of one of the user's drafts in localStorage. */
+export const storageKey = (key) => `muster.draft:${account.peek()?.uuid}:${key}`;
+
+/** signOut ends the session on the server and in all tabs. It leaves no draft for the next person at this browser. */
 export async function signOut() {
   try {
     await send({ method: "DELETE", path: "/account/sessions/current", anonymous: true });
@@ -85,4 +88,7 @@ export async function signOut() {
   }
   tabs.postMessage("out");
   location.assign("/");
+  for (const name of Object.keys(localStorage)) {
+    if (name.startsWith(storageKey(""))) localStorage.removeItem(name);
+  }
 }

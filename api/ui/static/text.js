@@ -43,11 +43,19 @@ export function timeText(time, now, form = "") {
   return form === "age" ? duration(age) : `${duration(age)} ago`;
 }
 
-/** shellWord quotes a word for a POSIX shell. */
-export const shellWord = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${String(word).replaceAll("'", `'\\''`)}'`);
+/**
+ * shellWord quotes a word for a POSIX shell. Backslashes stand outside the quotes, since fish reads them inside. Control characters are
+ * spelled out, since a terminal obeys them when they are pasted.
+ */
+export function shellWord(word) {
+  if (word !== "--" && /^[\w@%+=:,./-]+$/.test(word)) return word;
+  const spell = (control) => `'"$(printf '\\${control.charCodeAt(0).toString(8)}')"'`;
+  const escaped = String(word).replace(/['\\]/g, "'\\$&'");
+  return `'${escaped.replace(/[\0-\t\v-\x1f\x7f]/g, spell)}'`;
+}
 
 /** flags returns the flags of a command line, each after a space. Empty values are left out, and true gives the flag alone. */
-export function flags(values) {
+function flags(values) {
   const short = { org: "-O", env: "-E", q: "-q", f: "-f" };
   return Object.entries(values)
     .filter(([, value]) => value || value === 0)
@@ -55,11 +63,19 @@ export function flags(values) {
     .join("");
 }
 
-/** command returns a command line of words and objects with flags. */
+/** command returns a command line of words and objects with flags. A name like "--api=x" comes after "--", so that it is no flag. */
 export function command(...words) {
+  const isFlags = (word) => typeof word === "object";
+  const join = (parts) => parts.map((word) => (isFlags(word) ? flags(word) : ` ${shellWord(word)}`)).join("");
   const given = words.filter((word) => word || word === 0);
-  return "muster" + given.map((word) => (typeof word === "object" ? flags(word) : ` ${shellWord(word)}`)).join("");
+  const dashed = given.findIndex((word) => !isFlags(word) && /^-[^]/.test(word));
+  if (dashed < 0) return `muster${join(given)}`;
+  const rest = given.splice(dashed);
+  return `muster${join(given)}${join(rest.filter(isFlags))} --${join(rest.filter((word) => !isFlags(word)))}`;
 }
+
+/** withFlags adds flags to a command line, before its "--" if it has one. */
+export const withFlags = (line, values) => line.replace(/^('[^']*'|\\.|[^'\\])*?(?= -- |$)/, (head) => head + flags(values));
 
 /** csv returns rows of values as CSV. Text that a spreadsheet would run as a formula gets a leading apostrophe. */
 export function csv(rows) {

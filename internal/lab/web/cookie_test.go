@@ -94,4 +94,5 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 	must(t, err)
 	other.Go(strings.TrimPrefix(strings.TrimSpace(string(address)), s.URL))
 	other.See("Overview")
+	other.Wait(`document.body.textContent.includes("This link signed you in as ` + s.User + `")`)
 }

@@ -2,7 +2,7 @@
 import { html, useState } from "../vendor/preact.js";
 import { send } from "../api.js";
 import { useDraft } from "../draft.js";
-import { formOf, same, validate } from "../schema.js";
+import { changedFields, formOf, same, validate } from "../schema.js";
 import { CommandLine } from "./copy.js";
 import { Dialog, openDialog } from "./dialog.js";
 import { ErrorMessage } from "./error.js";
@@ -14,7 +14,10 @@ import { confirmWrite, WriteDialog } from "./write.js";
 export const showFailure = (error) => notify(error.message);
 
 function PlannedDialog({ fields, initial = {}, request, command, note, onClose, ...form }) {
-  const [value, setValue, discard] = useDraft(`${location.pathname} ${form.title}`, initial, formOf(fields));
+  // The draft has only the edited fields, so that an old one does not undo what others have changed since.
+  const [edited, setEdited, discard] = useDraft(`${location.pathname} ${form.title}`, {}, formOf(fields));
+  const value = { ...initial, ...edited };
+  const setValue = (next) => setEdited(changedFields(initial, next));
   const schema = formOf(Object.fromEntries(Object.entries(fields).filter(([, field]) => field.when?.(value) ?? true)));
   const [newerTag, setNewerTag] = useState("");
   const built = validate(schema, value).length ? null : request(value);

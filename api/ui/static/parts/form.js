@@ -1,5 +1,5 @@
 import { html, useId, useState } from "../vendor/preact.js";
-import { fault, fieldKind, isRequired, isSecret, toText } from "../schema.js";
+import { fault, fieldKind, isRequired, isSecret, propertyOf, toText } from "../schema.js";
 import { controls } from "./fields.js";
 
 const HINTS = { lines: "One per line.", json: "As JSON." };
@@ -55,7 +55,7 @@ function Group({ schema, value, onChange, errors }) {
       key=${key}
       schema=${isSecret(schema) ? { ...part, secret: true } : part}
       label=${toText(part.pretty ?? part.title ?? key)}
-      value=${value?.[key]}
+      value=${propertyOf(value, key)}
       required=${isRequired(schema, key)}
       errors=${errorsOf(key)}
       onChange=${(next) => onChange({ ...value, [key]: next })}
@@ -84,7 +84,7 @@ function Items({ schema, value, onChange, errors }) {
   const index = Object.keys(properties).find((key) => properties[key].index && !isSecret(properties[key]));
   const noun = toText(pretty) || "Item";
   const row = (item, i) => {
-    const name = toText(item?.[index]) || `${noun} ${i + 1}`;
+    const name = toText(propertyOf(item, index)) || `${noun} ${i + 1}`;
     return html`<div class="entry-item" role="group" aria-label=${name}>
       <div class="row">
         <b class="grow truncate">${name}</b>

@@ -1,5 +1,6 @@
-import { html, useEffect, useState } from "../vendor/preact.js";
-import { flags } from "../text.js";
+import { html, useEffect, useMemo, useState } from "../vendor/preact.js";
+import { randomKey } from "../api.js";
+import { withFlags } from "../text.js";
 import { CommandLine } from "./copy.js";
 import { Dialog, openDialog } from "./dialog.js";
 import { ErrorMessage } from "./error.js";
@@ -50,6 +51,8 @@ export function WriteForm({
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
   const { plan, error, current } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
+  // A write whose answers were all lost may be done. So the next click on the same plan sends the same key.
+  const attempt = useMemo(() => ({ key: randomKey() }), [plan]);
   const ready = current && !error && !saving && (!typeName || typed === typeName);
   useEffect(() => void (error && onError?.(error)), [error]);
   useEffect(() => void (current || setFailure(undefined)), [current]);
@@ -61,7 +64,8 @@ export function WriteForm({
     try {
       // An action runs on the hosts that its plan has shown, also if its query matches others by now.
       const body = plan.selected && request.body?.q ? { ...request.body, q: undefined, hosts: plan.selected } : request.body;
-      const answer = await write({ ...request, body, query: { ...request.query, ...waves, ...query } }, title);
+      const answer = await write({ ...request, body, key: attempt.key, query: { ...request.query, ...waves, ...query } }, title);
+      attempt.key = randomKey();
       await onDone?.(answer);
     } catch (refusal) {
       setFailure(refusal);
@@ -76,7 +80,7 @@ export function WriteForm({
 
   const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
   const offersWaves = !noWaves && ((plan && affectedHosts(plan) > 1) || Object.keys(waves).length > 0);
-  const waveFlags = flags({ batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary });
+  const waveFlags = { batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary };
   return html`
     <form class="write" onSubmit=${onSubmit}>
       <div class="write-body" aria-busy=${Boolean(request) && !current}>
@@ -88,7 +92,7 @@ export function WriteForm({
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
       ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}
-      ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${command + waveFlags} /></details>`}
+      ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${withFlags(command, waveFlags)} /></details>`}
       <div class="form-footer">
         <button class="btn primary ${danger ? "danger" : ""}" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined}>
           <span>${verb}</span>

@@ -170,7 +170,7 @@ export default function Hosts({ org }) {
   const empty = answer?.all === 0 && !q;
   const note = answer && (q ? `${number(answer.total)} of ${number(answer.all)}` : number(answer.all));
   const header = html`
-    <${Page} title="Hosts" note=${note} command=${command("host", "list", { org, sort }, q.startsWith("-") && "--", q || "*")}>
+    <${Page} title="Hosts" note=${note} command=${command("host", "list", { org, sort }, q || "*")}>
       ${
         !empty &&
         html`

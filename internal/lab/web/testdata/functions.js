@@ -4,6 +4,7 @@ async (load) => {
     "api",
     "query",
     "router",
+    "schema",
     "text",
     "parts/activity",
     "parts/diff",
@@ -36,6 +37,11 @@ async (load) => {
   );
   check(() => [0, 1, 1234567].map((n) => ui.count(n, "host")), ["0 hosts", "1 host", "1,234,567 hosts"]);
   check(() => ["agent offline", "site.conf drifted"].map(ui.sentence), ["Agent offline", "site.conf drifted"]);
+  check(() => ui.command("set", "--api=http://evil", "-", { org: "o" }), "muster set -O o -- --api=http://evil -");
+  check(() => ui.withFlags(ui.command("set", "a -- b", -1), { batch: 2 }), "muster set 'a -- b' --batch 2 -- -1");
+  check(() => ui.withFlags(ui.command("it's", { q: "--" }), { batch: 2 }), `muster 'it'\\''s' -q '--' --batch 2`);
+  check(() => ui.shellWord("a\x03b\\c"), String.raw`'a'"$(printf '\3')"'b'\\'c'`);
+  check(() => ui.validate(ui.formOf({ constructor: { type: "string", required: true } }), {}), ["This is required."]);
   check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' -O 'b c' --all`);
   check(() => ui.csv([["=1+1", 'a,"b"', -1, undefined]]), `'=1+1,"a,""b""",-1,\n`);
 
