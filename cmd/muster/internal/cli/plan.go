@@ -74,11 +74,11 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
 		}
 		for _, t := range h.Machine {
-			writePlanTask(b, &t)
+			b.WriteString(taskTitle(&t) + taskDetails(&t))
 		}
 	}
-	for _, g := range p.Groups {
-		writePlanGroup(b, g, p.Hosts)
+	for _, groups := range groupsBy(p.Groups, stepsOf) {
+		writePlanGroups(b, groups, p.Hosts)
 	}
 	for _, g := range p.Skipped {
 		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
@@ -94,15 +94,59 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 }
 
-func writePlanGroup(b *strings.Builder, g model.PlanGroup, hosts []model.PlanHost) {
+// groupsBy collects the groups that have the same text, in the order of their first.
+func groupsBy(groups []model.PlanGroup, textOf func(model.PlanGroup) string) (sets [][]model.PlanGroup) {
+	var texts []string
+	for _, g := range groups {
+		text := textOf(g)
+		if i := slices.Index(texts, text); i >= 0 {
+			sets[i] = append(sets[i], g)
+		} else {
+			texts, sets = append(texts, text), append(sets, []model.PlanGroup{g})
+		}
+	}
+	return sets
+}
+
+// stepsOf returns the changes and tasks of a group, without their details.
+func stepsOf(g model.PlanGroup) string {
+	var b strings.Builder
 	for _, ch := range g.Changes {
+		fmt.Fprintf(&b, "\n%q", ch.Description)
+		for _, t := range ch.Tasks {
+			fmt.Fprintf(&b, " %q", t.Description)
+		}
+	}
+	return b.String()
+}
+
+func hostsOfGroups(groups []model.PlanGroup) (hosts []string) {
+	for _, g := range groups {
+		hosts = append(hosts, g.Hosts...)
+	}
+	return hosts
+}
+
+// writePlanGroups formats groups that have the same steps. Where the details of a step differ, each variant names its hosts.
+func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model.PlanHost) {
+	g := model.PlanGroup{Hosts: hostsOfGroups(groups), Changes: groups[0].Changes}
+	for i, ch := range g.Changes {
 		which := fmt.Sprintf("change %d", ch.OrderNum)
 		if len(g.Hosts) > 1 {
 			which = fmt.Sprintf("the same on %d hosts", len(g.Hosts))
 		}
 		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(g.Hosts), which, oneLine(ch.Description))
-		for _, t := range ch.Tasks {
-			writePlanTask(b, &t)
+		for j, t := range ch.Tasks {
+			details := func(g model.PlanGroup) string { return taskDetails(&g.Changes[i].Tasks[j]) }
+			b.WriteString(taskTitle(&t))
+			variants := groupsBy(groups, details)
+			for _, variant := range variants {
+				text := details(variant[0])
+				if len(variants) > 1 && text != "" {
+					fmt.Fprintf(b, "    on %s:\n", someHosts(hostsOfGroups(variant)))
+				}
+				b.WriteString(text)
+			}
 		}
 	}
 	for _, h := range hosts {
@@ -116,8 +160,12 @@ func writePlanGroup(b *strings.Builder, g model.PlanGroup, hosts []model.PlanHos
 	}
 }
 
-func writePlanTask(b *strings.Builder, t *model.PlanTask) {
-	fmt.Fprintf(b, "  %d. %s\n", t.OrderNum, oneLine(t.Description))
+func taskTitle(t *model.PlanTask) string {
+	return fmt.Sprintf("  %d. %s\n", t.OrderNum, oneLine(t.Description))
+}
+
+func taskDetails(t *model.PlanTask) string {
+	b := new(strings.Builder)
 	if t.Error != "" {
 		fmt.Fprintf(b, "     would fail: %s\n", oneLine(t.Error))
 	}
@@ -133,4 +181,5 @@ func writePlanTask(b *strings.Builder, t *model.PlanTask) {
 	for line := range strings.Lines(t.Diff) {
 		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(line, "\n")))
 	}
+	return b.String()
 }

@@ -51,3 +51,17 @@ func TestWritePlan(t *testing.T) {
 		t.Errorf("%q\nwant\n%q", b.String(), want)
 	}
 }
+
+func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
+	p := model.Plan{Count: 2}
+	for _, host := range []string{"a", "b"} {
+		tasks := []model.PlanTask{{Description: "Update motd", Diff: "+hello\n"}, {OrderNum: 1, Description: "Update site", Diff: "+" + host + "\n"}}
+		p.Groups = append(p.Groups, model.PlanGroup{Hosts: []string{host}, Changes: []model.PlanChange{{Description: "Install", Tasks: tasks}}})
+	}
+	var b strings.Builder
+	writePlanHosts(&b, &p)
+	want := "\na, b: the same on 2 hosts, Install\n  0. Update motd\n     +hello\n  1. Update site\n    on a:\n     +a\n    on b:\n     +b\n"
+	if !strings.HasSuffix(b.String(), want) {
+		t.Errorf("%s\nwant%s", &b, want)
+	}
+}
