@@ -21,7 +21,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization)...)
 	}
 	names := func(selector string) []string {
-		return strings.Fields(do("host", "list", selector, "--sort", "name", "-o", "name"))
+		return strings.Fields(do("host", "list", selector, "-E", info.Environment, "--sort", "name", "-o", "name"))
 	}
 	c, err := n.client(info.Admin.PasswordFile)
 	if err != nil {

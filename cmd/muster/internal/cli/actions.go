@@ -195,7 +195,8 @@ func hostActions() []command {
 			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
 			columns: columns("UNTIL", "until", "BY", "by", "REASON", "reason"),
 			flags: func(f *pflag.FlagSet) {
-				f.Duration("for", time.Hour, "length of the window, up to 720h")
+				f.Duration("for", time.Hour, "length of the window, up to 30d")
+				f.Lookup("for").Value = daysValue{f.Lookup("for").Value}
 				f.String("reason", "", "what others read while their changes wait")
 			},
 			request: func(s *session, op *client.Op) error {
@@ -222,4 +223,15 @@ func power(s *session) error {
 		s.note("%s", oneLine("requested: "+verb+" machine of host "+s.args[0]))
 	}
 	return err
+}
+
+// daysValue is the value of a duration flag that also takes days.
+type daysValue struct{ pflag.Value }
+
+// Set implements pflag.Value.
+func (v daysValue) Set(text string) error {
+	if v.Value.Set(timeNamed(text, time.Now())) != nil {
+		return errors.New("give a duration like 30m, 2h or 7d")
+	}
+	return nil
 }

@@ -16,7 +16,7 @@ import (
 func changeCommands() []command {
 	cols := columns("NUMBER", "orderNum", "DESCRIPTION", "description")
 	return []command{
-		{use: "list", short: "List pending changes: when, by whom, and what caused them", route: "host.changes.list", send: listChanges,
+		{use: "list", short: "List pending changes: when, by whom, and what caused them", route: "host.changes.list", run: listChanges,
 			example: "  muster change list --host web1\n  muster change list --host web1 --since yesterday      # why did it change?",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("all", false, "show the processed ones too")
@@ -48,7 +48,14 @@ func changeCommands() []command {
 }
 
 // listChanges prints changes, with the user and the request that caused each. Tables have one word for the state.
-func listChanges(s *session, op client.Op) error {
+func listChanges(s *session) error {
+	if s.text("host") == "" {
+		return usagef("which host? give --host; muster rollout list shows who changed what on all hosts")
+	}
+	op := client.Op{Name: "host.changes.list"}
+	if err := s.fill(&op, nil); err != nil {
+		return err
+	}
 	since, err := parseTime(s.text("since"), time.Now())
 	if err != nil {
 		return err

@@ -170,6 +170,10 @@ func (c command) execute(s *session) (err error) {
 			return usagef("--%s is empty: give a value, or leave the flag out", name)
 		}
 	}
+	host, err := c.takeHost(s)
+	if err != nil {
+		return err
+	}
 	switch c.access {
 	case asUser:
 		s.cl, err = s.connect()
@@ -199,7 +203,7 @@ func (c command) execute(s *session) (err error) {
 			err = failed
 		}
 	}
-	return s.printPlan(err)
+	return s.printPlan(s.proposeHost(host, err))
 }
 
 // call calls the route, and prints the answer.
@@ -224,6 +228,9 @@ func (c command) call(s *session) error {
 // print calls the route and prints the answer. For a write, it also prints on standard error what was done and where.
 func (c command) print(s *session, op client.Op) error {
 	answer, err := c.printAnswer(s, op)
+	if op.Name == "platforms.create" || op.Name == "distributions.create" {
+		s.noteWarnings(misspelledSettings(answer))
+	}
 	if err == nil && s.tabular() && !c.raw && !s.reported && routeNamed(op.Name, op.Level).Method != spec.GET {
 		s.noteWritten(op, answer, c.waits == waitsForHost || c.waits == waitsItself)
 	}

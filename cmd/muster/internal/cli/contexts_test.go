@@ -93,9 +93,9 @@ func TestContextDefaults(t *testing.T) {
 	}
 	// Flags and variables win, and the environment is not that of another organization.
 	hosts(" -O corp -E Prod", "corp1")
-	refused("host list -O corp", "which environment?")
+	refused("host show corp1 -O corp", "which environment?")
 	sh.env["MUSTER_ORGANIZATION"] = "corp"
-	refused("host list", "which environment?")
+	refused("host show corp1", "which environment?")
 	delete(sh.env, "MUSTER_ORGANIZATION")
 	// What the completion offers is of there, too.
 	if out := sh.ok("__complete host show ac"); !strings.Contains(out, "acme1") {
@@ -105,7 +105,7 @@ func TestContextDefaults(t *testing.T) {
 	hosts("", "acme1")
 	refused("host list --user admin --password-file "+filepath.Join(sh.dir, "pw")+" --api "+api, "which organization?")
 	sh.ok("context set -O corp")
-	refused("host list", "which environment?")
+	refused("host show corp1", "which environment?")
 	sh.ok("context set default -E Prod")
 	hosts("", "corp1")
 	sh.ok("context set --organization= --environment=")

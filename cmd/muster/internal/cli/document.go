@@ -283,6 +283,9 @@ func packageCommand() command {
 }
 
 func listPackages(s *session) error {
+	if len(s.args) > 0 && strings.ContainsAny(s.args[0], "<=>") {
+		return usagef("%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'", s.args[0])
+	}
 	op, err := s.acrossHosts("packages.list", "name")
 	if err != nil {
 		return err
@@ -294,6 +297,9 @@ func listPackages(s *session) error {
 	rows, err := client.List[map[string]string](s.ctx, s.cl, op)
 	if err != nil {
 		return err
+	}
+	if len(rows) == 0 {
+		s.note("no host has reported such a package; a pattern like '*ssl*' finds similar names")
 	}
 	for _, row := range rows {
 		for _, date := range []string{"since", "installed"} {

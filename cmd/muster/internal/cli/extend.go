@@ -67,6 +67,7 @@ func (n noun) extend(c *command) {
 			_ = f.SetAnnotation("flavor", namesType, []string{"flavor"}) // the flag is there
 		})
 	case "host":
+		c.alias = "hosts"
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = append(c.sub, hostCommands()...)
 		c.sub = append(c.sub, consoleCommands()...)

@@ -268,6 +268,9 @@ func field(v any, path string) string {
 	if labels, ok := v.(map[string]any); ok && (path == "labels" || path == "ruleLabels") {
 		return labelsCell(labels)
 	}
+	if driver, ok := v.(map[string]any); ok && path == "driver" {
+		return cell(firstOf(driver, "name", "className"))
+	}
 	return cell(v)
 }
 

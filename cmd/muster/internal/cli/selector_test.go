@@ -41,7 +41,7 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 		sh.ok("selector delete " + name)
 	}
 	sh.ok("apply -f " + folder)
-	if out := sh.ok("host list group:a label.tier:front -o name"); out != "web1\n" {
+	if out := sh.ok("host list group:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
 }

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -42,4 +45,21 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 	}
 	doc["settings"] = settings
 	return err
+}
+
+// misspelledSettings returns a warning for each setting of a platform or distribution that looks like one of its parameters, whose
+// default would then count.
+func misspelledSettings(answer []byte) (warnings []string) {
+	var doc struct{ Settings, Parameters []struct{ Key string } }
+	_ = json.Unmarshal(answer, &doc) // then there are no warnings
+	var known []string
+	for _, p := range doc.Parameters {
+		known = append(known, p.Key)
+	}
+	for _, setting := range doc.Settings {
+		if near := spec.Nearest(setting.Key, known); near != "" && !slices.Contains(known, setting.Key) {
+			warnings = append(warnings, fmt.Sprintf("there is no parameter %q: did you mean %q?", setting.Key, near))
+		}
+	}
+	return warnings
 }

@@ -89,3 +89,11 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		}
 	}
 }
+
+func TestMisspelledPlatformSettingsAreNamed(t *testing.T) {
+	got := misspelledSettings([]byte(`{"parameters": [{"key": "libvirt.connectUrl"}, {"key": "vm_memory"}],
+		"settings": [{"key": "libvirt.connectURL"}, {"key": "vm_memory"}, {"key": "zone"}]}`))
+	if len(got) != 1 || !strings.Contains(got[0], `did you mean "libvirt.connectUrl"`) {
+		t.Errorf("warnings: %q", got)
+	}
+}

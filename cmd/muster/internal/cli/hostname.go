@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// takeHost returns the name of the host in the first argument or in --host, or "". It replaces ENVIRONMENT/HOST, as lists and plans
+// print it, by the name and --environment.
+func (c command) takeHost(s *session) (string, error) {
+	flags := s.cmd.Flags()
+	if flags.Lookup("environment") == nil || flags.Changed("query") {
+		return "", nil
+	}
+	given := s.text("host")
+	isArgument := c.route != "" && len(s.args) > 0 && slices.Index(argumentsOf(c.use), "HOST") == 0
+	if isArgument {
+		given = s.args[0]
+	}
+	env, name, _ := strings.Cut(given, "/")
+	if env == "" || name == "" {
+		return given, nil
+	}
+	if other := s.text("environment"); other != "" && other != env {
+		return "", usagef("%s is not in environment %q: leave out --environment", given, other)
+	}
+	if isArgument {
+		s.args[0] = name
+	} else if err := flags.Set("host", name); err != nil {
+		return "", err
+	}
+	return name, flags.Set("environment", env)
+}
+
+// proposeHost adds a proposal to the error for a host that is in another environment, or is a selector.
+func (s *session) proposeHost(name string, err error) error {
+	if s.cl == nil || model.CodeOf(err) != model.NotFound || !strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
+		return err
+	}
+	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("query") != nil {
+		return fmt.Errorf("%w: for several hosts, give -q '%s' instead", err, name)
+	}
+	found, _ := s.selectedHosts(model.Term("name", name)) // the first error matters
+	var names []string
+	for _, h := range found.Items {
+		names = append(names, h.Environment+"/"+h.Name)
+	}
+	if names == nil {
+		return err
+	}
+	return fmt.Errorf("%w: did you mean %s?", err, someHosts(names))
+}
+
+// printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command would take
+// the bare name for another host.
+func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
+	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" || cols[0].Field != "host" && cols[0].Field != "name" {
+		return s.printer.printList(items, cols)
+	}
+	current := s.environment(s.organization())
+	for _, item := range items {
+		doc := parse(item)
+		name := field(doc, cols[0].Field)
+		if env := field(doc, "environment"); env != current {
+			name = env + "/" + name
+		}
+		if _, err := fmt.Fprintln(s.w, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
+	sh.ok("environment create Prod")
+	sh.ok("host create Prod/web1")
+	sh.ok("setting set zone eu --host Prod/web1")
+	name := sh.ok("host list setting.zone:eu -o name")
+	if name != "Prod/web1\n" {
+		t.Fatalf("the name is %q", name)
+	}
+	sh.ok("host timeline " + name)
+	sh.ok("host delete " + name)
+	if left := sh.ok("host list * -o name"); left != "web1\n" {
+		t.Errorf("left: %q", left)
+	}
+}
+
+func TestLikelyMistakesGetAProposal(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("environment create Prod")
+	for line, want := range map[string]string{
+		"host show web1 -E Prod":        "did you mean Dev/web1?",
+		"host show Dev/web1 -E Prod":    "leave out --environment",
+		"host install web* web -E Dev":  "give -q 'web*'",
+		"package list openssl<3":        "--older-than",
+		"package list opensl":           "no host has reported",
+		"change list --since yesterday": "muster rollout list",
+		"host pause Dev/web1 --for 2d":  "paused host",
+		"host pause Dev/web1 --for 2x":  "30m, 2h or 7d",
+	} {
+		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
+			t.Errorf("muster %s: %q, want %q", line, errs, want)
+		}
+	}
+}
