@@ -2,6 +2,7 @@
 import { orgPath, withQuery } from "./api.js";
 import { useData } from "./live.js";
 import { orgURL } from "./router.js";
+import { sentence } from "./text.js";
 
 /** hostStates has the kind and the word of each state of a host, exceptions first. */
 export const hostStates = {
@@ -17,6 +18,10 @@ export const hostStates = {
 /** changeKind returns the kind of Status for the state of a change, or of a host within one. */
 export const changeKind = (state) =>
   ({ succeeded: "ok", failed: "error", stopped: "error", running: "running", paused: "unapplied", pending: "pending" })[state] ?? "none";
+
+/** inWords is like sentence, and turns an id like applications/web/files/site into "file site of web". */
+export const inWords = (text) =>
+  sentence(text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"));
 
 /** The options of useData for lists of hosts, and of changes. */
 export const onHosts = { on: ["host", "environment", "compliance", "setting", "selector", "hostgroup", "group"] };

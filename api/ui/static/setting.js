@@ -22,15 +22,16 @@ export function toForm(setting, schema, inherited) {
   };
 }
 
-/** Returns the schema of the form, given that of the setting's value. */
-export function formSchema(form, schema, withKey) {
+/** Returns the schema of the form, given that of the setting's value. With `keys` it asks for the key, and suggests these. */
+export function formSchema(form, schema, keys) {
+  const withKey = Boolean(keys);
   const typed = schema.type || schema.enum;
   const secret = form.secret || (withKey && isSecret(schema));
   const value = { ...schema, ...(!typed && FORMATS[form.format]), code: true, advanced: false, secret };
   const required = (pretty, description) => textField(pretty, { required: true, code: true, description });
   const option = (pretty, more) => ({ pretty, advanced: true, ...more });
   return formOf({
-    ...(withKey && { key: required("Key") }),
+    ...(withKey && { key: { ...required("Key"), examples: keys } }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
     ...(form.source !== "Property" && {

@@ -133,4 +133,9 @@ func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
 	}
 	submit(p)
 	waitText(p, "td.host-state", "Not provisioned")
+	p.Click("Select web1")
+	p.Click("More actions")
+	p.Click("Provision")
+	submit(p)
+	waitText(p, "td.host-state", "In sync")
 }

@@ -18,8 +18,7 @@ import (
 func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Lab")
-	p := s.Open("{O}/hosts/new")
-	p.Click("Go to platforms")
+	p := s.Open("{O}/platforms")
 	p.Click("Add platform")
 	p.Fill("Name", "hv1")
 	p.Axe()
@@ -64,6 +63,48 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 		p.See(text)
 		p.Axe()
 	}
+}
+
+func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
+	t.Parallel()
+	s := lab.Dev(t)
+	p := s.Open("{O}")
+	p.Click("Provision one on a platform")
+	for _, kind := range []string{"platform", "distribution"} {
+		p.Click("Add " + kind)
+		p.Fill("Name", "first")
+		submitDialog(p)
+	}
+	p.See("Describe the host")
+	p.Fill("Name", "web-01")
+	p.Click("Create host")
+	p.See("Show the file")
+	p.Wait(`document.querySelector(".form-footer").getBoundingClientRect().bottom < innerHeight`)
+	p.Axe()
+	p.Click("Review the settings")
+	p.See("vm_memory", "This host has no machine yet")
+	p.Click("Overview")
+	p.Click("Open its machine")
+	p.Click("Provision")
+	p.Click("Continue the guide")
+	p.Click("Create example")
+	p.Click("Install example")
+	p.See("This machine is simulated")
+	line := strings.Replace(p.Eval(`document.querySelector(".guide .command code").innerText`), "muster-dev", s.Dir, 1)
+	s.waitHosts("state:in-sync app:example", 1)
+	must(t, exec.Command("sh", "-c", line).Run())
+	p.Click("Reapply")
+	submitDialog(p)
+	p.See("The file is as expected again")
+
+	p.Resize(390, 844)
+	p.Visit("{O}/hosts/Default/web-01/settings?add=1")
+	p.Wait(`probe.field("Key")?.list.options[0]?.value === "greeting"`)
+	p.See("Platform first")
+	p.Gone("vm_memory")
+	p.Click("css:.more")
+	p.See("vm_memory")
+	p.Wait(`[...document.querySelectorAll(".levels")].every((table) => table.scrollWidth < innerWidth)`)
 }
 
 // Simulated machines have no VNC, so a proxy hands the WebSocket to a QEMU, which would send JPEG if the page asked for it.

@@ -30,8 +30,13 @@ const pastTense = {
   update: "reapplied",
 };
 
+const phrases = { "set the machine": "provisioned the machine", "set file": "edited file" };
+const phrasesOnHosts = { "created application": "installed", "deleted application": "uninstalled" };
+
 /** describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other messages stay. */
 export function describeRecord(message) {
+  const [, host, file] = message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
+  if (file) return ["read file", file, `on ${host}`];
   const [, verb, path] = message.match(/^([a-z_]+) ([a-z]+\/.*)$/) ?? [];
   const [, title] = message.match(/^rollout \w+: (.*)$/) ?? [];
   if (!path) return title ? ["started", title] : [message];
@@ -41,11 +46,13 @@ export function describeRecord(message) {
     const single = ["instance", "platform", "distribution"].includes(type);
     if (type !== "compliance" && type !== "content") levels.push({ type, name: single ? undefined : parts.shift() });
   }
+  if (levels.length === 0) return [message];
   const { type, name } = levels.pop();
   const noun = nouns[type] ?? (name ? type.replace(/s$/, "") : type);
   const owner = levels.find((level) => level.type === "hosts") ?? levels.findLast((level) => level.name);
   const place = owner && `${{ environments: "in", hosts: "on" }[owner.type] ?? "of"} ${owner.name}`;
-  return [`${pastTense[verb] ?? verb} ${noun}`, /^an? /.test(noun) ? undefined : name, place];
+  const what = `${pastTense[verb] ?? verb} ${noun}`;
+  return [(owner?.type === "hosts" && phrasesOnHosts[what]) || phrases[what] || what, /^an? /.test(noun) ? undefined : name, place];
 }
 
 /** Activity lists the newest writes of an organization in words. */

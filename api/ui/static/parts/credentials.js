@@ -8,9 +8,20 @@ import { deletion } from "./admin-form.js";
 /** newPassword returns the schema of a password that is being chosen. */
 export const newPassword = (label) => textField(label, { secret: true, required: true, minLength: 8 });
 
+const browsers = { "Edg/": "Edge", "Firefox/": "Firefox", "Chrome/": "Chrome", "Safari/": "Safari" };
+const systems = { Android: "Android", "like Mac": "iOS", Macintosh: "macOS", Windows: "Windows", Linux: "Linux" };
+
+/** clientName shortens the User-Agent of a browser: "Firefox on Linux". Other descriptions stay. */
+export function clientName(description = "") {
+  const find = (names) => names[Object.keys(names).find((mark) => description.includes(mark))];
+  return find(browsers) && find(systems) ? `${find(browsers)} on ${find(systems)}` : description;
+}
+
 /** Sessions lists the sessions below the path of an account. end returns the action that ends one of them. */
 export function Sessions({ path, end, actions }) {
-  const client = (session) => html`${session.current && html`<span class="tag on">This session</span>`} ${session.description}`;
+  const client = ({ current, description }) => html`
+    <span title=${description}>${clientName(description)}</span> ${current && html`<span class="tag on">This session</span>`}
+  `;
   const columns = [
     { title: "Client", cell: client },
     textColumn("Address", "address", { class: "mono nowrap" }),

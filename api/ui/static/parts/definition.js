@@ -4,15 +4,15 @@ import { orgPath, withQuery } from "../api.js";
 import { useData } from "../live.js";
 import { term } from "../query.js";
 import { orgURL } from "../router.js";
-import { may } from "../session.js";
+import { may, maySomewhere } from "../session.js";
 import { command, number, sentence } from "../text.js";
 import { chooseUpload, useDocument } from "./edit-form.js";
 import { ErrorMessage } from "./error.js";
 import { List } from "./list.js";
-import { Menu } from "./menu.js";
+import { Menu, MenuItems } from "./menu.js";
 import { addNamed, namedActions } from "./named.js";
 import { EmptyState, Page, Tabs } from "./page.js";
-import { Screen } from "./screen.js";
+import { openScreenDialog, Screen } from "./screen.js";
 import { Thumbnail } from "./thumbnail.js";
 import { confirmWrite } from "./write.js";
 
@@ -34,7 +34,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding }) {
   `;
   const all = [
     { title: "Name", value: (row) => row.name, cell: nameCell, class: "truncate", width: "22%" },
-    { title: "Description", value: (row) => row.description ?? "", class: "muted truncate" },
+    { title: "Description", value: (row) => row.description ?? "", class: "muted truncate optional" },
     ...columns,
     {
       title: "Hosts",
@@ -52,6 +52,18 @@ export function DefinitionList({ org, kind, purpose, columns, adding }) {
     <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
     <${List} source=${source} noun=${kind} columns=${all} empty=${empty} />
   `;
+}
+
+/** The button that brings a definition to hosts. */
+export function AddToHosts({ org, kind, name, class: style = "btn" }) {
+  if (!maySomewhere("operate", org)) return null;
+  if (kind !== "application") return html`<a class=${style} href=${withQuery(orgURL(org, "hosts", "new"), { [kind]: name })}>Add host</a>`;
+  return html`<button class=${style} onClick=${() => openScreenDialog("application-install", { org, application: name })}>Install on hosts</button>`;
+}
+
+function Siblings({ org, kind, name: current }) {
+  const all = useData(orgPath(org, `${kind}s`, ""), { on: [kind] }).data?.items ?? [{ name: current }];
+  return html`<${MenuItems} items=${all.map(({ name }) => ({ label: name, href: orgURL(org, `${kind}s`, name), current: name === current }))} />`;
 }
 
 function actionsOf({ org, kind, name, path, doc }) {
@@ -95,12 +107,13 @@ export function DefinitionPage({ org, kind, name, tab, tabs }) {
     ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
   `;
   return html`
-    <${Page} title=${name} note=${note} crumbs=${[{ label: sentence(`${kind}s`), href: orgURL(org, `${kind}s`) }]}
+    <${Page} title=${name} note=${note} siblings=${html`<${Siblings} ...${props} />`}
       command=${current === "hosts" ? command("host", "list", term(kind, name), { org }) : line}>
+      ${doc && html`<${AddToHosts} ...${props} />`}
       ${doc && may("design", org) && html`<${Menu} items=${actionsOf(props)} />`}
     <//>
     ${doc?.description && html`<p class="meta above-tabs">${doc.description}</p>`}
-    <${Tabs} tabs=${links} current=${current} />
+    ${(doc || !source.error) && html`<${Tabs} tabs=${links} current=${current} />`}
     <${ErrorMessage} error=${source.error} />
     ${doc && html`<${Screen} key=${current} file=${tabs[current]} props=${props} />`}
   `;

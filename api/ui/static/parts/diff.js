@@ -8,6 +8,8 @@ export function parseDiff(diff) {
   const lines = [];
   let before = 0;
   let after = 0;
+  const noNewline = /^\\ No newline.*\n?/gm;
+  if (diff.match(noNewline)?.length === 2) diff = diff.replace(noNewline, ""); // true of both versions, so no difference
   for (const line of diff.replace(/\n$/, "").split("\n")) {
     const hunk = line.match(/^@@ -(\d+)\S* \+(\d+)/);
     const text = line.slice(1);

@@ -12,6 +12,7 @@ function parseScalar(schema, text) {
 function Line({ schema, value, onChange, attributes }) {
   const numeric = schema.type !== "string";
   const change = (text) => onChange(numeric && text === "" ? undefined : parseScalar(schema, text));
+  const list = Array.isArray(schema.examples) ? `${attributes.id}-examples` : undefined;
   const keepLines = (event) => {
     const pasted = event.clipboardData.getData("text");
     if (numeric || !pasted.trim().includes("\n")) return;
@@ -19,9 +20,10 @@ function Line({ schema, value, onChange, attributes }) {
     onChange(pasted);
   };
   return html`
-    <input class=${numeric || schema.code ? "in mono" : "in"} type=${isSecret(schema) ? "password" : "text"} spellcheck=${false}
+    <input class=${numeric || schema.code ? "in mono" : "in"} type=${isSecret(schema) ? "password" : "text"} spellcheck=${false} list=${list}
       inputmode=${numeric ? "decimal" : undefined} autocomplete=${isSecret(schema) ? "new-password" : "off"} ...${attributes}
       placeholder=${placeholder(schema)} value=${toText(value)} onInput=${(event) => change(event.target.value)} onPaste=${keepLines} />
+    ${list && html`<datalist id=${list}>${schema.examples.map((example) => html`<option value=${toText(example)} />`)}</datalist>`}
   `;
 }
 

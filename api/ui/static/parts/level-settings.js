@@ -45,9 +45,9 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
     return html`<span class="muted">${["", MASK].includes(row.value ?? "") ? "Not set" : html`<code>${brief(row.value)}</code> by default`}</span>`;
   };
   const columns = [
-    { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "28%" },
-    { title: "Value", value: settingText, cell: valueCell, class: "truncate", width: "30%" },
-    { title: "Description", value: (row) => about(parameters?.find(({ key }) => key === row.key)), class: "muted truncate" },
+    { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "24%" },
+    { title: "Value", value: settingText, cell: valueCell, class: "truncate", width: "26%" },
+    { title: "Description", value: (row) => about(parameters?.find(({ key }) => key === row.key)), class: "muted truncate optional" },
   ];
   const empty = html`
     <${EmptyState} title="No settings here" text="A setting gives templates a value on all hosts of this level. A more specific level overrides it."

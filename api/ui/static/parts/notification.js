@@ -1,6 +1,6 @@
 import { html, signal, useEffect, useState } from "../vendor/preact.js";
 import { orgPath, send } from "../api.js";
-import { finished, onChanges } from "../fleet.js";
+import { finished, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL, pathname } from "../router.js";
 import { count, number, sentence } from "../text.js";
@@ -52,16 +52,17 @@ function Notification({ note }) {
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
   const expires = !inUse && (!plan || error?.status === 404 || ["succeeded", "cancelled"].includes(change?.state));
   useProgressAnnouncement(change);
+  const onItsScreen = plan && pathname.value === url;
   useEffect(() => {
-    if (plan && pathname.value === url) return close();
+    if (onItsScreen) return close();
     const timer = expires && setTimeout(close, 8000);
     return () => clearTimeout(timer);
-  }, [expires, pathname.value]);
+  }, [expires, onItsScreen]);
   const waitsFor = change?.state === "running" && change.waiting?.find((wait) => wait.waiting.includes("offline"));
   return html`
     <div class="notification" onPointerEnter=${() => setInUse(true)} onPointerLeave=${() => setInUse(false)} onfocusin=${() => setInUse(true)}>
       <div class="row">
-        <b class="grow">${text || sentence(change?.description)}</b>
+        <b class="grow">${text || inWords(change?.description)}</b>
         <button class="btn quiet s" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
       </div>
       ${

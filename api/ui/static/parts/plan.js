@@ -50,13 +50,15 @@ function hostNames(hosts, most = namedHosts) {
 }
 
 function Step(task, i) {
+  const diff = task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`;
+  const folded = diff && task.action === "render"; // whole files for a platform would push the button off the screen
   const remarks = [task.drift && `Now: ${task.drift}`, [task.effect, task.detail].filter(Boolean).join(": "), task.note];
   return html`
     <li>
       <p><span class="position">${i + 1}</span>${sentence(task.description)}</p>
       ${remarks.filter(Boolean).map((remark) => html`<p class="remark">${sentence(remark)}</p>`)}
       ${task.error && html`<p class="remark removed">Would fail: ${task.error}</p>`}
-      ${task.diff && html`<${Diff} text=${task.diff} label="Difference of ${task.resource}" />`}
+      ${folded ? html`<details><summary class="remark">Show the file</summary>${diff}</details>` : diff}
     </li>
   `;
 }
@@ -95,7 +97,7 @@ export function affectedHosts(plan) {
 function objectsText(objects) {
   const nouns = { context: "installation", enroltoken: "enrolment token", applicationkey: "key", selector: "view", instance: "machine" };
   const texts = objects
-    .filter(({ kind }) => !/^(platform|distribution)context/.test(kind))
+    .filter(({ kind }) => !/^((platform|distribution)context|machinework)/.test(kind))
     .map(({ kind, count: n }) => {
       const [type, verb] = kind.split(".");
       return `${count(n, nouns[type] ?? type)} will be ${verb}.`;

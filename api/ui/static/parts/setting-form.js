@@ -32,7 +32,7 @@ export function SettingForm({ name, levels, preferred = levels.at(-1), parameter
     const declared = declaring.find(hasSecrets) ?? declaring[0];
     return { description: declared?.description, ...declared?.schema, ...(existing ? existing.schema : effective?.schema) };
   };
-  const schemaOf = (form) => formSchema(form, schemaFor(name || form.key), !name);
+  const schemaOf = (form) => formSchema(form, schemaFor(name || form.key), !name && [...new Set(parameters.map(({ key }) => key))]);
   const current = name && !list.data ? undefined : toForm(existing, schemaFor(name), effective?.value);
   const edit = useEdit(settingPath(levels.at(-1), name), current, { schemaOf, place: list.loading ? "" : level.path });
   const card = useRef(null);

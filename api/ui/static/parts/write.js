@@ -19,7 +19,9 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
     <details class="waves">
       <summary>Rollout: ${parts.filter(Boolean).join(", ")}</summary>
       <div class="fields">
-        ${field("batch", "Batch", "5, 10% or all")}${field("max_failures", "Stop after failures", "2")}${field("canary", "Canary", "host name")}
+        ${field("batch", "Batch", "5, 10% or all")}
+        ${field("max_failures", "Stop after failures", planned.maxFailures)}
+        ${field("canary", "Canary", "host that goes first")}
       </div>
     </details>
   `;

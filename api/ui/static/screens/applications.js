@@ -19,7 +19,7 @@ export default function Applications({ org }) {
   const { data } = useData(`${orgPath(org, "compliance", "")}?limit=1000`, { on: ["host"] });
   const drifted = (app) => data?.items.filter((resource) => resource.application === app.name).length ?? 0;
   const columns = [
-    { title: "Contents", value: contents, class: "muted truncate", width: "24%" },
+    { title: "Contents", value: contents, class: "muted truncate optional", width: "24%" },
     {
       title: "Drift",
       value: drifted,

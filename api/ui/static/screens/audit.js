@@ -5,6 +5,7 @@ import { matcher, parseTerm, splitQuery } from "../query.js";
 import { param, setParams, urlWith } from "../router.js";
 import { toText } from "../schema.js";
 import { command, count, sentence } from "../text.js";
+import { describeRecord } from "../parts/activity.js";
 import { button, textColumn, timeColumn } from "../parts/admin.js";
 import { download, showFailure } from "../parts/admin-form.js";
 import { CopyButton } from "../parts/copy.js";
@@ -54,7 +55,9 @@ const ChangedObject = ({ action, object, fields, cut }) => html`
 function Record({ record }) {
   const [open, setOpen] = useState(false);
   const { object, address, request, queued, more } = record;
+  const [what, name, place] = describeRecord(record.message);
   const facts = {
+    Message: record.message,
     Object: object,
     From: address,
     Request: request,
@@ -63,17 +66,17 @@ function Record({ record }) {
   };
   return html`
     <details class="record" ontoggle=${(event) => setOpen(event.target.open)}>
-      <summary>${sentence(record.message)} ${record.read && html`<span class="tag drift">Secrets read</span>`}</summary>
+      <summary>${sentence(what)} <b>${name}</b> ${place} ${record.read && html`<span class="tag drift">Secrets read</span>`}</summary>
       ${open && html`<div class="stack"><${Facts} items=${Object.entries(facts)} />${record.changes?.map(ChangedObject)}</div>`}
     </details>
   `;
 }
 
 const columns = [
-  { ...timeColumn("When", "timestamp"), width: 110 },
-  textColumn("Who", "username", { width: 140 }),
+  { ...timeColumn("When", "timestamp"), width: "10%" },
+  textColumn("Who", "username", { width: "12%" }),
   textColumn("What", "message", { cell: (record) => html`<${Record} record=${record} />` }),
-  textColumn("Action", "action", { class: "mono muted", width: 260 }),
+  textColumn("Action", "action", { class: "mono muted optional", width: 260 }),
 ];
 
 /** Audit shows the log of an organization or, without one, of the site. */

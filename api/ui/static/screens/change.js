@@ -1,6 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { hostPath, orgPath, withQuery } from "../api.js";
-import { changeKind, finished, hostsURL, onChanges } from "../fleet.js";
+import { changeKind, finished, hostsURL, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, navigate, orgURL, param, setParams, urlWith } from "../router.js";
 import { may } from "../session.js";
@@ -52,7 +52,7 @@ function confirmAction(org, change, action, rows, host = "") {
   confirmWrite({
     ...description,
     verb,
-    title: `${verb}: ${sentence(change.description)}`,
+    title: `${verb}: ${inWords(change.description)}`,
     request: { method: "PUT", path: orgPath(org, "plans", change.id, `_${action}`), query: { host } },
     command: command("rollout", action, change.id, { host, org }),
     known: laterSteps(change, action, rows),
@@ -183,7 +183,7 @@ export default function Change({ org, plan }) {
   `;
   const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;
   return html`
-    <${Page} title=${sentence(change?.description) || "Change"} note=${note} command=${command("rollout", "show", plan, { org })}>
+    <${Page} title=${inWords(change?.description) || "Change"} note=${note} command=${command("rollout", "show", plan, { org })}>
       ${offered.map(button)}
     <//>
     ${change && html`<${Origin} org=${org} change=${change} />`}

@@ -1,6 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { changeKind, finished, hostsURL, onChanges, useOpenChanges } from "../fleet.js";
+import { changeKind, finished, hostsURL, inWords, onChanges, useOpenChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { command, count, number, sentence } from "../text.js";
@@ -33,13 +33,19 @@ const columnsOf = (org) => [
   {
     title: "Change",
     class: "truncate wide",
-    value: (change) => sentence(change.description),
+    value: (change) => inWords(change.description),
     href: (change) => orgURL(org, "changes", change.id),
   },
-  { title: "Hosts", class: "muted nowrap", width: 180, value: (change) => change.hosts, cell: Result },
-  { title: "Environment", class: "muted truncate", width: 120, facet: true, value: (change) => change.environment },
-  { title: "By", class: "muted truncate", width: 120, facet: true, value: (change) => change.actor },
-  { title: "Age", class: "num muted", width: 76, value: (c) => c.created, cell: (c) => html`<${Time} value=${c.created} form="age" />` },
+  { title: "Hosts", class: "muted nowrap optional", width: 180, value: (change) => change.hosts, cell: Result },
+  { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (change) => change.environment },
+  { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (change) => change.actor },
+  {
+    title: "Age",
+    class: "num muted optional",
+    width: 76,
+    value: (c) => c.created,
+    cell: (c) => html`<${Time} value=${c.created} form="age" />`,
+  },
 ];
 
 /** Changes lists what was written, by whom and with which result. Open changes come first. */

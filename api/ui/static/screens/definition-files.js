@@ -97,6 +97,14 @@ function fileActions(definition, file) {
   ];
 }
 
+/** Says how a template reads values, with the file's delimiters. */
+function Syntax({ file, parameters }) {
+  const { start, end } = file.template?.delimiter ?? file.delimiter ?? {};
+  const variable = (key) => html`<code>${start || "${"}${key}${end || "}"}</code>`;
+  const key = parameters?.find((parameter) => /^\w+$/.test(parameter.key))?.key ?? "key";
+  return html`<p class="padded small muted">${variable(key)} inserts a setting or its default, ${variable("_host.name")} the name of the host.</p>`;
+}
+
 function File({ definition, file }) {
   const { kind, name, flags, writable } = definition;
   const path = `${filePath(definition.path, file)}/content`;
@@ -137,6 +145,7 @@ function File({ definition, file }) {
       <${ErrorMessage} error=${source.error} />
       ${binary ? html`<${EmptyState} text="This file is no text. It is copied as it is; download or replace it in the menu." />` : panes}
       ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${command("file", "upload", file.name, "PATH", flags)} />`}
+      ${writable && !binary && !edit.dirty && html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`}
     <//>
   `;
 }

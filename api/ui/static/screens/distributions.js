@@ -25,17 +25,21 @@ function toRequest({ name, description, flavor, image }) {
   return { query: { flavor }, body: { name, description, settings } };
 }
 
-export default function Distributions({ org }) {
-  const { data, error } = useData("/flavors/", { on: [] });
-  if (!data) return html`<${ErrorMessage} error=${error} />`;
-  const adding = {
+/** Returns the form that adds a distribution. */
+export function distributionForm(org, flavors) {
+  return {
     toRequest,
     initial: { flavor: "debian" },
-    schema: (value) => schemaOf(data.items, value),
+    schema: (value) => schemaOf(flavors, value),
     command: ({ name, description, flavor, image }) =>
       command("distribution", "create", name, { description, flavor, setting: image && `image=${image}`, org }),
   };
-  const columns = [{ title: "Files", value: (row) => row.files.map((file) => file.name), class: "muted truncate", width: "24%" }];
+}
+
+export default function Distributions({ org }) {
+  const { data, error } = useData("/flavors/", { on: [] });
+  if (!data) return html`<${ErrorMessage} error=${error} />`;
+  const columns = [{ title: "Files", value: (row) => row.files.map((file) => file.name), class: "muted truncate optional", width: "24%" }];
   const purpose = "A distribution says how a new machine gets its operating system: from an image, or by an installer.";
-  return html`<${DefinitionList} org=${org} kind="distribution" purpose=${purpose} columns=${columns} adding=${adding} />`;
+  return html`<${DefinitionList} org=${org} kind="distribution" purpose=${purpose} columns=${columns} adding=${distributionForm(org, data.items)} />`;
 }

@@ -6,6 +6,7 @@ import { useData } from "../live.js";
 import { setPreference } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
 import { command, sentence } from "../text.js";
+import { CommandLine } from "../parts/copy.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Icon } from "../parts/icon.js";
 import { Page } from "../parts/page.js";
@@ -93,7 +94,13 @@ function CauseDrift({ org, host }) {
   const { environment: env, name } = host;
   const properties = useData(hostPath(org, env, name, "instance", ""), { on: [] }).data?.properties;
   if (properties?.some(({ key }) => key === "simulated")) {
-    return html`<p class="padded">This machine is simulated. Edit <code>machines/*/root${greeting}</code> in the folder of muster dev.</p>`;
+    return html`
+      <div class="form">
+        <p>This machine is simulated, so its files are in the folder <code>muster-dev</code>, or that of <code>--data</code>. Edit one:</p>
+        <${CommandLine} text="echo 'Somebody added this line.' | tee -a muster-dev/machines/*/root${greeting}" />
+        <${Status} kind="running">The agent is watching the file<//>
+      </div>
+    `;
   }
   const edit = () =>
     confirmWrite({
@@ -110,6 +117,13 @@ function CauseDrift({ org, host }) {
     </div>
   `;
 }
+
+const Unconnected = ({ org, host }) => html`
+  <p class="padded row wrap">
+    <b>${host.name}</b><${HostStatus} status=${host.status} /><span class="muted">${sentence(host.reason)}</span>
+    <a class="btn primary end" href=${hostURL(org, host.environment, host.name, "machine")}>Open its machine</a>
+  </p>
+`;
 
 function Repair({ org, host }) {
   const { environment: env, name } = host;
@@ -151,7 +165,9 @@ export default function Guide({ org }) {
         ${host && html`<button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>${repaired ? "Go to the overview" : "Skip the guide"}</button>`}
       <//>
       <ol class="stack">
-        <${Step} position="1" title="Add a machine" done=${connected} active=${!connected} result=${hostLink}><${Enrol} org=${org} /><//>
+        <${Step} position="1" title="Add a machine" done=${connected} active=${!connected} result=${hostLink}>
+          <${host?.platform ? Unconnected : Enrol} org=${org} host=${host} />
+        <//>
         <${Step} position="2" title="Configure it" done=${configured} active=${connected && !configured}
           result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}>
           <${Configure} org=${org} host=${host} />

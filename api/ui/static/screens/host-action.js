@@ -79,7 +79,12 @@ const actions = {
     verb: "Save and apply",
     title: "Change setting",
     fields: ({ values, applications }) => [
-      { name: "key", label: "Key", help: "It is set on each host, and overrides the environment and the organization." },
+      {
+        name: "key",
+        label: "Key",
+        list: "declared-keys",
+        help: "It is set on each host, and overrides the environment and the organization.",
+      },
       { name: "value", label: "Value", type: isSecret(values.key, applications) ? "password" : "text", help: "Text, a number or JSON." },
     ],
     body: ({ key, value }) => ({ key, value: settingValue(value) }),
@@ -111,6 +116,7 @@ const actions = {
   },
   resume: { verb: "Resume changes", words: () => ["host", "resume"] },
   upgrade: { verb: "Upgrade agent", words: () => ["host", "upgrade-agent"] },
+  provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["host", "provision"] },
   power: {
     verb: "Change power state",
     on: "of",
@@ -178,14 +184,16 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const needsAgent = ["fix", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);
   const field = ({ optional, options, ...props }) => html`
-    <${Field} key=${props.name} ...${props} options=${options && [{ value: "", label: "Choose" }, ...options]} required=${!optional}
+    <${Field} key=${props.name} ...${props} options=${options && [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options]} required=${!optional}
       value=${values[props.name] ?? ""} onInput=${(value) => setValues({ ...values, [props.name]: value })} />
   `;
+  const keys = new Set(applications?.flatMap((app) => app.parameters ?? []).map(({ key }) => key));
   const offline = targets.total === 1 ? `${targets.name} is` : count(targets.offline, "host is", "hosts are");
   return html`
     <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
       command=${command(...words(values, applications), { q, org })} typeName=${needsName && targets.name} onDone=${onDone} onClose=${onClose}>
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
+      ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}
       ${needsAgent && targets.offline > 0 && html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`}
     <//>
   `;

@@ -1,5 +1,5 @@
 import { html, useState } from "../vendor/preact.js";
-import { changeKind, onChanges } from "../fleet.js";
+import { changeKind, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { command, sentence } from "../text.js";
@@ -24,7 +24,7 @@ const columns = [
   {
     title: "Change",
     class: "truncate",
-    value: (change) => sentence(change.description),
+    value: (change) => inWords(change.description),
     href: (change) => urlWith({ change: change.orderNum }),
   },
   { title: "By", class: "muted truncate", width: 120, value: (change) => change.actor },
@@ -42,7 +42,7 @@ function Detail({ org, env, host, path, act, change }) {
   };
   const whole = change.plan && html`<a class="link" href=${orgURL(org, "changes", change.plan)}>All hosts</a>`;
   return html`
-    <${Card} class="sticky" title=${sentence(change.description)} actions=${whole}>
+    <${Card} class="sticky" title=${inWords(change.description)} actions=${whole}>
       <${Steps} key=${changePath} path=${changePath} />
       ${
         ["pending", "running"].includes(state) &&

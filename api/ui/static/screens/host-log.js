@@ -1,15 +1,19 @@
 import { html } from "../vendor/preact.js";
 import { withQuery } from "../api.js";
-import { changeKind } from "../fleet.js";
+import { changeKind, inWords } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, orgURL, param, urlWith } from "../router.js";
 import { sentence } from "../text.js";
+import { describeRecord } from "../parts/activity.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
 import { Status } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
 const limit = 500;
+
+const describe = ({ kind, message }) =>
+  inWords(kind === "edit" ? describeRecord(message).join(" ") : message.replace(/ is compliant again$/, " is in sync again"));
 
 function Result({ result }) {
   const state = result === "done" ? "succeeded" : result;
@@ -31,8 +35,8 @@ export default function HostLog({ org, env, host, path }) {
     change === undefined ? plan && orgURL(org, "changes", plan) : withQuery(hostURL(org, env, host, "changes"), { change });
   const columns = [
     { title: "Time", class: "muted", width: 76, value: (row) => row.time, cell: (row) => html`<${Time} value=${row.time} form="clock" />` },
-    { title: "Kind", class: "muted", width: 108, facet: true, value: (row) => sentence(row.kind) },
-    { title: "What happened", key: "text", class: "prose-cell", value: (row) => sentence(row.message), href },
+    { title: "Kind", class: "muted optional", width: 108, facet: true, value: (row) => sentence(row.kind) },
+    { title: "What happened", key: "text", class: "prose-cell", value: describe, href },
     { title: "Result", width: 116, value: (row) => row.result, cell: Result },
     { title: "By", class: "muted truncate", width: 120, facet: true, value: (row) => row.actor },
   ];

@@ -8,9 +8,11 @@ import { formOf, textField, validate } from "../schema.js";
 import { may } from "../session.js";
 import { command } from "../text.js";
 import { SchemaForm } from "../parts/form.js";
-import { namedFields } from "../parts/named.js";
+import { addNamed, namedFields } from "../parts/named.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
 import { WriteForm } from "../parts/write.js";
+import { distributionForm } from "./distributions.js";
+import { platformForm } from "./platforms.js";
 
 /** Returns the names of the objects of a kind: undefined while they load, null if the user may not list them. */
 function useNames(org, kind, allowed = true) {
@@ -52,23 +54,41 @@ function Form({ org, environments, platforms, distributions, applications }) {
   `;
 }
 
+/** Adds what a host needs without leaving the screen. */
+function Missing({ org, kind, title, text, form = {} }) {
+  const allowed = may(kind === "environment" ? "operate" : "design", org);
+  const add = () => addNamed(org, kind, undefined, { ...form, onDone: undefined });
+  return html`
+    <${Card} class="single-form">
+      <${EmptyState} title=${title} text=${allowed ? text : "There is none that you may use. Ask an administrator."}>
+        ${allowed && html`<button class="btn primary" onClick=${add}>Add ${kind}</button>`}
+      <//>
+    <//>
+  `;
+}
+
 function Content({ org }) {
   const environments = useNames(org, "environment")?.filter((env) => may("operate", org, env));
   const platforms = useNames(org, "platform", may("read", org));
   const distributions = useNames(org, "distribution", may("read", org));
   const applications = useNames(org, "application");
+  const flavors = useData(distributions?.length === 0 && "/flavors/", { on: [] }).data?.items;
   const names = { environments, platforms, distributions, applications };
   if (Object.values(names).includes(undefined)) return null;
-  const needs = (what, screen) => html`
-    <${Card}>
-      <${EmptyState} title="A host needs ${what}" text="There is none yet that you may use.">
-        <a class="btn primary" href=${orgURL(org, screen)}>Go to ${screen}</a>
-      <//>
-    <//>
-  `;
-  if (environments.length === 0) return needs("an environment", "settings");
-  if (platforms?.length === 0) return needs("a platform", "platforms");
-  if (distributions?.length === 0) return needs("a distribution", "distributions");
+  if (environments.length === 0) {
+    return html`<${Missing} org=${org} kind="environment" title="A host needs an environment" text="It groups hosts, like Production." />`;
+  }
+  if (platforms?.length === 0) {
+    return html`<${Missing} org=${org} kind="platform" form=${platformForm(org)} title="A host needs a platform"
+      text="That is where Muster creates its machine, such as a hypervisor." />`;
+  }
+  if (distributions?.length === 0) {
+    return (
+      flavors &&
+      html`<${Missing} org=${org} kind="distribution" form=${distributionForm(org, flavors)} title="A host also needs a distribution"
+      text="It says how the machine gets its operating system." />`
+    );
+  }
   return html`<${Form} org=${org} ...${names} />`;
 }
 

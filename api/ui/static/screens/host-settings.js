@@ -6,6 +6,7 @@ import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { brief } from "../schema.js";
 import { may } from "../session.js";
+import { count } from "../text.js";
 import { useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
@@ -23,6 +24,7 @@ function sectionsOf(org, env, host, doc) {
     id: parts.join(":"),
     noun,
     name,
+    quiet: noun !== "Application" && doc.state !== "DEFINED", // its defaults matter only for a new machine
     owner: [`${noun.toLowerCase()}s`, name],
     level: at(...parts),
   });
@@ -52,7 +54,7 @@ function Row({ section, explanation, selected }) {
   const { key, candidates } = explanation;
   const effective = winner(explanation);
   const select = (level) => urlWith({ ...closed, of: section.id, key, level: level && `${level.kind}:${level.name}` });
-  const cell = (kind) => {
+  const cell = ([kind, label]) => {
     const candidate = [effective, ...candidates].find((other) => other && levelOf(other).kind === kind);
     if (!candidate) return html`<td></td>`;
     const level = levelOf(candidate);
@@ -60,7 +62,7 @@ function Row({ section, explanation, selected }) {
     const final = candidate.counts && candidate.final && kind !== "default";
     const role = candidate.counts ? `effective${final ? " and final" : ""}` : "overridden";
     return html`
-      <td class=${final ? "final" : ""}>
+      <td class=${final ? "final" : ""} data-level=${label}>
         <a class=${candidate.counts ? "effective" : "overridden"} href=${select(level)} tabindex="-1" title="${text} (${level.name})"
           aria-label="${text}, ${role}">${text}</a>
       </td>
@@ -72,7 +74,7 @@ function Row({ section, explanation, selected }) {
         <a class="name" href=${select()} aria-current=${selected || undefined}>${key}</a>
         <${Marks} secret=${explanation.secret} linked=${effective?.link || effective?.property} />
       </td>
-      ${columnsOf(section).map(([kind]) => cell(kind))}
+      ${columnsOf(section).map(cell)}
     </tr>
   `;
 }
@@ -81,6 +83,8 @@ function Section({ org, section, first, selected, shows, onKeys }) {
   const { data, error, loading } = useExplanations(section);
   useLayoutEffect(() => void (loading || onKeys(data?.items.map(({ key }) => key) ?? [])), [data, loading]);
   const rows = data?.items.filter(shows) ?? [];
+  const [all, setAll] = useState(!section.quiet);
+  const shown = rows.filter((item) => all || item.key === selected || item.candidates.some(({ kind }) => kind !== "default"));
   const row = (item) => html`<${Row} key=${item.key} section=${section} explanation=${item} selected=${item.key === selected} />`;
   const { noun, name, owner } = section;
   const link = owner && may("read", org) ? html`<a href=${orgURL(org, ...owner, "parameters")}>${name}</a>` : name;
@@ -88,13 +92,14 @@ function Section({ org, section, first, selected, shows, onKeys }) {
   if (error && !data) return html`<${ErrorMessage} error=${error} />`;
   if (rows.length === 0) return null;
   return html`
-    <${Card} title=${title} actions=${first && "the rightmost value is effective"}>
-      <div class="scrolls" tabindex="0">
+    <${Card} title=${title} actions=${first && html`<span class="optional">the rightmost value is effective</span>`}>
+      <div class="scrolls" tabindex="0" hidden=${shown.length === 0}>
         <table class="levels">
           <thead><tr><th>Key</th>${columnsOf(section).map(([, label]) => html`<th class="truncate" title=${label}>${label}</th>`)}</tr></thead>
-          <tbody>${rows.map(row)}</tbody>
+          <tbody>${shown.map(row)}</tbody>
         </table>
       </div>
+      ${shown.length < rows.length && html`<button class="more" onClick=${() => setAll(true)}>Show ${count(rows.length - shown.length, "default")}</button>`}
     <//>
   `;
 }

@@ -2,6 +2,7 @@ import { html, useLayoutEffect } from "../vendor/preact.js";
 import { hostPath } from "../api.js";
 import { fleetPath, hostStates, hostsURL, onHosts, useFleet } from "../fleet.js";
 import { useData } from "../live.js";
+import { preferences } from "../preferences.js";
 import { term } from "../query.js";
 import { hostURL, navigate, orgURL } from "../router.js";
 import { may } from "../session.js";
@@ -95,8 +96,10 @@ function Summary({ org, summary }) {
   return html`<${Facts} items=${items} />`;
 }
 
-/** Notices say why a host is not in sync, or why its data is old. */
-function Notices({ doc, summary, tab, tabURL }) {
+/** Notices say why a host is not in sync, why its data is old, or what to do next. */
+function Notices({ org, doc, summary, tab, tabURL, act }) {
+  const guided = useFleet(org).total === 1 && preferences.value.guide === org && summary.agent === "online";
+  const provisions = act && doc.state === "DEFINED" && tab !== "machine";
   const details = doc.failedChanges?.length ? "changes" : "machine";
   const explains = summary.status === "failed" && tab !== details;
   return html`
@@ -112,6 +115,8 @@ function Notices({ doc, summary, tab, tabURL }) {
       doc.pause &&
       html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
     }
+    ${provisions && html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`}
+    ${guided && html`<p class="notice">Your first machine is connected. <a href=${orgURL(org)}>Continue the guide</a></p>`}
     ${explains && html`<p class="notice error">${sentence(summary.reason)}. <a href=${tabURL(details)}>View details</a></p>`}
   `;
 }
@@ -149,7 +154,7 @@ export default function Host({ org, env, host, tab }) {
     <//>
     <${ErrorMessage} error=${error} />
     ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} /><${Tabs} tabs=${tabs} current=${tab} />`}
-    ${loaded && html`<${Notices} doc=${doc} summary=${summary} tab=${tab} tabURL=${tabURL} />`}
+    ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} tab=${tab} tabURL=${tabURL} />`}
     ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act }} />`}
   `;
 }

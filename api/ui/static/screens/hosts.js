@@ -1,6 +1,6 @@
 import { html, useLayoutEffect, useRef, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { hostStates } from "../fleet.js";
+import { hostStates, inWords } from "../fleet.js";
 import { useData } from "../live.js";
 import { term, valuesOf } from "../query.js";
 import { hostURL, param, remember, setParams, urlWith } from "../router.js";
@@ -30,7 +30,7 @@ function columnsOf(org) {
     { title: "Reason", class: "host-reason muted truncate", value: (row) => sentence(row.reason) },
     { title: "Environment", class: "host-environment muted truncate", value: (row) => row.environment },
     { title: "Address", class: "host-address mono muted truncate", value: (row) => row.address },
-    { title: "Last change", key: "lastChange", class: "host-change muted truncate", value: (row) => sentence(row.lastChange?.description) },
+    { title: "Last change", key: "lastChange", class: "host-change muted truncate", value: (row) => inWords(row.lastChange?.description) },
     {
       title: "Age",
       key: "since",
@@ -82,6 +82,7 @@ function Actions({ org, selection, answer }) {
     { label: "Pause changes", run: open("pause") },
     { label: "Resume changes", run: open("resume") },
     { label: "Upgrade agent", run: open("upgrade") },
+    { label: "Provision", run: open("provision") },
     { label: "Power", run: open("power") },
     { label: "Delete machines", run: open("destroy"), danger: true },
     { label: "Delete hosts", run: open("delete"), danger: true },

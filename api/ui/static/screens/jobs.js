@@ -1,5 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
+import { useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL } from "../router.js";
 import { textField } from "../schema.js";
@@ -45,12 +46,12 @@ function NextRuns({ org, cron, date }) {
   return data && html`<${TableCard} title="Next runs" rows=${data.runs} columns=${columns} empty="It does not run again." />`;
 }
 
-const formOfJob = (org) => ({
+const formOfJob = (org, environments) => ({
   fields: {
     name: textField("Name", { required: true }),
     action: textField("Action", { enum: Object.keys(actions), enumNames: Object.values(actions) }),
-    env: textField("Environment", { required: true }),
-    host: textField("Host", { required: true }),
+    env: textField("Environment", { required: true, half: true, examples: environments }),
+    host: textField("Host", { required: true, half: true }),
     application: textField("Application", { required: true, when: runsHandler }),
     handler: textField("Handler", { required: true, when: runsHandler }),
     cron: textField("Cron expression", { code: true, description: "Minute, hour, day, month and weekday, in UTC: 0 3 * * mon-fri." }),
@@ -92,5 +93,6 @@ const kind = {
 
 /** Jobs shows what runs by the clock. */
 export default function Jobs(props) {
-  return html`<${Collection} kind=${{ ...kind, form: formOfJob(props.org) }} ...${props} />`;
+  const environments = useFleet(props.org).environments.map(({ value }) => value);
+  return html`<${Collection} kind=${{ ...kind, form: formOfJob(props.org, environments) }} ...${props} />`;
 }

@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { finished, fleetPath, hostStates, hostsURL, onHosts, useFleet, useOpenChanges } from "../fleet.js";
+import { finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenChanges } from "../fleet.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
@@ -143,7 +143,7 @@ function RunningChanges({ org }) {
   const entry = (change) => html`
     <a key=${change.id} class="change" href=${orgURL(org, "changes", change.id)}>
       <div class="row">
-        <b class="truncate grow">${sentence(change.description)}</b>
+        <b class="truncate grow">${inWords(change.description)}</b>
         <span class="num muted">${number(finished(change))} of ${number(change.hosts)}</span>
       </div>
       <${ProgressBar} change=${change} />

@@ -2,6 +2,7 @@
 import { html, useLayoutEffect, useState } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { hostsURL } from "../fleet.js";
+import { levelAt } from "../levels.js";
 import { useData } from "../live.js";
 import { setPreference } from "../preferences.js";
 import { term } from "../query.js";
@@ -16,8 +17,8 @@ import { openScreenDialog } from "../parts/screen.js";
 
 /** resultURL returns the screen of an object that the search has found, if it has one. */
 export function resultURL({ type, name, path }) {
-  const [, , org, collection, owner, below, host] = path.split("/").map(decodeURIComponent);
-  const templated = ["applications", "platforms", "distributions"].includes(collection);
+  const [, , org, ...parts] = path.split("/").map(decodeURIComponent);
+  const [collection, owner, below, host] = parts;
   switch (type) {
     case "host":
       return hostURL(org, owner, host);
@@ -27,8 +28,7 @@ export function resultURL({ type, name, path }) {
     case "selector":
       return hostsURL(org, term("group", name));
     case "setting":
-      if (templated) return orgURL(org, collection, owner, "settings");
-      return withQuery(below === "hosts" ? hostURL(org, owner, host, "settings") : orgURL(org, "settings"), { key: name });
+      return withQuery(levelAt(org, ...parts.slice(0, -2)).url, { key: name });
     case "file":
       return withQuery(orgURL(org, collection, owner, "files"), { file: name });
     case "notification":
@@ -42,7 +42,9 @@ export function resultURL({ type, name, path }) {
 
 /** commands returns what the user can do now. The actions of the screen are its buttons, so the palette offers nothing else. */
 function commands(org) {
-  const controls = document.querySelectorAll(":is(.selection-bar, .head, .footer-actions) .btn:not([popovertarget]), main .tabs a");
+  const controls = document.querySelectorAll(
+    ":is(.selection-bar, .head, .tab-actions, .footer-actions) .btn:not([popovertarget]), main .tabs a",
+  );
   const all = [
     ...[...controls].map((control) => ({ label: control.ariaLabel ?? control.innerText, kind: "This screen", run: () => control.click() })),
     ...sections(org).map(({ label, href }) => ({ label: `Go to ${label.toLowerCase()}`, href, kind: "Screen" })),

@@ -28,8 +28,9 @@ function toRequest({ name, description, driver, address }) {
   return { query: { default: true }, body: { name, description, settings, driver: { className: CLASS_PREFIX + driver } } };
 }
 
-export default function Platforms({ org }) {
-  const adding = {
+/** Returns the form that adds a platform. */
+export function platformForm(org) {
+  return {
     schema,
     toRequest,
     initial: { driver: "LibvirtDriver" },
@@ -41,7 +42,10 @@ export default function Platforms({ org }) {
         org,
       }),
   };
+}
+
+export default function Platforms({ org }) {
   const columns = [{ title: "Driver", value: ({ driver }) => driver.name || driver.className.split(".").at(-1), width: 200 }];
   const purpose = "A platform is where Muster creates machines, such as a hypervisor. Machines that exist already need none.";
-  return html`<${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${adding} />`;
+  return html`<${DefinitionList} org=${org} kind="platform" purpose=${purpose} columns=${columns} adding=${platformForm(org)} />`;
 }

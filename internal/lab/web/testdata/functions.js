@@ -2,11 +2,13 @@
 async (load) => {
   const modules = [
     "api",
+    "fleet",
     "query",
     "router",
     "schema",
     "text",
     "parts/activity",
+    "parts/credentials",
     "parts/diff",
     "parts/host-grid",
     "screens/host-action",
@@ -61,6 +63,13 @@ async (load) => {
 
   check(() => ui.describeRecord("created environments/Prod/settings/port"), ["created setting", "port", "in Prod"]);
   check(() => ui.describeRecord("fix environments/Prod/hosts/content/compliance"), ["reapplied host", "content", "in Prod"]);
+  check(() => ui.describeRecord("created environments/Prod/hosts/a/applications/web"), ["installed", "web", "on a"]);
+  check(() => ui.inWords("reapply applications/web/files/site on a"), "Reapply file site of web on a");
+  check(() => ["Mozilla/5.0 (X11; Linux) Chrome/1 Safari/2", "muster login"].map(ui.clientName), ["Chrome on Linux", "muster login"]);
+  const settingURL = (level) => ui.resultURL({ type: "setting", name: "k", path: `/organizations/a${level}/settings/k` });
+  check(() => ["", "/environments/b"].map(settingURL), ["/o/a/settings?key=k", "/o/a/settings?env=b&key=k"]);
+  const noNewline = "\\ No newline at end of file\n";
+  check(() => [noNewline, ""].map((end) => ui.parseDiff(`@@ -1 +1 @@\n-a\n${noNewline}+b\n${end}`).length), [2, 3]);
 
   const lines = ui.parseDiff("--- a\n+++ b\n@@ -3,2 +3,3 @@\n same\n--- old\n+++ new\n+more\n@@ -9 +10 @@\n-last\n");
   check(
