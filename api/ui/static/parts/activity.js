@@ -35,9 +35,10 @@ const phrasesOnHosts = { "created application": "installed", "deleted applicatio
 
 /** describeRecord turns "created environments/Prod/settings/port" into ["created setting", "port", "in Prod"]. Other messages stay. */
 export function describeRecord(message) {
+  if (message === "code login/code") return ["signed in with a link"];
   const [, host, file] = message.match(/^read secrets of environments\/[^/]+\/hosts\/([^/]+)\/instance\/files(\/.*)$/) ?? [];
   if (file) return ["read file", file, `on ${host}`];
-  const [, verb, path] = message.match(/^([a-z_]+) ([a-z]+\/.*)$/) ?? [];
+  const [, verb, path] = message.match(/^(read secrets of|[a-z_]+) ([a-z]+\/.*)$/) ?? [];
   const [, title] = message.match(/^rollout \w+: (.*)$/) ?? [];
   if (!path) return title ? ["started", title] : [message];
   const levels = [];

@@ -73,7 +73,7 @@ function Provision(props) {
   `;
   const write = provisioning(props);
   return html`
-    <${Card} title="Provision a machine">
+    <${Card} class="workbench" title="Provision a machine">
       <${WriteForm} key="${doc.platform}/${doc.distribution}" ...${write} request=${doc.platform && doc.distribution ? write.request : null}>
         <dl class="machine-choices">
           ${choice("platform")}${choice("distribution")}

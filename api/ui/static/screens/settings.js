@@ -1,14 +1,15 @@
 // The settings of the organization, its environments and its host groups, and these levels themselves.
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
+import { hostsURL } from "../fleet.js";
 import { levelAt } from "../levels.js";
 import { useData } from "../live.js";
+import { term } from "../query.js";
 import { orgURL, param } from "../router.js";
 import { formOf } from "../schema.js";
 import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { openEdit, useDocument } from "../parts/edit-form.js";
-import { usageURL } from "../parts/definition.js";
 import { LevelSettings, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Menu } from "../parts/menu.js";
 import { addNamed, namedActions } from "../parts/named.js";
@@ -131,7 +132,7 @@ export default function Settings({ org }) {
   });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
-    ${hosts && html`<a class="link" href=${usageURL(org, kind, name)}>${count(hosts.length, "host")}</a>`}
+    ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
   `;
   return html`
     <${Page} title="Settings" note=${note} command=${command("setting", "list", level.flags)}>
