@@ -81,7 +81,7 @@ func TestDevOneNode(t *testing.T) {
 		keys = append(keys, k)
 	}
 	slices.Sort(keys)
-	if got := strings.Join(keys, " "); got != "admin api bus enrol_token_file environment nodes organization" {
+	if got := strings.Join(keys, " "); got != "admin api bus enrol_token_file environment nodes organization web" {
 		t.Errorf("dev.json has the keys %s", got)
 	}
 	if info.API != "http://"+addr+"/api" || len(info.Nodes) != 1 || info.Nodes[0].API != info.API || info.Nodes[0].Name != "n1" {

@@ -1,5 +1,5 @@
 // Package provisioning tests the libvirt driver against a real libvirtd: by itself, and through nodes with the real
-// agent. MUSTER_TEST_PROVISION=long adds the tests that boot further virtual machines.
+// agent. MUSTER_TEST_PROVISION=long adds the tests that boot further virtual machines or need sshd.
 package provisioning
 
 import (
@@ -33,7 +33,7 @@ const limit = 12 * time.Minute // of each wait
 func optedIn(t *testing.T) bool {
 	long := os.Getenv("MUSTER_TEST_PROVISION") == "long"
 	if !long {
-		t.Log("this takes minutes without KVM: MUSTER_TEST_PROVISION=long runs it")
+		t.Log("opt-in: MUSTER_TEST_PROVISION=long runs it")
 	}
 	return long
 }

@@ -46,16 +46,19 @@ func (r *rig) blames(setting string, changed values) {
 	}
 }
 
-func requireProgram(t *testing.T, name string) {
+func requireProgram(t *testing.T, name, debianPackage string) {
 	t.Helper()
 	guest.Require(t)
 	if _, err := exec.LookPath(name); err != nil {
-		guest.Skip(t, name+" is not installed: run scripts/setup-tests")
+		guest.Skip(t, name+" is not installed: run scripts/setup-tests "+debianPackage)
 	}
 }
 
 func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
-	requireProgram(t, "/usr/sbin/sshd")
+	if !optedIn(t) { // make test does not install an ssh server on a developer's machine
+		return
+	}
+	requireProgram(t, "/usr/sbin/sshd", "openssh-server")
 	r, dir := newRig(t, "qemu"), t.TempDir()
 	r.run("sh", "-ec", `for key in host user other; do ssh-keygen -q -t ed25519 -N "" -f "$0/$key"; done`, dir)
 	r.must(os.MkdirAll("/run/sshd", 0o755))
@@ -93,7 +96,7 @@ for name in server client; do
 done`
 
 func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
-	requireProgram(t, "openssl")
+	requireProgram(t, "openssl", "openssl")
 	dir := t.TempDir()
 	if out, err := exec.Command("sh", "-ec", certificates, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

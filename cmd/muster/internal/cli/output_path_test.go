@@ -102,7 +102,7 @@ func TestFirstSteps(t *testing.T) {
 			t.Errorf("muster help %s: %s", topic, got)
 		}
 	}
-	for _, line := range []string{"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "host list extra"} {
+	for _, line := range []string{"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "environment list extra"} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, "--help") {
 			t.Errorf("muster %s: %d %s", line, code, errs)
 		}
