@@ -145,6 +145,9 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	if c.rollout, err = rollout.Control(tx, ro, verb, hostID); err != nil {
 		return nil, err
 	}
+	if tx.IsDryRun() {
+		c.selection = c.rollouts(tx.Before(), at).Preview(ro, verb, hostID)
+	}
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
 

@@ -24,6 +24,9 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 		{"GET", waveEnv + "/hosts/h60", "", 200, "is stopped"},
 		{"GET", waveEnv + "/hosts/h01/changes/1?diff=true", "", 200, `-listen 80;\n+listen 81;`},
 		{"PUT", plan + "/_pause", "", 409, "you can resume"},
+		{"PUT", plan + "/_retry?dry_run=true", "", 200, `"selected":["Dev/h01","Dev/h08"]`},
+		{"PUT", plan + "/_retry?dry_run=true&host=h08", "", 200, `"selected":["Dev/h08"]`},
+		{"PUT", plan + "/_resume?dry_run=true", "", 200, `"count":55`},
 	})
 	w.failing = nil
 	w.expect(w.write("PUT", plan+"/_retry?host=Dev/h01", ""), "stopped", hostCounts{Succeeded: 14, Failed: 1, Pending: 55})

@@ -96,6 +96,9 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	if limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit {
 		return a.timedOut(limit), nil
 	}
+	if err := a.resumeIfAsked(ctx); err != nil {
+		return answer, err
+	}
 	if a.w.Step == model.StepBoot || a.w.Step == model.StepEnrol {
 		return a.awaitAgent(ctx), nil
 	}
@@ -114,6 +117,29 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	_, cleans := a.driver.(drivers.Cleaner)
 	answer.Seeded = cleans && a.w.Do == model.ActionCreate
 	return answer, err
+}
+
+// resumeIfAsked resumes a machine that is being provisioned, and returns to the stage that the request has interrupted.
+func (a *attempt) resumeIfAsked(ctx context.Context) error {
+	p, ok := a.driver.(drivers.Power)
+	if !ok || a.w.Stage != string(model.ActionResume) {
+		return nil
+	}
+	m, err := a.driver.Status(ctx, a.call)
+	if err == nil && m.State == drivers.Paused {
+		err = p.Power(ctx, a.call, drivers.Resume)
+	}
+	if err != nil {
+		return err
+	}
+	w := *a.w // the row is shared
+	w.Stage = string(w.Step)
+	if w.Step == model.StepCall {
+		w.Stage = string(drivers.StepInstall)
+	}
+	a.w = &w
+	a.progress.report(w.Stage, "")
+	return nil
 }
 
 // create makes one call that creates or attaches the machine.
@@ -165,7 +191,7 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		answer.Error = withReason("the machine stopped before its agent enrolled", m) + "; provision the host again to start it"
 		answer.Final = true
 	case drivers.Paused:
-		text = withReason("the machine is paused", m) + "; until its agent enrols, only the platform's own tools resume it"
+		text = withReason("the machine is paused", m) + " (muster host power HOST resume)"
 	case drivers.Running:
 		answer.Next = model.StepEnrol
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {

@@ -419,3 +419,22 @@ func TestOnlyPlatformsWithoutConnectionAreSimulated(t *testing.T) {
 		}
 	})
 }
+
+func TestMachinePausedBeforeItsEnrolmentIsResumed(t *testing.T) {
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		id := w.provision()
+		pass(time.Second)
+		for range 2 {
+			h.set(func() { h.machines[id] = drivers.Paused })
+			pass(time.Minute)
+			w.want(model.HostProvisioning, model.InstanceStarting, "its disk is full (muster host power HOST resume)")
+			w.power(model.ActionResume)
+			pass(time.Minute)
+			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enrol")
+		}
+		w.enrol(id)
+		w.finish()
+		pass(time.Second)
+		w.want(model.HostReady, model.InstanceRunning, "")
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"image/png"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,6 +18,8 @@ import (
 	"github.com/digitalocean/go-libvirt/socket"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/lookup"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Tests with a real libvirtd are in internal/lab/provisioning.
@@ -240,4 +243,12 @@ func FuzzTexts(f *testing.F) {
 		}
 		toPNG([]byte(text))
 	})
+}
+
+func TestDriverSecretsAreListed(t *testing.T) {
+	for _, p := range New().Defaults().Parameters {
+		if model.ParseSecrecy(p.Schema) != nil && !slices.Contains(lookup.DriverSecrets(), p.Key) {
+			t.Errorf("add %s to lookup.DriverSecrets", p.Key)
+		}
+	}
 }

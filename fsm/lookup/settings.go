@@ -2,6 +2,7 @@ package lookup
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -105,6 +106,15 @@ func (d *Declared) add(p *model.Parameter, first bool) {
 	d.Secrecy = d.Secrecy.Or(secrecy)
 }
 
+// DriverSecrets returns the keys that drivers declare secret. They are secret at every owner, whatever parameters exist.
+func DriverSecrets() []string { return []string{"libvirt.clientKey", "libvirt.sshKey"} }
+
+// driverSecret returns the declaration of each of DriverSecrets.
+func driverSecret() Declared {
+	schema := json.RawMessage(`{"type":"string","secret":true}`)
+	return Declared{Schema: schema, Secrecy: model.ParseSecrecy(schema)}
+}
+
 // ParameterSchemas returns, by key, what the parameters that settings of the owner may stand for declare: those of what the
 // context is of, else of all applications, platforms and distributions of the organization.
 func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
@@ -117,11 +127,17 @@ func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 			out[p.Key] = d
 		}
 	}
+	for _, key := range DriverSecrets() {
+		out[key] = driverSecret()
+	}
 	return out
 }
 
 // ParameterSchema is ParameterSchemas for one key.
 func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
+	if slices.Contains(DriverSecrets(), key) {
+		return driverSecret()
+	}
 	found := false
 	for _, k := range TemplatedFor(r, o) {
 		for i := range *k.ParameterList() {
@@ -134,9 +150,12 @@ func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
 	return d
 }
 
-// SecretParameters returns, by key, what any parameter of an organization marks as secret.
+// SecretParameters returns, by key, what any parameter of an organization, or a driver, marks as secret.
 func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 	out := map[string]*model.Secrecy{}
+	for _, key := range DriverSecrets() {
+		out[key] = driverSecret().Secrecy
+	}
 	for _, k := range TemplatedFor(r, OwnerOfOrganizationID(orgID)) {
 		for _, p := range *k.ParameterList() {
 			if s := model.ParseSecrecy(p.Schema); s != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -26,7 +27,7 @@ const (
 func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
 	for _, d := range tx.WritesByKind() {
-		if d.Kind != "change.created" && d.Kind != "rollout.created" { // changes are shown with their hosts
+		if isShownKind(d.Kind) {
 			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
 		}
 	}
@@ -61,6 +62,15 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 	}
 	out.Count, out.LeftOut = len(places), len(places)-len(shown)
 	return out, describeHosts(ctx, tx, &out, shown, see)
+}
+
+// isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and bookkeeping not at all.
+func isShownKind(kind string) bool {
+	switch table, _, _ := strings.Cut(kind, "."); table {
+	case "notapplied", "presence":
+		return false
+	}
+	return kind != "change.created" && kind != "rollout.created"
 }
 
 // hostPlace is a host and the name of its environment.

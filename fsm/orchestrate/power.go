@@ -12,6 +12,11 @@ import (
 // Power starts a power action (contract section 4.1). Errors: NotFound, Conflict (the action does not match the state, the
 // instance is locked, other work is in progress, the driver has no power actions).
 func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver func(class string) (DriverInfo, bool)) error {
+	if do == model.ActionResume {
+		if w := bootingWork(tx, orgID, hostID, driver); w != nil {
+			return resumeBoot(tx, w)
+		}
+	}
 	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
@@ -41,6 +46,32 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 		return err
 	}
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: do, Step: model.StepCall})
+}
+
+// bootingWork returns, for a change, the provisioning of a machine that has been started and has power actions; or nil.
+func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool)) *model.MachineWork {
+	i, err := instanceFor(tx, orgID, hostID)
+	if err != nil || !i.Provisioning {
+		return nil
+	}
+	w, hasWork := state.Edit[model.MachineWork](tx, i.ID)
+	p, hasPlatform := state.Get[model.PlatformRow](tx, i.PlatformID)
+	if !hasWork || !hasPlatform || !w.Provisions() || w.Failed || w.Since.IsZero() {
+		return nil
+	}
+	if info, _ := driver(p.Document.Driver.ClassName); !info.Power {
+		return nil
+	}
+	return w
+}
+
+// resumeBoot makes a provisioning resume its machine. The time limit of the enrolment begins anew.
+func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
+	if err := beginStage(tx, w, string(model.ActionResume)); err != nil {
+		return err
+	}
+	w.Since = tx.Now()
+	return restartWork(tx, w)
 }
 
 // AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.

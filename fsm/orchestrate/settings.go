@@ -70,7 +70,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	if err := p.checkNotFinal(tx, doc.Key); err != nil {
 		return nil, err
 	}
-	if err := p.checkValue(&doc, kept); err != nil {
+	if err := p.checkValue(tx, &doc, kept); err != nil {
 		return nil, err
 	}
 	row := &model.SettingRow{

@@ -339,6 +339,29 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	w.app(`{"name": "two", "parameters": [{"name": "Port", "key": "port", "schema": {"type": "string"}}]}`)
 	w.do(set(org, `{"key": "port", "value": "http"}`))
 	w.refused(model.Invalid, "an integer is required", set(ctx, `{"key": "port", "value": "http"}`))
+	// The error names only what the host uses.
+	w.refused(model.Invalid, `of application "two"`, set(w.owner(model.LevelHost, w.host("h2", "two")), `{"key": "port", "value": []}`))
+	w.refused(model.Invalid, "of any application", set(w.owner(model.LevelHost, w.host("h3")), `{"key": "port", "value": []}`))
+}
+
+func TestDriverSecretsNeedNoParameter(t *testing.T) {
+	w := newWorld(t)
+	const key = "libvirt.sshKey"
+	host := w.owner(model.LevelHost, w.host("h"))
+	w.set(host, model.Setting{Key: key, Value: value(`"private"`), Schema: value(`{"secret": false}`)})
+	w.do(func(tx *state.Tx) error {
+		one, err := lookup.GetSetting(tx, host, key, lookup.Show{Obfuscate: true})
+		public := lookup.Settings(tx, host, lookup.Show{NoSecret: true})
+		if string(one.Value) != lookup.Mask || len(public) > 0 || !lookup.SecretParameters(tx, w.org)[key].Whole() {
+			t.Errorf("the key is not secret: %s, %v", one.Value, public)
+		}
+		return err
+	})
+	app := w.app(`{"name": "a", "parameters": [{"name": "Key", "key": "libvirt.sshKey"}]}`)
+	w.refused(model.Invalid, "is a private key", func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateParameter(tx, w.org, app, "Key", []byte(`{"value": "private"}`))
+		return err
+	})
 }
 
 func TestExplain(t *testing.T) {

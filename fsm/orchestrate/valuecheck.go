@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -14,7 +15,7 @@ import (
 // checkValue validates a value against its own schema and that of the parameter with its key. If several applications, platforms
 // or distributions have such a parameter, one that accepts the value is enough. Errors do not contain the value. A kept secret is
 // not checked, since the result would reveal something of it. Error: Invalid.
-func (p *settingWriter) checkValue(doc *model.Setting, kept bool) error {
+func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool) error {
 	own, err := schema.Compile(doc.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
@@ -25,7 +26,7 @@ func (p *settingWriter) checkValue(doc *model.Setting, kept bool) error {
 	if err := p.checker.Check(own, doc.Value); err != nil {
 		return model.Errorf(model.Invalid, "setting %q: the value does not match its schema: %v", doc.Key, err)
 	}
-	var first error
+	var first, unused error
 	for _, k := range p.templated() {
 		param := model.ParameterFor(k, doc.Key)
 		if param == nil {
@@ -40,11 +41,24 @@ func (p *settingWriter) checkValue(doc *model.Setting, kept bool) error {
 		if err == nil {
 			return nil
 		}
-		if first == nil {
+		if p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID) {
+			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v", doc.Key, param.Name, k.Table(), err)
+		} else if first == nil {
 			first = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v", doc.Key, param.Name, k.Table(), k.Base().Name, err)
 		}
 	}
-	return first
+	return cmp.Or(first, unused)
+}
+
+// hostUses reports whether a host has the application, platform or distribution with an id.
+func hostUses(r state.Reader, host model.Owner, id string) bool {
+	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil && p.ID == id {
+		return true
+	}
+	if _, d, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil && d.ID == id {
+		return true
+	}
+	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)), func(c *model.ContextRow) bool { return c.AppID == id })
 }
 
 // checkParameter checks that the schema of a parameter is valid and accepts its default. Error: Invalid.
@@ -52,6 +66,10 @@ func checkParameter(p *model.Parameter, c *schema.Checker) error {
 	s, err := schema.Compile(p.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
+	}
+	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
+	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
+		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`, p.Name, p.Key)
 	}
 	if err := c.Check(s, p.Value); err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", p.Name, err)

@@ -161,6 +161,25 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	return &ro, state.Put(tx, &ro)
 }
 
+// Preview returns the hosts on which Control would resume or retry a rollout. The plan is empty for other verbs.
+func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
+	s, _ := v.visible(v.load(ro))
+	var out model.Plan
+	var rows []*model.RolloutHostRow
+	switch verb {
+	case VerbResume:
+		out.Description, rows = "Resume: "+v.title(s), s.in(model.RolloutPending)
+	case VerbRetry:
+		out.Description = "Retry: " + v.title(s)
+		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool { return hostID != "" && row.HostID != hostID })
+	}
+	for _, h := range v.hosts(s, rows) {
+		out.Selected = append(out.Selected, h.Environment+"/"+h.Host)
+	}
+	out.Count = len(rows)
+	return out
+}
+
 // Revert cancels the rest of a rollout, and begins one that restores the description before it on the hosts that it has reached. may
 // checks the caller's right to an action on a host. Results are as for Start. Errors: Conflict, Unavailable, and those of may.
 func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may func(*model.HostRow, *model.HostAction) error) (ro *model.RolloutRow, found model.Plan, err error) {

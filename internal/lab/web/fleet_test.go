@@ -236,6 +236,8 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	p.See("web3")
 	p.Click("Select all")
 	p.Click("Change setting")
+	p.Fill("Key", "libvirt.sshKey")
+	p.Wait(`!!document.querySelector("dialog input[type=password]")`)
 	p.Fill("Key", "port")
 	p.Fill("Value", "8443")
 	p.Click("Rollout: all hosts at once")

@@ -28,7 +28,7 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
   const onError = (error) => error.status === 412 && send({ path: built.path }).then(({ etag }) => setNewerTag(etag), showFailure);
   return html`
     <${WriteDialog} ...${form} request=${built && { ...built, etag: newerTag || built.etag }} command=${built && command?.(value)}
-      onClose=${close} onError=${onError}>
+      onClose=${close} onDismiss=${onClose} onError=${onError}>
       ${newerTag && html`<p class="notice drift" role="alert">Somebody else has changed this. Saving replaces only the fields that you edited.</p>`}
       <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value)}
     <//>

@@ -95,7 +95,19 @@ export function affectedHosts(plan) {
 
 /** objectsText says what is stored: "1 setting updated". */
 function objectsText(objects) {
-  const nouns = { context: "installation", enroltoken: "enrolment token", applicationkey: "key", selector: "view", instance: "machine" };
+  const nouns = {
+    applicationkey: "key",
+    compliance: "compliance error",
+    context: "installation",
+    enroltoken: "enrolment token",
+    git: "Git source",
+    hostgroup: "host group",
+    instance: "machine",
+    machinework: "machine operation",
+    notification: "notification channel",
+    rpmmodule: "RPM module",
+    selector: "view",
+  };
   const texts = objects
     .filter(({ kind }) => !/^((platform|distribution)context|machinework)/.test(kind))
     .map(({ kind, count: n }) => {

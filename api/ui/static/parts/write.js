@@ -106,13 +106,13 @@ export function WriteForm({
   `;
 }
 
-/** WriteDialog is a WriteForm in a dialog, which closes when the write is confirmed. */
-export function WriteDialog({ onClose, onDone, wide, ...form }) {
+/** WriteDialog is a WriteForm in a dialog, which closes when the write is confirmed. onDismiss is for Esc and the cross. */
+export function WriteDialog({ onClose, onDismiss = onClose, onDone, wide, ...form }) {
   const done = (answer) => {
     onClose();
     return onDone?.(answer);
   };
-  return html`<${Dialog} title=${form.title} wide=${wide} onClose=${onClose}><${WriteForm} ...${form} onDone=${done} onCancel=${onClose} /><//>`;
+  return html`<${Dialog} title=${form.title} wide=${wide} onClose=${onDismiss}><${WriteForm} ...${form} onDone=${done} onCancel=${onClose} /><//>`;
 }
 
 /** confirmWrite opens a WriteDialog for a request that needs no input. text says what it does. */

@@ -1,9 +1,10 @@
 // The dialog of an action on one host or many: its fields, then its plan.
-import { html, useState } from "../vendor/preact.js";
+import { html, useMemo, useState } from "../vendor/preact.js";
 import { orgPath, parseJSON } from "../api.js";
 import { fleetPath, onHosts } from "../fleet.js";
 import { useData } from "../live.js";
 import { valuesOf } from "../query.js";
+import { hasSecrets } from "../schema.js";
 import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { Field } from "../parts/field.js";
@@ -32,7 +33,7 @@ export function settingValue(text) {
 
 /**
  * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes the body of its
- * request from their values. Fields are made of {values, applications, installed, environments}.
+ * request from their values. Fields are made of {values, applications, installed, environments, secret}.
  */
 const actions = {
   fix: {
@@ -78,17 +79,17 @@ const actions = {
   set: {
     verb: "Save and apply",
     title: "Change setting",
-    fields: ({ values, applications }) => [
+    fields: ({ secret }) => [
       {
         name: "key",
         label: "Key",
         list: "declared-keys",
         help: "It is set on each host, and overrides the environment and the organization.",
       },
-      { name: "value", label: "Value", type: isSecret(values.key, applications) ? "password" : "text", help: "Text, a number or JSON." },
+      { name: "value", label: "Value", type: secret ? "password" : "text", help: "Text, a number or JSON." },
     ],
     body: ({ key, value }) => ({ key, value: settingValue(value) }),
-    words: ({ key, value }, applications) => ["setting", "set", key, isSecret(key, applications) ? "-" : value],
+    words: ({ key, value }, secret) => ["setting", "set", key, secret ? "-" : value],
   },
   label: {
     verb: "Set label",
@@ -148,8 +149,17 @@ const actions = {
   },
 };
 
-function isSecret(key, applications = []) {
-  return applications.some((app) => app.parameters?.some((p) => p.key === key && (p.schema?.secret || p.schema?.password)));
+/** secretKeysIn returns the keys of the parameters and settings with secrets, at any depth of a document. */
+function secretKeysIn(doc) {
+  if (!doc || typeof doc !== "object") return [];
+  return doc.key && hasSecrets(doc.schema) ? [doc.key] : Object.values(doc).flatMap(secretKeysIn);
+}
+
+/** useSecretKeys returns the keys that a driver, a parameter or a setting marks as secret. Without org it asks for nothing. */
+function useSecretKeys(org, applications) {
+  const useList = (...parts) => useData(org && orgPath(org, ...parts, ""), { on: [] }).data;
+  const lists = [applications, useList("platforms"), useList("distributions"), useList("tree", "settings")];
+  return useMemo(() => ["libvirt.clientKey", "libvirt.sshKey", ...secretKeysIn(lists)], lists);
 }
 
 /** useTargets describes the hosts of a query. It is not known of a long list of ids, which does not fit into a URL. */
@@ -174,8 +184,9 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const applications = useData(reads && orgPath(org, "applications", ""), { on: ["application"] }).data?.items ?? (reads ? [] : undefined);
   const environments = useData(action === "move" && orgPath(org), { on: ["environment"] }).data?.environments ?? [];
   const installed = targets.installed ?? applications?.map((app) => app.name);
+  const secret = useSecretKeys(action === "set" && reads && org, applications).includes(values.key);
   const fields =
-    fieldsOf?.({ values, applications, installed, environments: environments.filter((env) => may("operate", org, env)) }) ?? [];
+    fieldsOf?.({ values, applications, installed, secret, environments: environments.filter((env) => may("operate", org, env)) }) ?? [];
 
   const complete = fields.every((field) => field.optional || values[field.name]);
   const request = complete
@@ -191,7 +202,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const offline = targets.total === 1 ? `${targets.name} is` : count(targets.offline, "host is", "hosts are");
   return html`
     <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
-      command=${command(...words(values, applications), { q, org })} typeName=${needsName && targets.name} onDone=${onDone} onClose=${onClose}>
+      command=${command(...words(values, secret), { q, org })} typeName=${needsName && targets.name} onDone=${onDone} onClose=${onClose}>
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
       ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}
       ${needsAgent && targets.offline > 0 && html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`}

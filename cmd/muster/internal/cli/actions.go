@@ -151,7 +151,7 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	if err != nil {
 		return err
 	}
-	if req.Q, err = s.confirmedSelector(s.cmd.Name()); err != nil {
+	if req.Q, err = s.confirmedSelector(s.cmd.Name(), action == "destroy" || action == "delete"); err != nil {
 		return err
 	}
 	plan, err := s.planAction(op, req)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -44,9 +45,22 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s.\n", oneLine(p.Untried))
 		return
 	}
+	nouns := map[string]string{
+		"applicationkey":      "key",
+		"compliance":          "compliance error",
+		"context":             "installation",
+		"distributioncontext": "distribution assignment",
+		"enroltoken":          "enrolment token",
+		"git":                 "Git source",
+		"hostgroup":           "host group",
+		"machinework":         "machine operation",
+		"notification":        "notification channel",
+		"platformcontext":     "platform assignment",
+		"rpmmodule":           "RPM module",
+	}
 	for _, o := range p.Objects {
 		noun, did, _ := strings.Cut(o.Kind, ".")
-		fmt.Fprintf(b, "%s would be %s: %d\n", noun, did, o.Count)
+		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), did, o.Count)
 	}
 	writePlanHosts(b, p)
 }

@@ -65,3 +65,11 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 		t.Errorf("%s\nwant%s", &b, want)
 	}
 }
+
+func TestPlanNamesNoTables(t *testing.T) {
+	var b strings.Builder
+	writePlan(&b, &model.Plan{Objects: []model.PlanObjects{{Kind: "machinework.created", Count: 1}}})
+	if !strings.Contains(b.String(), "machine operation would be created: 1") {
+		t.Error(b.String())
+	}
+}

@@ -116,7 +116,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"host move e":              `"move","environment":"e"`,
 		"host label a=b,c-":        `"label","labels":{"a":"b","c":null}`,
 		"host pause --for 2h":      `"pause","for":"2h0m0s"`,
-		"host delete":              `"delete"`,
+		"host delete --yes":        `"delete"`,
 		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
 		"compliance fix":           `"fix"`,
 	} {
@@ -128,10 +128,15 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 			t.Errorf("%s sent %s, then %s; want a dry run, then %s", line, plan, got, want)
 		}
 	}
-	if out := sh.ask("host delete -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
+	if out := sh.ask("host delete -y -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
 		t.Fatalf("an empty batch: %s", out)
 	}
-	if out := sh.ask("host delete -q env:e -q h*"); len(sent) != 2 || strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
+	for _, line := range []string{"host delete -q h*", "host destroy -q h*"} {
+		if out := sh.ask(line); len(sent) != 0 || !strings.Contains(out, "not confirmed") {
+			t.Fatalf("%s did not ask: %s", line, out)
+		}
+	}
+	if out := sh.ask("host delete -y -q env:e -q h*"); len(sent) != 2 || strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
 		t.Fatalf("one of two selectors is lost: %s", out)
 	}
 	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {

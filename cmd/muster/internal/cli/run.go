@@ -98,7 +98,7 @@ func (s *session) runSelector(command string) (string, error) {
 	case (len(nodes) == 0) == (s.text("query") == ""):
 		return "", usagef("which hosts? give either -q SELECTOR, or -n NAME, or -n all")
 	case len(nodes) == 0:
-		return s.confirmedSelector("run " + command)
+		return s.confirmedSelector("run "+command, false)
 	case slices.Contains(nodes, "all"):
 		return s.selector("*"), nil
 	}

@@ -116,9 +116,9 @@ func (s *session) noteWarnings(warnings []string) {
 	}
 }
 
-// confirmedSelector returns the selector of -q for an action. If it has bare words, the hosts are shown and the user is asked; the
-// result then selects exactly those.
-func (s *session) confirmedSelector(action string) (string, error) {
+// confirmedSelector returns the selector of -q for an action. If it has bare words, or the action cannot be undone, the hosts are
+// shown and the user is asked; the result then selects exactly those.
+func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
 	if strings.TrimSpace(s.text("query")) == "" {
 		return "", usagef("-q is empty: give a selector, or '*' for all hosts")
 	}
@@ -129,7 +129,7 @@ func (s *session) confirmedSelector(action string) (string, error) {
 		return "", err
 	case list.Total == 0:
 		return "", model.Errorf(model.NotFound, "no host matches %s", query)
-	case !list.BareWords || s.on("yes") || s.on("dry-run"):
+	case !list.BareWords && !irreversible || s.on("yes") || s.on("dry-run"):
 		return query, nil
 	}
 	ids := make([]string, len(list.Items))
@@ -137,7 +137,11 @@ func (s *session) confirmedSelector(action string) (string, error) {
 		ids[i] = h.UUID
 		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
-	question := fmt.Sprintf("%s: a bare word or an exclusion may select more than you mean. These are %d of %d hosts.", action, list.Total, list.All)
+	why := "a bare word or an exclusion may select more than you mean"
+	if !list.BareWords {
+		why = "this cannot be undone"
+	}
+	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, why, list.Total, list.All)
 	return model.Term("id", ids...), s.confirm("yes", question)
 }
 
