@@ -114,10 +114,10 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 	g := c.caller.grantsOf(r, row.ID)
 	role := g.role("", "")
 	doc := document.Organization(r, row, c.show(role))
-	c.showsSecret = c.showsSecret || role.May(auth.Manage) && doc.Access != nil && !c.maskSecrets
-	if c.maskSecrets {
+	if c.show(role).Obfuscate {
 		doc.Access = nil
 	}
+	c.showsSecret = c.showsSecret || role.May(auth.Manage) && doc.Access != nil
 	if !role.May(auth.Manage) {
 		doc.Access = nil
 		var visible []string

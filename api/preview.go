@@ -21,7 +21,7 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 			o = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
 		}
 		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context, doc.Template, o, c.sees(r, at), c.previewBoot(r, at))
-		c.showsSecret = !c.maskSecrets && at.role.May(auth.ReadSecret)
+		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
 	answer, err := c.readAndAudit(view)

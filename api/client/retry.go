@@ -23,7 +23,7 @@ const (
 // takesKey reports whether a route accepts an idempotency key. Requests for the cluster, accounts and previews do not, since they
 // are no transactions.
 func takesKey(r spec.Route) bool {
-	return r.Method != spec.GET && r.Section != "Cluster" && r.Section != "Account" && r.Section != "Templates"
+	return r.Method != spec.GET && r.Section != "Cluster" && r.Section != "Account" && r.Section != "Templates" && r.Name != "boot.report"
 }
 
 // worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After a refused

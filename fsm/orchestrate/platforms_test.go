@@ -124,7 +124,7 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 		_, err := orchestrate.CloneDistribution(tx, w.org, distID, "os")
 		return err
 	})
-	w.refused(model.Invalid, "choose one of centos, debian, fedora, opensuse, ubuntu", func(tx *state.Tx) error {
+	w.refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateDistribution(tx, w.org, model.Distribution{Name: "x"}, "beos")
 		return err
 	})
