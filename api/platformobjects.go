@@ -141,7 +141,7 @@ func deleteOrphan(c *call) error {
 			return err
 		}
 		if c.srv.cfg.Platforms == nil {
-			return model.Errorf(model.Conflict, "this server has no drivers, so the platform has no objects")
+			return model.Errorf(model.NotFound, "this server has no drivers, so the platform has no objects")
 		}
 		return c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"], c.onlyTries())
 	})

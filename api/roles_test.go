@@ -131,6 +131,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			case a.Code == http.StatusForbidden:
 				got = "refused"
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"): // the rights were sufficient, but there is no work
+			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "the platform has no objects"): // likewise
 			case a.Code == http.StatusNotFound:
 				got = "hidden"
 			case a.Code >= 500:
