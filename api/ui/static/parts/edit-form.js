@@ -2,11 +2,11 @@ import { html } from "../vendor/preact.js";
 import { useEdit } from "../draft.js";
 import { useData } from "../live.js";
 import { parseExact, validate, withoutSecrets } from "../schema.js";
-import { Conflict } from "./conflict.js";
 import { Dialog, openDialog } from "./dialog.js";
 import { ErrorMessage } from "./error.js";
 import { SchemaForm } from "./form.js";
 import { Icon } from "./icon.js";
+import { Screen } from "./screen.js";
 import { confirmWrite, WriteForm } from "./write.js";
 
 /** Is like useData, for documents that are sent back: their numbers keep their digits. */
@@ -39,7 +39,7 @@ export function EditDialog({ title, path, pick, initial = {}, schema, toRequest,
   };
   const fields = (errors) => html`
     <${SchemaForm} schema=${schemaOf(value)} value=${value} onChange=${edit.set} errors=${errors} />
-    ${edit.conflict && html`<${Conflict} edit=${edit} hide=${(version) => withoutSecrets(schemaOf(version), version)} />`}
+    ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
   `;
   if (source.loading) return null;
   if (!known)

@@ -6,12 +6,12 @@ import { param, setParams } from "../router.js";
 import { describe, hasSecrets, toText, validate, withoutSecrets } from "../schema.js";
 import { formSchema, fromForm, settingArguments, toForm } from "../setting.js";
 import { command } from "../text.js";
-import { Conflict } from "./conflict.js";
 import { CloseButton, confirmDelete, useDocument } from "./edit-form.js";
 import { ErrorMessage } from "./error.js";
 import { SchemaForm } from "./form.js";
 import { notify } from "./notification.js";
 import { Card } from "./page.js";
+import { Screen } from "./screen.js";
 import { LevelChoice, onSettings, Origin, settingPath } from "./setting-origin.js";
 import { WriteForm } from "./write.js";
 
@@ -73,7 +73,8 @@ export function SettingForm({ name, levels, preferred = levels.at(-1), parameter
   `;
   const fields = (errors) => html`
     <${SchemaForm} schema=${schemaOf(form)} value=${form} onChange=${edit.set} errors=${errors} />
-    ${edit.conflict && html`<${Conflict} edit=${edit} hide=${(other) => withoutSecrets(schemaOf(other), other)} />`} ${place}
+    ${edit.conflict && html`<${Screen} file="conflict" props=${{ edit, hide: (other) => withoutSecrets(schemaOf(other), other) }} />`}
+    ${place}
   `;
   const writing = html`<${WriteForm} request=${ready ? request : null} verb="Save and apply" fields=${fields} buttons=${buttons}
     command=${command("setting", ...settingArguments(body, schema, existing), level.flags)} onDone=${done} onError=${version.reload} />`;

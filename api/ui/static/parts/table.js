@@ -41,7 +41,8 @@ export function cell(column, row, tabindex) {
   const content = column.cell ? column.cell(row) : [column.value(row)].flat().join(", ");
   const href = content && column.href?.(row);
   const title = typeof content === "string" && column.class?.includes("truncate") ? content : undefined;
-  return html`<td class=${column.class} title=${title}>${href ? html`<a class="name" href=${href} tabindex=${tabindex}>${content}</a>` : content}</td>`;
+  const link = href && html`<a class="name" href=${href} tabindex=${tabindex}>${content}</a>`;
+  return html`<td key=${column.title} class=${column.class} title=${title}>${href ? link : content}</td>`;
 }
 
 /** Table shows all of its rows. It skips false columns. isCurrent marks rows. */

@@ -1,4 +1,4 @@
-import { html, useLayoutEffect, useRef, useState } from "../vendor/preact.js";
+import { html, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { hostStates, inWords } from "../fleet.js";
 import { useData } from "../live.js";
@@ -165,7 +165,7 @@ export default function Hosts({ org }) {
   }
 
   const columns = columnsOf(org);
-  const facets = hostFacets(answer?.facets);
+  const facets = useMemo(() => hostFacets(answer?.facets), [JSON.stringify(answer?.facets)]);
   const operates = maySomewhere("operate", org);
   const add = operates && html`<button class="btn primary" onClick=${() => openScreenDialog("add-hosts", { org })}>Add hosts</button>`;
   const empty = answer?.all === 0 && !q;
