@@ -196,7 +196,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 // group compiles the saved selector with a name, or else the host group.
 func (q *query) group(name selector.Value) (predicate, error) {
 	if !q.typed() && len(q.within[len(q.within)-1].Document.Labels) > 0 {
-		return nil, errors.New("a rule cannot use group:, since others may change the group: repeat its terms, or use hostgroup:")
+		return nil, errors.New("a rule cannot use group:, since others may change the group: repeat its terms, or use hostgroup:NAME")
 	}
 	if !q.access.Read("", "") {
 		return nil, errors.New("groups belong to the organization, which you may not read: give their terms instead")

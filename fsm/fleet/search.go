@@ -131,7 +131,8 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	q := f.newQuery(access)
 	term := text[strings.LastIndexByte(text, ' ')+1:]
 	typed := strings.TrimLeft(term, "-!(")
-	counts, suffix := map[string]int{}, ""
+	var counts map[string]int
+	var suffix string
 	var words []string
 	if key, values, ok := strings.Cut(typed, ":"); ok {
 		typed = values[strings.LastIndexByte(values, ',')+1:]
