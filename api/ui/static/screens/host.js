@@ -100,7 +100,8 @@ function Summary({ org, summary }) {
 function Notices({ org, doc, summary, tab, tabURL, act }) {
   const guided = useFleet(org).total === 1 && preferences.value.guide === org && summary.agent === "online";
   const provisions = act && doc.state === "DEFINED" && tab !== "machine";
-  const details = doc.failedChanges?.length ? "changes" : "machine";
+  // The summary may be newer than the document.
+  const details = summary.lastChange?.result === "failed" || doc.failedChanges?.length ? "changes" : "machine";
   const explains = summary.status === "failed" && tab !== details;
   return html`
     ${
