@@ -102,21 +102,31 @@ func newHostile(t *testing.T) *Server {
 func TestHostileTextIsShownAsText(t *testing.T) {
 	t.Parallel()
 	p := newHostile(t).Open("/account")
-	var withText []string
+	var visited, withText []string
 	check := func(address string) {
 		if found := p.Eval(`document.querySelector("body script, [onerror], img.thumbnail")?.outerHTML ?? probe.refusals.splice(0).join()`); found != "" {
 			t.Errorf("%s: %s", address, found)
 		}
 		p.See(hostileName)
+		visited = append(visited, address)
 		if strings.Contains(p.Text(), "<script>alert(2)</script>") {
 			withText = append(withText, address)
 		}
 	}
 	crawl(p, true, check)
 	for _, end := range []string{"/applications", "/settings", "/drift"} {
-		if !slices.ContainsFunc(withText, func(address string) bool { return strings.HasSuffix(address, end) }) {
-			t.Errorf("no screen %s showed the text", end)
-		}
+		// On a busy machine a screen can seem settled before it is complete, so it is visited again.
+		matches := func(address string) bool { return strings.HasSuffix(address, end) }
+		addresses := slices.Clone(visited)
+		Eventually(t, "the text on a screen "+end, func() bool {
+			for _, address := range addresses {
+				if matches(address) && !slices.ContainsFunc(withText, matches) {
+					p.Visit(address)
+					check(address)
+				}
+			}
+			return slices.ContainsFunc(withText, matches)
+		})
 	}
 	site := *p.server
 	shared, err := lab.shared()

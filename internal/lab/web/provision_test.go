@@ -58,6 +58,7 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	p.Click("Create image")
 	p.Fill("Name", "golden")
 	submitDialog(p)
+	s.WaitFor("{O}/platforms/hv1/images", "golden") // the driver makes it later, and the tab may read only once
 	for tab, text := range map[string]string{"/hv1/images": "golden", "/hv1/machines": "Production/web-01", "/hv1/files": ">10240</capacity>"} {
 		p.Visit("{O}/platforms" + tab)
 		p.See(text)
