@@ -86,6 +86,8 @@ func hostileFiles(t *testing.T) []hostileBody {
 // takes returns the kind of body that a route takes, "" for none.
 func takes(r spec.Route) string {
 	switch {
+	case r.Name == "boot.report": // any bytes are a valid log
+		return ""
 	case r.Method == spec.GET, r.Body == "", r.Body == "empty", r.Body == "{}":
 		return ""
 	case strings.Contains(r.Body, "multipart"):
