@@ -46,6 +46,9 @@ func TestLinkCycle(t *testing.T) {
 // TestEndlessTemplates renders endless or huge files on each route that renders. Each ends with an error that names the line,
 // while other requests are answered.
 func TestEndlessTemplates(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: rendering up to the limits takes long")
+	}
 	s := newSite(t).seed()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	content := inAcme + "/applications/web/files/site.conf/content"

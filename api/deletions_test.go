@@ -145,6 +145,7 @@ func TestDeletingManyHosts(t *testing.T) {
 		t.Fatalf("a dry run took %d hosts", all-n)
 	}
 	s.play([]exchange{{"DELETE", big, "", 204, ""}, {"GET", big, "", 404, ""}, {"DELETE", big, "", 404, ""}})
+	s.waitDeleted() // on a slow machine the answer comes before the last host is deleted
 	if n := hosts(); n != all-many {
 		t.Errorf("%d hosts are left of %d", n, all-many)
 	}

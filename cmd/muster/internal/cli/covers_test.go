@@ -259,6 +259,9 @@ func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 
 // TestEveryOperationHasACommand runs a command for every operation, and checks that it calls the operation.
 func TestEveryOperationHasACommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: it runs a command for every route")
+	}
 	t.Parallel()
 	r := &recorder{match: spec.NewMatcher(spec.Routes())}
 	server := httptest.NewServer(r)
