@@ -353,3 +353,12 @@ func TestFleetEventsNameTheirObjects(t *testing.T) {
 		}
 	}
 }
+
+func TestEditedSelectorSelectsOtherHosts(t *testing.T) {
+	newSite(t).seed().play([]exchange{
+		{"POST", inAcme + "/selectors/", `{"name": "some", "q": "db*"}`, 201, ""},
+		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"items":[]`},
+		{"PUT", inAcme + "/selectors/some", `{"q": "web*"}`, 200, `"q":"web*"`},
+		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"name":"web1"`},
+	})
+}
