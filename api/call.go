@@ -52,7 +52,7 @@ func (s *Server) serve(g *gin.Context) {
 	c.header.Set("Cache-Control", "no-store")
 	c.header.Set("X-Content-Type-Options", "nosniff")
 	c.header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // a frame would show secrets, given the cookie
-	c.header.Set(gzhttp.HeaderNoCompression, "1") // removed if the answer holds no secret
+	c.header.Set(gzhttp.HeaderNoCompression, "1")                                         // removed if the answer holds no secret
 	if s.origins.allow(c.header, c.req) {
 		g.Status(http.StatusNoContent)
 		g.Writer.WriteHeaderNow()
