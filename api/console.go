@@ -118,7 +118,7 @@ func (c *call) checkOrigin() error {
 	if origin == "" || slices.Contains(c.srv.origins, origin) || strings.HasPrefix(c.srv.cfg.PublicURL+"/", origin+"/") {
 		return nil
 	}
-	// Whoever controls the network can forge a page of this host without TLS.
+	// Anyone who controls the network can forge a page of this host without TLS.
 	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) && (u.Scheme == "https" || !c.srv.secure()) {
 		return nil
 	}
