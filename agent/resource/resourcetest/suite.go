@@ -24,6 +24,10 @@ type Case struct {
 	BadIDs map[string]string
 	// Snapshot returns everything that Check must not change, in any form.
 	Snapshot func(t *testing.T) string
+	// Disturb makes the resource differ from Want as a person would, for the test of Watch. If it is nil, Other or Absent is applied.
+	Disturb func(t *testing.T)
+	// Slow says that a call takes more than about 50 ms. Only a sample of its system calls then fails, unless MUSTER_ALL_FAULTS is set.
+	Slow bool
 }
 
 // Run tests that a collection fulfils the contract of resource.Collection.

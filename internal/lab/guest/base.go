@@ -3,6 +3,7 @@ package guest
 import (
 	"bufio"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -92,7 +93,7 @@ func release() map[string]string {
 }
 
 // basePackages are installed in addition to the essential ones.
-const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates"
+const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates,nftables,strace,sudo,tzdata"
 
 // BaseRoot returns the root directory that guests are overlays of. One process builds it at most once a day,
 // while others wait.
@@ -114,7 +115,7 @@ func BaseRoot() (string, error) {
 		return "", fmt.Errorf("lock: %w", err)
 	}
 	suite := release()["VERSION_CODENAME"]
-	target := filepath.Join(dir, suite+"-"+time.Now().UTC().Format("20060102"))
+	target := filepath.Join(dir, fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
 	if _, err := os.Stat(target); err == nil {
 		return target, nil
 	}

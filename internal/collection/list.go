@@ -1,0 +1,8 @@
+package collection
+
+// List returns the definitions of the built-in collections.
+func List() []Definition {
+	return []Definition{
+		links(),
+	}
+}
