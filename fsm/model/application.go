@@ -24,6 +24,7 @@ type Application struct {
 	Parameters    []Parameter     `json:"parameters"`    // settings that the templates use
 	Handlers      []Handler       `json:"handlers"`      // what to do when a setting changes, and when the application is installed or uninstalled
 	Compatibility []Compatibility `json:"compatibility"` // operating systems that the application is made for; not enforced
+	Handling
 
 	preserved
 }

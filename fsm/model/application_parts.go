@@ -34,6 +34,7 @@ type File struct {
 	Mode      string     `json:"mode"`      // octal digits as text, such as "644"; default 644 for new files
 	Template  *Template  `json:"template"`  // how to render the content
 	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in a file of a platform or distribution, which has no template
+	Handling
 
 	verbatim bool
 	preserved
@@ -48,6 +49,7 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 // Package is a package of an application.
 type Package struct {
 	Name string `json:"name"` // name of the package; required
+	Handling
 
 	preserved
 }
@@ -56,6 +58,7 @@ type Package struct {
 type Service struct {
 	Name    string `json:"name"`    // name of the systemd unit, with or without .service; required
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
+	Handling
 
 	preserved
 }
@@ -67,6 +70,7 @@ type Directory struct {
 	Owner string `json:"owner"` // name or number; default root for new directories
 	Group string `json:"group"` // name or number; default root for new directories
 	Mode  string `json:"mode"`  // octal digits as text, such as "755"; default 755 for new directories
+	Handling
 
 	preserved
 }
@@ -84,6 +88,7 @@ type UserResource struct {
 	Shell      string   `json:"shell"`      // path of the login shell; default chosen by the machine
 	System     bool     `json:"system"`     // create a system user; default false
 	CreateHome *bool    `json:"createHome"` // create the home directory, and move it when home changes; default true, unless system
+	Handling
 
 	preserved
 }
@@ -92,6 +97,7 @@ type UserResource struct {
 type GroupResource struct {
 	Name string `json:"name"` // name of the group; required
 	GID  *int   `json:"gid"`  // number; default chosen by the machine
+	Handling
 
 	preserved
 }
@@ -101,6 +107,7 @@ type Repository struct {
 	Name       string   `json:"name"`       // unique in the application; required
 	Location   string   `json:"location"`   // a URL, or "URL SUITE COMPONENT..." as in sources.list(5), with options in square brackets before it; required
 	Components []string `json:"components"` // components in addition to those of location
+	Handling
 
 	preserved
 }

@@ -21,13 +21,16 @@ func (a *Application) Validate() error {
 	}
 	var c checker
 	c.check(CheckName("application", a.Name))
+	c.handling("application", a.Name, a.Handling)
 	declared := *a
 	declared.Trees = nil // the names of their entries follow other rules
 	for _, r := range declared.Resources() {
 		r.validate(&c)
+		c.handling(r.Ref().Type, r.Ref().Name, r.Handled())
 	}
 	for i := range a.Trees {
 		a.Trees[i].validate(&c)
+		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
 	}
 	a.validateParameters(&c)
 	for i := range a.Handlers {

@@ -33,6 +33,7 @@ type Host struct {
 	Reason       string    `json:"reason,omitempty"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
 	Failed       []int     `json:"failedChanges,omitempty"` // changes with failures that nothing has resolved yet
 	Pause        *Pause    `json:"pause,omitempty"`
+	DriftRule
 }
 
 // HostRow is the row of a host.
@@ -41,6 +42,7 @@ type HostRow struct {
 	Description string `json:"description,omitempty"`
 	Labels      Labels `json:"labels,omitempty"`
 	Pause       *Pause `json:"pause,omitempty"` // the leader removes it when it expires
+	DriftRule
 }
 
 // Table names the table of hosts.

@@ -19,6 +19,7 @@ type Organization struct {
 	Groups       []string  `json:"groups"`
 	Settings     []Setting `json:"settings"`
 	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
+	DriftRule
 }
 
 // OrganizationRow is the row of an organization.
@@ -31,6 +32,7 @@ type OrganizationRow struct {
 	SecretKey   string    `json:"secretKey"`
 	Created     time.Time `json:"created"`
 	Waves       Waves     `json:"waves,omitzero"`
+	DriftRule
 
 	// Importing is set during an import, in which the organization has a temporary name and is invisible.
 	Importing *Importing `json:"importing,omitempty"`
@@ -96,12 +98,14 @@ type Environment struct {
 	Organization string    `json:"organization"`
 	Hosts        []string  `json:"hosts"`
 	Settings     []Setting `json:"settings"`
+	DriftRule
 }
 
 // EnvironmentRow is the row of an environment.
 type EnvironmentRow struct {
 	Object
 	Description string `json:"description,omitempty"`
+	DriftRule
 
 	// Deleting is set while the environment is being deleted. It is invisible then.
 	Deleting *Deletion `json:"deleting,omitempty"`

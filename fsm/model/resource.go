@@ -13,6 +13,8 @@ type Resource interface {
 	// Apply returns the title of the task that applies the resource, and the wanted attributes. Attributes that depend on the
 	// host, such as the content of a file, are added when the change is planned.
 	Apply() (title string, want map[string]any)
+	// Handled returns what the resource itself states about drift and risk.
+	Handled() Handling
 	// validate reports mistakes to c.
 	validate(c *checker)
 }

@@ -22,6 +22,7 @@ type Tree struct {
 	DirectoryMode string     `json:"directoryMode"` // of all directories, such as "750"; default as uploaded
 	Templates     []string   `json:"templates"`     // patterns of the files to render, such as `*.conf` (any directory) or `etc/*.ini`; default none
 	Delimiter     *Delimiter `json:"delimiter"`     // what encloses interpolations in the templates
+	Handling
 
 	directories []Directory
 	files       []File
@@ -44,17 +45,20 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 		a.Files = make(map[string]FileState, len(entries))
 	}
 	top := path.Clean(t.Path)
-	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode}}
+	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode, Handling: t.Handling}}
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
 		name, where := t.Name+"/"+e.Path, top+"/"+e.Path
 		if e.IsDir() {
-			t.directories = append(t.directories, Directory{Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode))})
+			t.directories = append(t.directories, Directory{
+				Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode)), Handling: t.Handling,
+			})
 			continue
 		}
 		a.Files[name] = FileState{Content: e.Digest}
 		t.files = append(t.files, File{
 			Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: t.fileMode(e.Mode), Delimiter: t.Delimiter, verbatim: !t.isTemplate(e.Path),
+			Handling: t.Handling,
 		})
 	}
 }

@@ -1,0 +1,56 @@
+package model
+
+// DriftMode says what an agent does about drift. The empty mode is inherited.
+type DriftMode string
+
+// The values of DriftMode.
+const (
+	DriftReport     DriftMode = "report"      // drift is reported
+	DriftEnforce    DriftMode = "enforce"     // drift is reported and corrected
+	DriftReportOnly DriftMode = "report-only" // like report, and no other level can say enforce
+)
+
+// The defaults and limits of a DriftRule.
+const (
+	DefaultDriftAttempts = 5
+	DefaultDriftWait     = 5 // seconds
+	maxDriftAttempts     = 1000
+	maxDriftWait         = 3600
+)
+
+// DriftRule is what a resource, application, host, environment or organization states about drift. Each field that is not stated is
+// inherited from the next of these levels.
+type DriftRule struct {
+	Drift         DriftMode `json:"drift,omitempty"`         // `report`, `enforce`, or `report-only`, which overrides enforce on all levels; default inherited, else report
+	DriftAttempts int       `json:"driftAttempts,omitempty"` // corrections in a row after which the agent gives up; default inherited, else 5
+	DriftWait     int       `json:"driftWait,omitempty"`     // seconds between the first two corrections, doubled for each further one; default inherited, else 5
+}
+
+// CheckDrift returns Invalid for an unknown mode or a number that is out of range.
+func (r DriftRule) CheckDrift() error {
+	switch {
+	case r.Drift != "" && r.Drift != DriftReport && r.Drift != DriftEnforce && r.Drift != DriftReportOnly:
+		return Errorf(Invalid, "drift is %q: use report, enforce or report-only, or an empty text to inherit the mode", r.Drift)
+	case r.DriftAttempts < 0 || r.DriftAttempts > maxDriftAttempts:
+		return Errorf(Invalid, "driftAttempts is %d: give a number from 1 to %d, or 0 to inherit it", r.DriftAttempts, maxDriftAttempts)
+	case r.DriftWait < 0 || r.DriftWait > maxDriftWait:
+		return Errorf(Invalid, "driftWait is %d: give 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
+	}
+	return nil
+}
+
+// Handling is what an application and each of its resources can state about how the agent treats them.
+type Handling struct {
+	DriftRule
+	Risky *Risky `json:"risky,omitempty"` // undo a change unless the machine still works after it
+}
+
+// Handled implements Resource.
+func (h *Handling) Handled() Handling { return *h }
+
+// handling checks the Handling of an application, a tree or a resource.
+func (c *checker) handling(kind, name string, h Handling) {
+	if err := h.CheckDrift(); err != nil {
+		c.fail("%s %q: %v", kind, name, err)
+	}
+}
