@@ -154,6 +154,6 @@ func outputText(raw json.RawMessage) string {
 func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
 		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant,
-		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, At: a.At,
+		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, Cause: a.Cause, At: a.At,
 	}
 }

@@ -163,6 +163,7 @@ type Alert struct {
 	Compliant  bool            `json:"compliant"`
 	Expected   json.RawMessage `json:"expected,omitempty"` // the attributes that differ; Observed may have more
 	Observed   json.RawMessage `json:"observed,omitempty"`
+	Cause      string          `json:"cause,omitempty"` // the likely cause in one line, if the machine's logs show one
 	At         time.Time       `json:"at"`
 }
 

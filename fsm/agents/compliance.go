@@ -64,7 +64,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		return nil
 	}
 	row.Expected, row.Observed, row.Since, row.Sequence = object(o.Expected), object(o.Observed), tx.Now(), by.Sequence
-	row.Resource = by.Resource
+	row.Resource, row.Cause = by.Resource, o.Cause
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
@@ -75,6 +75,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 			return nil
 		}
 		row.Since = old.Since
+		keepCause(row, old)
 	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); err != nil {
 		return err
 	} else if full {
@@ -200,7 +201,7 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
 	doc := model.ComplianceError{
 		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
-		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c),
+		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause,
 	}
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {

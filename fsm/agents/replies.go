@@ -158,6 +158,7 @@ type Observation struct {
 	Compliant  bool
 	Expected   json.RawMessage
 	Observed   json.RawMessage
+	Cause      string // the likely one, or ""
 	At         time.Time
 }
 
@@ -212,5 +213,6 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return clearCompliance(tx, a.HostID, o.Origin, mark)
 	}
 	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
+	o.Cause = cleanCause(o.Cause)
 	return putCompliance(tx, a.HostID, o, mark, limits)
 }

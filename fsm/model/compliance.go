@@ -18,6 +18,7 @@ type ComplianceError struct {
 	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED or CANNOT_BE_CHECKED
 	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
 	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
+	Cause         string          `json:"likelyCause,omitempty"` // one line, if the machine's logs show a cause
 }
 
 // ComplianceRow is the row of a compliance error. If no application on the host declares the resource, AppID is "" and
@@ -34,6 +35,7 @@ type ComplianceRow struct {
 	Since       time.Time       `json:"since"`
 	Sync        Sync            `json:"sync"` // SyncDrifted or SyncUnchecked
 	Message     string          `json:"message"`
+	Cause       string          `json:"cause,omitempty"`    // the likely one
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
 	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
 }

@@ -54,7 +54,11 @@ func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	if c.Sync == model.SyncDrifted {
 		what += " has drifted"
 	}
-	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, what+": "+c.Message)
+	text := what + ": " + c.Message
+	if c.Cause != "" {
+		text += "; likely cause: " + c.Cause
+	}
+	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, text)
 }
 
 // Compliant reports that a resource is compliant again.

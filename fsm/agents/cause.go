@@ -1,0 +1,25 @@
+package agents
+
+import (
+	"bytes"
+	"strings"
+	"unicode"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// maxCause is the length of a likely cause in bytes.
+const maxCause = 400
+
+// cleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and terminals.
+func cleanCause(text string) string {
+	words := strings.FieldsFunc(model.CutText(text, maxCause), func(r rune) bool { return !unicode.IsPrint(r) })
+	return strings.Join(words, " ")
+}
+
+// keepCause keeps the likely cause when the same drift is reported again without one.
+func keepCause(row, old *model.ComplianceRow) {
+	if row.Cause == "" && bytes.Equal(old.Observed, row.Observed) {
+		row.Cause = old.Cause
+	}
+}
