@@ -25,6 +25,8 @@ type Info struct {
 	Size     int64
 	Modified time.Time
 	Changed  time.Time // change time of the inode (ctime)
+	Inode    [2]uint64 // the numbers of the device and the inode
+	Linked   bool      // the inode has more than one name
 }
 
 // Attr is the attributes of a new file or directory. A UID or GID of -1 leaves the process's own.
@@ -67,7 +69,7 @@ func (m *Machine) Lstat(name string) (Info, error) {
 }
 
 func infoOf(st *unix.Stat_t) Info {
-	i := Info{Perm: st.Mode & 0o7777, UID: st.Uid, GID: st.Gid, Size: st.Size,
+	i := Info{Perm: st.Mode & 0o7777, UID: st.Uid, GID: st.Gid, Size: st.Size, Inode: [2]uint64{st.Dev, st.Ino}, Linked: st.Nlink > 1,
 		Modified: time.Unix(st.Mtim.Unix()), Changed: time.Unix(st.Ctim.Unix())}
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:

@@ -91,3 +91,50 @@ func chownLink(dir directory, base string, a Attr) error {
 	}
 	return unix.Fchownat(fd, "", a.UID, a.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
 }
+
+// Link atomically replaces name by a hard link to the regular file target. They must not be the same file already.
+func (m *Machine) Link(target, name string) error {
+	return m.atDir(path.Dir(target), func(from directory) error {
+		f, err := m.Open(target)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		i, err := Stat(f)
+		if err != nil {
+			return err
+		}
+		if err := from.allows(target, i.UID); err != nil {
+			return err
+		}
+		return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
+			temp := dir.tempName(base)
+			if err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), dir.fd, temp, unix.AT_SYMLINK_FOLLOW); err != nil {
+				return err
+			}
+			if err := unix.Renameat(dir.fd, temp, dir.fd, base); err != nil {
+				return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
+			}
+			return unix.Fsync(dir.fd)
+		})
+	})
+}
+
+// RenameBase gives name another last part, and replaces a file, link or empty directory that has it.
+func (m *Machine) RenameBase(name, to string) error {
+	return m.inParentDir(OpRename, name, func(dir directory, base string) error {
+		if err := unix.Renameat(dir.fd, base, dir.fd, to); err != nil {
+			return err
+		}
+		return unix.Fsync(dir.fd)
+	})
+}
+
+// OpenRoot opens a directory for work on a whole tree. No link in the tree leads out of it.
+func (m *Machine) OpenRoot(name string) (root *os.Root, err error) {
+	err = m.atDir(name, func(dir directory) error {
+		root, err = os.OpenRoot(fmt.Sprint("/proc/self/fd/", dir.fd))
+		return err
+	})
+	return root, err
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/groups"
+	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/repos"
 	"github.com/muster-hq/muster/agent/resource/services"
@@ -26,6 +27,7 @@ func collections(root, state string, contents func(digest string) ([]byte, error
 	return []resource.Collection{
 		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
 		directories.New(m, directories.Options{}),
+		links.New(m),
 		repos.New(m, repos.Options{}),
 		packages.New(m, packages.Options{}),
 		services.New(m, services.Options{}),

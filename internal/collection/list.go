@@ -3,6 +3,8 @@ package collection
 // List returns the definitions of the built-in collections.
 func List() []Definition {
 	return []Definition{
+		archives(),
+		git(),
 		links(),
 	}
 }

@@ -141,7 +141,8 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 	slices.Sort(names)
 	for _, base := range names {
 		rel, name := path.Join(sub, base), path.Join(s.top, sub, base)
-		if s.Change.Effect(ctx, "files", name).Gone() || s.Change.Effect(ctx, "directories", name).Gone() {
+		gone := func(collection string) bool { return s.Change.Effect(ctx, collection, name).Gone() }
+		if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, gone) {
 			continue
 		}
 		i, err := s.sys.Lstat(name)

@@ -1,0 +1,201 @@
+// Package links manages symbolic and hard links. The id is the absolute path of the link.
+package links
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Collection implements resource.Collection, Watcher, Previewer and Restorer.
+type Collection struct {
+	sys     *sys.Machine
+	targets resource.Paths
+}
+
+// New returns the collection for a machine.
+func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
+
+// Name returns "links".
+func (c *Collection) Name() string { return "links" }
+
+// entry is what is at a path.
+type entry struct {
+	sys.Info
+	exists bool
+	target string // of a symbolic link
+}
+
+// hasData reports whether the entry is something else than a symbolic link.
+func (e entry) hasData() bool { return e.exists && e.target == "" }
+
+func (c *Collection) inspect(name string) (e entry, err error) {
+	if err := sys.CheckPath(name); err != nil {
+		return e, err
+	}
+	e.Info, err = c.sys.Lstat(name)
+	if err == nil && e.Type == fs.ModeSymlink {
+		e.target, e.Info, err = c.sys.Readlink(name)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return entry{}, nil
+	}
+	e.exists = true
+	return e, err
+}
+
+// Read returns the type, and the target of a symbolic link.
+func (c *Collection) Read(_ context.Context, id string) (resource.State, error) {
+	switch e, err := c.inspect(id); {
+	case err != nil:
+		return nil, err
+	case e.target != "":
+		return resource.State{"present": true, "path": id, "type": "symbolic", "target": e.target,
+			"owner": c.sys.UserName(int(e.UID)), "group": c.sys.GroupName(int(e.GID))}, nil
+	case e.Type.IsRegular() && e.Linked:
+		return resource.State{"present": true, "path": id, "type": "hard"}, nil
+	}
+	return resource.State{"present": false, "path": id}, nil
+}
+
+// change is the result of a comparison.
+type change struct {
+	collection.Link
+	owner     posix.Stated
+	found     entry
+	linkable  bool // the target of a hard link is a regular file
+	displaces bool // a file or directory is in the way
+	diff      resource.Diff
+}
+
+func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
+	if err := collection.Decode(id, want, &ch.Link); err != nil {
+		return ch, err
+	}
+	if ch.found, err = c.inspect(id); err != nil {
+		return ch, err
+	}
+	wanted, present := ch.Ensure != resource.Absent, ch.found.target != ""
+	if ch.Hard() {
+		c.targets.Set(id, []string{ch.Target})
+		target, err := c.inspect(ch.Target)
+		if err != nil {
+			return ch, err
+		}
+		if c.sys.RealPath(ch.Target) == c.sys.RealPath(id) {
+			return ch, errors.New("target leads to the link itself: change one of the paths")
+		}
+		ch.linkable = target.exists && target.Type.IsRegular()
+		present = ch.linkable && target.Inode == ch.found.Inode
+	}
+	ch.displaces = wanted && !present && ch.found.hasData()
+	if wanted {
+		if ch.owner, err = posix.Resolve(ctx, c.sys, ch.Owner, ch.Group, ""); err != nil {
+			return ch, err
+		}
+	}
+	if wanted != present {
+		ch.diff.Add("present", wanted, present)
+	} else if present && !ch.Hard() {
+		if ch.Target != ch.found.target {
+			ch.diff.Add("target", ch.Target, ch.found.target)
+		}
+		ch.owner.Compare(c.sys, ch.found.Info, &ch.diff)
+	}
+	return ch, nil
+}
+
+// refusal returns why the change must not be made, or nil.
+func (ch change) refusal() error {
+	if ch.displaces && !ch.Force {
+		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or state "force": true`, ch.Path)
+	}
+	return nil
+}
+
+// Check compares the stated attributes.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	ch, err := c.compare(ctx, id, want)
+	return ch.diff, err
+}
+
+// Preview implements resource.Previewer.
+func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessage) error {
+	ch, _ := c.compare(ctx, id, want) // an earlier step may create the owner
+	return ch.refusal()
+}
+
+// Apply makes the link as wanted. It creates missing parents, and replaces another symbolic link atomically.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	ch, err := c.compare(ctx, id, want)
+	if err != nil || ch.diff.Empty() {
+		return resource.Diff{}, err
+	}
+	if ch.Ensure == resource.Absent {
+		err = c.sys.Remove(id)
+	} else {
+		err = c.create(ch)
+	}
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	return ch.diff, nil
+}
+
+func (c *Collection) create(ch change) error {
+	if err := ch.refusal(); err != nil {
+		return err
+	}
+	if ch.Hard() && !ch.linkable {
+		return fmt.Errorf("the target %s of a hard link must be a regular file: create it first, or make the link symbolic", ch.Target)
+	}
+	if err := c.sys.MkdirAll(path.Dir(ch.Path)); err != nil {
+		return err
+	}
+	aside, err := c.moveAside(ch)
+	if err != nil {
+		return err
+	}
+	if ch.Hard() {
+		err = c.sys.Link(ch.Target, ch.Path)
+	} else {
+		err = c.sys.Symlink(ch.Target, ch.Path, ch.owner.Attr(0))
+	}
+	if err != nil && aside != "" {
+		err = errors.Join(err, c.sys.RenameBase(aside, path.Base(ch.Path)))
+	}
+	return err
+}
+
+// originalOf returns where the file or directory that a link has displaced is kept.
+func originalOf(id string) string { return posix.Beside(id, "original") }
+
+// moveAside renames what is in the way, and returns its new path, or "". If an original is kept already, a file is left to be replaced.
+func (c *Collection) moveAside(ch change) (string, error) {
+	if !ch.displaces {
+		return "", nil
+	}
+	aside := originalOf(ch.Path)
+	kept, err := c.inspect(aside)
+	if err != nil || kept.exists && !ch.found.Type.IsDir() {
+		return "", err
+	}
+	if kept.exists {
+		aside = posix.Beside(ch.Path, rand.Text()[:8])
+	}
+	return aside, c.sys.RenameBase(ch.Path, path.Base(aside))
+}
+
+// Watch uses inotify, also on the targets of hard links.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	return c.targets.Watch(ctx, c.sys, ids, changed)
+}

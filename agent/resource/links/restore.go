@@ -1,0 +1,84 @@
+package links
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"path"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// original is what was at the path of a link. A file or directory has neither field.
+type original struct {
+	sys.Attr
+	Symbolic []byte `json:",omitempty"` // target of a symbolic link
+	Hard     string `json:",omitempty"` // target of a hard link that the application removes
+}
+
+// Canonical implements resource.Aliaser.
+func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+
+// Record implements resource.Restorer. It needs no copy, since Apply only renames what is in the way.
+func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, _ resource.Copies) (o resource.Original, err error) {
+	e, err := c.inspect(id)
+	if err == nil && e.exists {
+		was := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
+		var l collection.Link
+		if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
+			was.Hard = l.Target
+		}
+		o, err = resource.Found(was)
+	}
+	o.Dir = path.Dir(id)
+	return o, err
+}
+
+// Restore implements resource.Restorer. It deletes neither a directory nor the last name of a file at the path.
+func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+	var was original
+	is, err := c.inspect(id)
+	kept, keptErr := c.inspect(originalOf(id))
+	if err := errors.Join(err, keptErr, r.Decode(&was)); err != nil {
+		return resource.Plan{}, err
+	}
+	displaced := r.Exists && was.Symbolic == nil && kept.exists
+	p := resource.Plan{Effect: resource.Restored}
+	switch {
+	case is.hasData() && !(is.Type.IsRegular() && is.Linked):
+		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
+	case displaced:
+		p.Detail = "what the link had replaced"
+		p.Do = func(context.Context) error { return c.putBack(id, is.exists && kept.Type.IsDir()) }
+		return p, nil
+	case !is.exists && (!r.Exists || r.Purge):
+		p.Effect = resource.Missing
+	case !r.Exists || r.Purge:
+		p.Effect, p.Do = resource.Removed, func(context.Context) error { return c.sys.Remove(id) }
+	case was.Symbolic != nil && (is.target != string(was.Symbolic) || posix.AttrOf(c.sys, is.Info) != was.Attr):
+		p.Detail = "the link to " + string(was.Symbolic)
+		p.Do = func(context.Context) error { return c.sys.Symlink(string(was.Symbolic), id, was.Attr) }
+	case was.Hard != "" && !is.exists:
+		p.Detail = "the link to " + was.Hard
+		p.Do = func(context.Context) error { return c.sys.Link(was.Hard, id) }
+	default:
+		return resource.Unchanged(), nil
+	}
+	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() { // drift that was corrected by force
+		p.Do = func(ctx context.Context) error { return errors.Join(c.sys.Remove(originalOf(id)), restore(ctx)) }
+	}
+	return p, nil
+}
+
+// putBack gives the original its name again. A directory cannot replace a link, which must then be removed first.
+func (c *Collection) putBack(id string, removeLink bool) error {
+	if removeLink {
+		if err := c.sys.Remove(id); err != nil {
+			return err
+		}
+	}
+	return c.sys.RenameBase(originalOf(id), path.Base(id))
+}
