@@ -69,7 +69,7 @@ type Agent struct {
 	interval     time.Duration
 	stepTimeout  time.Duration
 	heartbeat    time.Duration
-	collections  map[string]resource.Collection
+	collections  resource.Set
 	journal      *journal.Journal
 	store        *store
 	ledger       *ownership.Ledger
@@ -83,7 +83,7 @@ type Agent struct {
 	box          *wire.Box            // for its messages
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
-	watches      map[string]*watch
+	watches      *watches
 	wake         chan struct{} // an order was accepted
 
 	journalErr chan error // a broken journal, which ends Run
@@ -107,7 +107,7 @@ func Open(o Options) (*Agent, error) {
 	a := &Agent{
 		log: o.Log, identity: o.Identity, key: o.Key, version: o.Version, started: time.Now(),
 		interval: o.CheckInterval, stepTimeout: o.StepTimeout, heartbeat: o.Heartbeat,
-		collections: map[string]resource.Collection{}, watches: map[string]*watch{}, locks: newLocks(),
+		collections: resource.Set{}, locks: newLocks(),
 		journalErr: make(chan error, 1),
 		wake:       make(chan struct{}, 1),
 	}
@@ -148,8 +148,8 @@ func Open(o Options) (*Agent, error) {
 	}
 	for _, c := range o.Collections {
 		a.collections[c.Name()] = c
-		a.watches[c.Name()] = newWatch(a, c)
 	}
+	a.watches = newWatches(a)
 	return a, nil
 }
 
@@ -177,10 +177,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	})
 	<-holding // an order that was cut off is not drift
-	for _, w := range a.watches {
-		wg.Go(func() { w.run(ctx) })
-	}
-	<-ctx.Done()
+	a.watches.run(ctx)
 	wg.Wait()
 	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) || errors.Is(err, ErrUpgrade) {
 		return err
@@ -318,7 +315,7 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 	}
 	log.Info("sending the sync state")
 	a.outbox.requestSyncState(r)
-	for name, w := range a.watches { // report existing drift again
+	for name, w := range a.watches.all() { // report existing drift again
 		for _, id := range a.store.list(name) {
 			w.scheduleCheck(id, rand.N(min(a.interval, realertWithin)+1))
 		}
@@ -419,7 +416,7 @@ func validateOrder(o wire.Order) error {
 
 // collection returns a collection by name.
 func (a *Agent) collection(name string) (resource.Collection, error) {
-	if c, ok := a.collections[name]; ok {
+	if c := a.collections.Get(name); c != nil {
 		return c, nil
 	}
 	names := make([]string, 0, len(a.collections))

@@ -214,7 +214,7 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	held := make([]*watch, len(steps))
 	for i, s := range steps {
-		if w := a.watches[s.Collection]; w != nil {
+		if w := a.watches.get(s.Collection); w != nil {
 			w.hold(s.Resource)
 			held[i] = w
 		}
@@ -433,7 +433,7 @@ func (ex *execution) dependencyChanged(s step) bool {
 // updateWatch starts or stops watching the resource of a step. After a failed or skipped apply, the resource is watched as before:
 // a description that the machine never got is not drift.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
-	w := a.watches[s.Collection]
+	w := a.watches.get(s.Collection)
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
 		return nil
 	}

@@ -47,7 +47,7 @@ func (c *Change) indexFamilies() {
 
 // aliases returns the other names that the ledger and the steps have for a resource, such as /lib/x for /usr/lib/x, or sshd for ssh.
 func (c *Change) aliases(ctx context.Context, k key) []key {
-	aliaser, ok := c.collections[k.Collection].(resource.Aliaser)
+	aliaser, ok := c.collections.Get(k.Collection).(resource.Aliaser)
 	if !ok {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 	if want == nil {
 		return p, nil
 	}
-	collection := c.collections[heir.Collection]
+	collection := c.collections.Get(heir.Collection)
 	d, err := collection.Check(ctx, heir.ID, want)
 	if err != nil || !d.Empty() {
 		p.Do = func(ctx context.Context) error {

@@ -59,7 +59,7 @@ func (m *machine) begin(order string, journaled int, verb wire.Verb, names ...st
 	for _, name := range names {
 		steps = append(steps, &wire.Step{Collection: "files", Resource: name, Verb: verb, Monitor: &watch})
 	}
-	c := l.Change(map[string]resource.Collection{"files": m.files}, func(_, _ string) json.RawMessage { return nil }, order, steps)
+	c := l.Change(resource.Set{"files": m.files}, func(_, _ string) json.RawMessage { return nil }, order, steps)
 	c.Begin(m.Context(), journaled)
 	m.must(l.Sync())
 	return c

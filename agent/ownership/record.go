@@ -20,7 +20,7 @@ const (
 // Change records and releases the resources of one order or dry run. It is not safe for concurrent use.
 type Change struct {
 	ledger      *Ledger
-	collections map[string]resource.Collection
+	collections resource.Set
 	order       string
 	steps       []*wire.Step
 	watched     Watched
@@ -42,7 +42,7 @@ type Change struct {
 type Watched func(collection, id string) json.RawMessage
 
 // Change returns the Change for the steps of an order. The order of a dry run is "".
-func (l *Ledger) Change(collections map[string]resource.Collection, watched Watched, order string, steps []*wire.Step) *Change {
+func (l *Ledger) Change(collections resource.Set, watched Watched, order string, steps []*wire.Step) *Change {
 	c := &Change{
 		ledger: l, collections: collections, watched: watched, order: order, steps: steps, first: map[key]int{}, dirs: map[key]bool{},
 		releases: map[key]int{}, parents: map[int][]key{}, effects: map[key]resource.Effect{}, inUse: map[key]bool{},
@@ -56,13 +56,13 @@ func (c *Change) key(step int) key { return keyOf(c.steps[step].Collection, c.st
 
 // manages reports whether a step applies a resource for an application, and its collection can restore it.
 func (c *Change) manages(s *wire.Step) bool {
-	_, ok := c.collections[s.Collection].(resource.Restorer)
+	_, ok := c.collections.Get(s.Collection).(resource.Restorer)
 	return ok && s.Verb == wire.VerbApply && s.Monitor != nil && *s.Monitor && s.Fail == ""
 }
 
 // observe describes a resource as it is now.
 func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (resource.Original, error) {
-	restorer, ok := c.collections[k.Collection].(resource.Restorer)
+	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
 	if !ok {
 		return resource.Original{}, resource.ErrUnavailable
 	}

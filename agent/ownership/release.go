@@ -75,7 +75,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	c.effects[k] = resource.Stays // also ends a cycle of questions
 	s := c.steps[step]
 	r, known := c.ledger.get(k)
-	restorer, ok := c.collections[k.Collection].(resource.Restorer)
+	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
 	if !ok || !known && !s.Purge {
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}

@@ -20,7 +20,7 @@ const maxCompared = 1 << 20
 
 // describe puts a difference into the words of a compliance error.
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
-	if e, ok := r.collections[s.Collection].(resource.Explainer); ok {
+	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
 		e.Explain(ctx, s.Resource, agent.WantOf(s), d.Observed)
 		// The diff leads from the machine to the description, unlike that of a compliance error.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
@@ -36,7 +36,7 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 // diff returns the unified diff from a file on the machine to its description, or why there is none.
 func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	var found resource.Part
-	if reader, ok := r.collections[s.Collection].(resource.ContentReader); ok && !missing {
+	if reader, ok := r.collections.Get(s.Collection).(resource.ContentReader); ok && !missing {
 		var err error
 		if found, err = reader.ReadContent(ctx, s.Resource, 0, maxCompared); err != nil {
 			return "no diff: " + err.Error()

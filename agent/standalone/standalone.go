@@ -54,7 +54,7 @@ type run struct {
 	steps       []wire.Step
 	contents    map[string][]byte // rendered, by digest
 	secret      []string          // sorted paths of the files that read secrets
-	collections map[string]resource.Collection
+	collections resource.Set
 	executor    *agent.Local // nil in a dry run
 	summary     Summary
 }
@@ -62,7 +62,7 @@ type run struct {
 // Apply makes the machine as an application describes it, and prints what it does. Invalid input is an error and changes nothing. A step
 // that fails is no error: the summary counts it, and the later steps are skipped. When ctx ends, Apply finishes the running step.
 func Apply(ctx context.Context, o Options) (_ Summary, err error) {
-	r := &run{Options: o, contents: map[string][]byte{}, collections: map[string]resource.Collection{}}
+	r := &run{Options: o, contents: map[string][]byte{}, collections: resource.Set{}}
 	if r.description, err = load(o.Path, o.Stdin); err != nil {
 		return r.summary, err
 	}

@@ -96,7 +96,7 @@ func (r *run) pass() {
 
 // check compares a step with the machine.
 func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
-	c := r.collections[s.Collection]
+	c := r.collections.Get(s.Collection)
 	if s.Verb == wire.VerbAct {
 		if r.Confined && s.Collection == model.TypeServices {
 			return finding{err: resource.ErrUnavailable}

@@ -1,0 +1,21 @@
+package resource
+
+import "strings"
+
+// Family is a collection that stands for others which are not known in advance. They are named FAMILY.MEMBER.
+type Family interface {
+	// Member returns a collection, or nil if no member can have the name. It does not look at the machine: the member may be installed later.
+	Member(name string) Collection
+}
+
+// Set holds collections by name.
+type Set map[string]Collection
+
+// Get returns a collection or a member of a Family, or nil.
+func (s Set) Get(name string) Collection {
+	prefix, member, _ := strings.Cut(name, ".")
+	if family, ok := s[prefix].(Family); ok && member != "" {
+		return family.Member(member)
+	}
+	return s[name]
+}

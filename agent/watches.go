@@ -1,0 +1,64 @@
+package agent
+
+import (
+	"context"
+	"maps"
+	"sync"
+)
+
+// watches holds the watch of each collection. That of a plugin is made when it is first needed.
+type watches struct {
+	a      *Agent
+	mu     sync.Mutex
+	byName map[string]*watch
+	added  chan struct{}
+}
+
+func newWatches(a *Agent) *watches {
+	ws := &watches{a: a, byName: map[string]*watch{}, added: make(chan struct{}, 1)}
+	for name := range a.collections {
+		ws.get(name)
+	}
+	for name := range a.store.expected { // nothing else runs yet
+		ws.get(name)
+	}
+	return ws
+}
+
+// get returns the watch of a collection, or nil if there is no such collection.
+func (ws *watches) get(name string) *watch {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if c := ws.a.collections.Get(name); c != nil && ws.byName[name] == nil {
+		ws.byName[name] = newWatch(ws.a, c)
+		wakeUp(ws.added)
+	}
+	return ws.byName[name]
+}
+
+// all returns the watches by the names of their collections.
+func (ws *watches) all() map[string]*watch {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	return maps.Clone(ws.byName)
+}
+
+// run runs each watch until ctx ends.
+func (ws *watches) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running := map[string]bool{}
+	for {
+		for name, w := range ws.all() {
+			if !running[name] {
+				running[name] = true
+				wg.Go(func() { w.run(ctx) })
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ws.added:
+		}
+	}
+}
