@@ -165,6 +165,9 @@ type Alert struct {
 	Observed   json.RawMessage `json:"observed,omitempty"`
 	Cause      string          `json:"cause,omitempty"` // the likely cause in one line, if the machine's logs show one
 	At         time.Time       `json:"at"`
+	// Enforced says that the agent corrects the resource. No later alert then replaces this one before it is confirmed.
+	Enforced   bool       `json:"enforced,omitempty"`
+	Correction Correction `json:"correction,omitzero"`
 }
 
 // Receipt confirms that the orchestrator has committed the results and alerts with these sequences.
@@ -188,6 +191,8 @@ type Presence struct {
 	Problem string `json:"problem,omitempty"`
 	// Inventory lets the orchestrator request the native documents that it lacks.
 	Inventory NativeDigests `json:"inventory,omitzero"`
+	// Policy lets the orchestrator send the policy if the agent has another one.
+	Policy PolicyStatus `json:"policy,omitzero"`
 }
 
 // MaxProblem is the maximum length of Presence.Problem in bytes.

@@ -59,12 +59,13 @@ func (l *AgentSync) Parent() (table, key string) { return "agent", l.AgentID }
 
 // Presence is the row that records whether an agent is connected. Only changes are committed.
 type Presence struct {
-	AgentID string    `json:"agentId"`
-	Up      bool      `json:"up"`
-	Since   time.Time `json:"since"`
-	Version string    `json:"version,omitempty"`
-	Copied  bool      `json:"copied,omitempty"`  // two machines run the agent, with the same keys
-	Problem string    `json:"problem,omitempty"` // why the agent cannot work, in its own words
+	AgentID string     `json:"agentId"`
+	Up      bool       `json:"up"`
+	Since   time.Time  `json:"since"`
+	Version string     `json:"version,omitempty"`
+	Copied  bool       `json:"copied,omitempty"`  // two machines run the agent, with the same keys
+	Problem string     `json:"problem,omitempty"` // why the agent cannot work, in its own words
+	Pause   AgentPause `json:"pause,omitzero"`
 }
 
 // Table names the table of presence.

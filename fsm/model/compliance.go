@@ -19,6 +19,7 @@ type ComplianceError struct {
 	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
 	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
 	Cause         string          `json:"likelyCause,omitempty"` // one line, if the machine's logs show a cause
+	Correction    Correction      `json:"correction,omitzero"`   // failed attempts of the agent
 }
 
 // ComplianceRow is the row of a compliance error. If no application on the host declares the resource, AppID is "" and
@@ -38,6 +39,7 @@ type ComplianceRow struct {
 	Cause       string          `json:"cause,omitempty"`    // the likely one
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
 	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
+	Correction  Correction      `json:"correction,omitzero"`
 }
 
 // Table names the table of compliance errors.

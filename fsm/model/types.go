@@ -101,7 +101,7 @@ func organizationType() Type {
 			Noun: "organization", Argument: "ORGANIZATION", Summary: "Organizations: owners of environments, applications and groups",
 			Example: "  muster organization create acme --description 'ACME Ltd'\n  muster organization list -o name",
 			Columns: []Column{{"NAME", "name"}, {"ENVIRONMENTS", "environments"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
 		},
 	}
 }
@@ -131,7 +131,7 @@ func applicationType() Type {
 			Example: "  muster application create -f nginx.yaml -O acme\n  muster application show nginx -o yaml > nginx.yaml\n" +
 				"  muster file upload nginx.conf ./nginx.conf.ftl --application nginx",
 			Columns: []Column{{"NAME", "name"}, {"LOCKED", "locked"}, {"PACKAGES", "packages"}, {"SERVICES", "services"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
 		},
 	}
 }
@@ -201,7 +201,7 @@ func environmentType() Type {
 			Noun: "environment", Argument: "ENVIRONMENT", Summary: "Environments: sets of hosts with common settings",
 			Example: "  muster environment create Dev -O acme\n  muster environment clone Dev Test -O acme",
 			Columns: []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
 		},
 	}
 }
@@ -217,7 +217,7 @@ func hostType() Type {
 				"  muster host run web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
 			Columns: []Column{{"NAME", "name"}, {"STATE", "state"}, {"SYNC", "sync"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
+				descriptionFlag(), driftFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
 				{Name: "platform", Field: "platform", Help: "its platform (create only)"}, {Name: "distribution", Field: "distribution", Help: "its distribution (create only)"},
 				{Name: "move-to", Field: "environment", Help: "another environment to move it to (update only)"},
 			},
@@ -342,4 +342,8 @@ func notificationType() Type {
 
 func descriptionFlag() Flag {
 	return Flag{Name: "description", Field: "description", Help: "what it is for"}
+}
+
+func driftFlag() Flag {
+	return Flag{Name: "drift", Field: "drift", Help: "report, enforce or report-only: see muster drift mode"}
 }

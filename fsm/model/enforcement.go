@@ -1,0 +1,69 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// EffectiveDrift is a DriftRule with everything that it inherits.
+type EffectiveDrift struct {
+	DriftRule
+	From string `json:"from"` // level that states the mode: resource, application, host, environment, organization or default
+}
+
+// DefaultDrift returns the rule that applies if no level states one.
+func DefaultDrift() EffectiveDrift {
+	return EffectiveDrift{DriftRule{DriftReport, DefaultDriftAttempts, DefaultDriftWait}, "default"}
+}
+
+// With returns the rule of a more specific level that states r.
+func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
+	if r.Drift != "" && e.Drift != DriftReportOnly {
+		e.Drift, e.From = r.Drift, level
+	}
+	e.DriftAttempts = cmp.Or(r.DriftAttempts, e.DriftAttempts)
+	e.DriftWait = cmp.Or(r.DriftWait, e.DriftWait)
+	return e
+}
+
+// Enforcement is the document that says which drift the agent of a host corrects.
+type Enforcement struct {
+	EffectiveDrift
+	Agent          string             `json:"agent"`                // connected, disconnected or none
+	Pause          *Pause             `json:"pause,omitempty"`      // the maintenance window
+	PauseConfirmed bool               `json:"pauseConfirmed"`       // the agent knows of the window
+	LocalPause     string             `json:"localPause,omitempty"` // describes a window that was begun on the machine
+	Resources      []EnforcedResource `json:"resources"`
+}
+
+// EnforcedResource is the rule of one resource on a host.
+type EnforcedResource struct {
+	ID string `json:"id"` // applications/APPLICATION/COLLECTION/NAME
+	EffectiveDrift
+	Note string `json:"note,omitempty"` // why it is not corrected although its mode is enforce
+}
+
+// Correction says why a resource has drifted although the agent enforces it.
+type Correction struct {
+	Attempts int    `json:"attempts"`
+	Error    string `json:"error,omitempty"` // of the last attempt
+	GaveUp   bool   `json:"gaveUp,omitempty"`
+}
+
+// String describes the attempts for people.
+func (c Correction) String() string {
+	if !c.GaveUp {
+		return fmt.Sprintf("correction %d failed: %s", c.Attempts, c.Error)
+	}
+	attempts := fmt.Sprintf("%d attempts", c.Attempts)
+	if c.Attempts == 1 {
+		attempts = "1 attempt"
+	}
+	return "the agent gave up correcting it after " + attempts + ": " + cmp.Or(c.Error, "something keeps changing it")
+}
+
+// AgentPause is what an agent has reported about maintenance windows.
+type AgentPause struct {
+	Until int64  `json:"until,omitempty"` // end of the host's window as the agent knows it, in Unix nanoseconds
+	Local string `json:"local,omitempty"` // describes a window that was begun on the machine
+}
