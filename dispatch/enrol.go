@@ -130,7 +130,7 @@ func stepOutcomes(r wire.Result) []agents.StepOutcome {
 
 func stepOutcome(r wire.StepResult) agents.StepOutcome {
 	return agents.StepOutcome{
-		Step: r.Step, OK: r.Status == wire.StatusOK, Interrupted: r.Status == wire.StatusInterrupted,
+		Step: r.Step, OK: r.Status == wire.StatusOK, Interrupted: r.Status == wire.StatusInterrupted, Undone: r.Status == wire.StatusUndone,
 		Skipped: r.Status == wire.StatusSkipped, Error: r.Error, Changed: r.Changed, Output: outputText(r.Output),
 	}
 }

@@ -115,7 +115,7 @@ func syncState(s wire.SyncState) agents.SyncState {
 			if !ended {
 				continue
 			}
-			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted {
+			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted || r.Status == wire.StatusUndone {
 				r.Error, text = text, "" // the text is that of the first failed step
 			}
 			o.Steps = append(o.Steps, stepOutcome(r))

@@ -71,6 +71,7 @@ type Release struct {
 	History      // zero if nothing was recorded, which requires Purge
 	Purge   bool // also remove what was there before
 	Stop    bool // only stop the resource; another Release follows when its files are restored
+	Undo    bool // a risky change is being undone: History is from just before it
 	Copies  Copies
 	Change  Change
 }

@@ -58,6 +58,7 @@ const (
 	OutcomeError       Outcome = 'e'
 	OutcomeInterrupted Outcome = 'i'
 	OutcomeSkipped     Outcome = 's'
+	OutcomeUndone      Outcome = 'u'
 	OutcomePending     Outcome = '.'
 )
 
@@ -70,6 +71,8 @@ func OutcomeOf(r StepResult) Outcome {
 		return OutcomeOK
 	case r.Status == StatusInterrupted:
 		return OutcomeInterrupted
+	case r.Status == StatusUndone:
+		return OutcomeUndone
 	case r.Status == StatusSkipped:
 		return OutcomeSkipped
 	}
@@ -86,6 +89,8 @@ func (o Outcome) Result(step int) (r StepResult, ok bool) {
 		r.Status = StatusError
 	case OutcomeInterrupted:
 		r.Status = StatusInterrupted
+	case OutcomeUndone:
+		r.Status = StatusUndone
 	case OutcomeSkipped:
 		r.Status = StatusSkipped
 	default:

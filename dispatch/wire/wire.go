@@ -85,8 +85,16 @@ type Step struct {
 	Monitor     *bool           `json:"monitor,omitempty"` // true: start watching for drift; false: stop; nil: leave as it is
 	Watch       json.RawMessage `json:"watch,omitempty"`   // state to watch for, if it is not Want
 	Purge       bool            `json:"purge,omitempty"`   // for VerbRelease: also remove what was there before
+	Risky       *Risky          `json:"risky,omitempty"`
 	Origin      Origin          `json:"origin"`
 	Fail        string          `json:"fail,omitempty"` // if set, the step fails with this text: its template could not be rendered
+}
+
+// Risky marks a step. If the step changes something, its whole order is undone unless the check passes and the agent reaches the bus again.
+type Risky struct {
+	Timeout int      `json:"timeout"`         // seconds
+	Check   []string `json:"check,omitempty"` // program and arguments
+	Undo    []string `json:"undo,omitempty"`  // runs after the resources were put back
 }
 
 // Verb is the kind of operation of a step.
@@ -119,6 +127,7 @@ const (
 	StatusOK          Status = "ok"
 	StatusError       Status = "error"
 	StatusInterrupted Status = "interrupted" // cut off, and its effect cannot be checked
+	StatusUndone      Status = "undone"      // part of a risky order that was undone; the first step says why
 	StatusSkipped     Status = "skipped"     // not started, because an earlier step failed or the change was cancelled
 )
 

@@ -26,13 +26,15 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	failed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 	for i := range out {
 		t := &out[i]
-		t.Changed = false
+		t.Changed, t.Undone = false, t.Undone && !failed
 		switch {
 		case failed && !c.Done:
 			t.Status, t.Error, t.Output, t.Interrupted = model.TaskPending, "", "", false
 		case failed:
 			t.Status, t.Error, t.Output, t.Interrupted = model.TaskError, HiddenError, "", false
 		case !t.Reported:
+		case t.Undone:
+			t.Error, t.Output = "undone by the agent; "+HiddenOutput, ""
 		case t.Status == model.TaskError && t.Fail != "":
 			t.Error, t.Output = t.Fail, "" // it depends on no secret
 		case t.Status == model.TaskError:

@@ -17,6 +17,7 @@ type StepOutcome struct {
 	OK          bool
 	Interrupted bool
 	Skipped     bool
+	Undone      bool
 	Error       string
 	Changed     bool
 	Output      string
@@ -99,9 +100,11 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 		t.Status, t.Error = model.TaskOK, ""
 		return true
 	}
-	t.Status = model.TaskError
+	t.Status, t.Undone = model.TaskError, out.Undone
 	switch {
 	case t.Error != "":
+	case out.Undone:
+		t.Error = model.UndoneText
 	case out.Interrupted:
 		t.Error = model.InterruptedText
 	case out.Skipped && c.Cancelled && !endsInFailure(c.Tasks[:t.OrderNum]):

@@ -126,6 +126,8 @@ type Handler struct {
 	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`
 	Do   []Action `json:"do"`   // actions, done in this order
 
+	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
+
 	preserved
 }
 

@@ -251,6 +251,7 @@ func (a *Application) validateHandler(c *checker, i int) {
 		c.check(CheckName("handler", h.Name))
 		c.unique("handler name", h.Name)
 	}
+	c.risky(label, h.Risky)
 	for _, on := range h.On {
 		if on == "" {
 			c.fail("%s: on holds an empty text: name a setting key, _install or _uninstall", label)

@@ -22,6 +22,7 @@ type Task struct {
 	Status      TaskStatus `json:"status,omitempty"`
 	Error       string     `json:"error,omitempty"` // never empty when Status is ERROR
 	Interrupted bool       `json:"interrupted,omitempty"`
+	Undone      bool       `json:"undone,omitempty"`   // the agent undid its risky change; Status is ERROR
 	Resolved    bool       `json:"resolved,omitempty"` // it failed, and a later change, which may be deleted, repaired it
 	Changed     bool       `json:"changed,omitempty"`
 	Output      string     `json:"output,omitempty"`
@@ -40,6 +41,7 @@ type Task struct {
 	Monitor    *bool           `json:"monitor,omitempty"`
 	Watch      json.RawMessage `json:"watch,omitempty"`
 	Purge      bool            `json:"purge,omitempty"`
+	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
 	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
 	Secret     bool            `json:"secret,omitempty"` // Fail, or the content, depends on secrets
@@ -56,13 +58,13 @@ type Origin struct {
 func (t *Task) Planned() Task {
 	out := *t
 	out.OrderNum, out.Status, out.Error, out.Output = 0, "", "", ""
-	out.Interrupted, out.Resolved, out.Changed, out.Reported = false, false, false, false
+	out.Interrupted, out.Resolved, out.Changed, out.Reported, out.Undone = false, false, false, false, false
 	return out
 }
 
 // Attempted reports whether the task failed on the machine or was interrupted there, so that it may have had an effect.
 func (t *Task) Attempted() bool {
-	return t.Status == TaskError && t.Fail == "" && (t.Reported || t.Interrupted)
+	return t.Status == TaskError && t.Fail == "" && !t.Undone && (t.Reported || t.Interrupted)
 }
 
 // Catalog is a list of planned tasks, stored as a content: a JSON array of Task.

@@ -1,5 +1,7 @@
 package model
 
+import "fmt"
+
 // DriftMode says what an agent does about drift. The empty mode is inherited.
 type DriftMode string
 
@@ -50,6 +52,9 @@ func (h *Handling) Handled() Handling { return *h }
 
 // handling checks the Handling of an application, a tree or a resource.
 func (c *checker) handling(kind, name string, h Handling) {
+	if h.Risky != nil {
+		c.risky(fmt.Sprintf("%s %q", kind, name), h.Risky)
+	}
 	if err := h.CheckDrift(); err != nil {
 		c.fail("%s %q: %v", kind, name, err)
 	}

@@ -10,6 +10,7 @@ const (
 	taskError       = 'e'
 	taskInterrupted = 'i'
 	taskSkipped     = 's'
+	taskUndone      = 'u'
 )
 
 // Default errors of tasks, which the outcome implies.
@@ -28,6 +29,8 @@ func (t *Task) outcome() (letter byte, text string) {
 		return taskOK, ""
 	case t.Status == TaskPending:
 		return taskPending, ""
+	case t.Undone:
+		return taskUndone, UndoneText
 	case t.Interrupted:
 		return taskInterrupted, InterruptedText
 	case t.Error == SkippedText:
@@ -77,6 +80,8 @@ func (c *Change) ApplyResults() {
 			t.Status, t.Error = TaskError, FailedText
 		case taskInterrupted:
 			t.Status, t.Interrupted, t.Error = TaskError, true, InterruptedText
+		case taskUndone:
+			t.Status, t.Undone, t.Error = TaskError, true, UndoneText
 		case taskSkipped:
 			t.Status, t.Error = TaskError, SkippedText
 		}
@@ -93,5 +98,5 @@ func (c *Change) ApplyResults() {
 
 // Failed reports whether a task of the change failed.
 func (c *Change) Failed() bool {
-	return strings.ContainsAny(c.Outcomes, string([]byte{taskError, taskInterrupted, taskSkipped}))
+	return strings.ContainsAny(c.Outcomes, string([]byte{taskError, taskInterrupted, taskSkipped, taskUndone}))
 }

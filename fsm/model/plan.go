@@ -57,6 +57,8 @@ type PlanChange struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
 	Tasks       []PlanTask `json:"tasks"`
+	// Risk says when the agent would undo the change, or warns that it should be marked as risky.
+	Risk string `json:"risk,omitempty"`
 	// Planned has the same tasks as the agent would get them; nil if there is no machine yet.
 	Planned []Task `json:"-"`
 }

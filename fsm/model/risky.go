@@ -1,4 +1,86 @@
 package model
 
-// Risky marks a change that the agent undoes unless the machine still works after it.
-type Risky struct{}
+import (
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+
+	jsonv2 "github.com/go-json-experiment/json"
+)
+
+// The default and the limits of Risky.
+const (
+	DefaultRiskyTimeout = 60 // seconds
+	minRiskyTimeout     = 5
+	maxRiskyTimeout     = 3600
+	maxRiskyCommand     = 1024 // bytes
+)
+
+// Risky marks a change that the agent undoes unless it reaches the bus again and a check passes. `true` stands for the defaults, and
+// `false` turns an inherited mark off.
+type Risky struct {
+	Timeout int      `json:"timeout,omitempty"` // seconds for the check and the bus, from 5 to 3600; default 60
+	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it ends with status 0
+	Undo    []string `json:"undo,omitempty"`    // program and arguments; runs after the resources were put back, to undo what scripts did
+	Off     bool     `json:"-"`
+}
+
+// riskyFields is Risky without its methods.
+type riskyFields Risky
+
+// MarshalJSON writes a mark without fields as a boolean.
+func (r Risky) MarshalJSON() ([]byte, error) {
+	if r.Timeout == 0 && len(r.Check)+len(r.Undo) == 0 {
+		return json.Marshal(!r.Off)
+	}
+	return json.Marshal(riskyFields(r))
+}
+
+// UnmarshalJSON reads a boolean or an object. It refuses unknown fields: a misspelled check would protect nothing.
+func (r *Risky) UnmarshalJSON(data []byte) error {
+	*r = Risky{Off: string(data) == "false"}
+	if r.Off || string(data) == "true" || jsonv2.Unmarshal(data, (*riskyFields)(r), jsonv2.RejectUnknownMembers(true)) == nil {
+		return nil
+	}
+	return Errorf(Invalid, `risky must be true, false, or an object with only timeout (seconds), check and undo (lists): {"timeout": 60, "check": ["sshd", "-t"]}`)
+}
+
+// risky checks a mark, which may be nil.
+func (c *checker) risky(label string, r *Risky) {
+	if r == nil {
+		return
+	}
+	if r.Timeout != 0 && (r.Timeout < minRiskyTimeout || r.Timeout > maxRiskyTimeout) {
+		c.fail("%s: risky.timeout is %d: give %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
+	}
+	c.command(label+": risky.check", r.Check)
+	c.command(label+": risky.undo", r.Undo)
+}
+
+func (c *checker) command(label string, argv []string) {
+	switch line := strings.Join(argv, " "); {
+	case len(argv) == 0:
+	case argv[0] == "" || !path.IsAbs(argv[0]) && strings.ContainsAny(argv[0], "/ "):
+		c.fail(`%s must begin with the name or the absolute path of a program; for a shell, write ["sh", "-c", "..."]`, label)
+	case len(line) > maxRiskyCommand || strings.ContainsRune(line, 0):
+		c.fail("%s has a NUL character or more than %d bytes: put it into a script", label, maxRiskyCommand)
+	}
+}
+
+// UndoneText is the error of the tasks of an undone change, except for the first, which says why.
+const UndoneText = "undone with the rest of the risky change"
+
+// UndoneSummary returns a line such as "undone: the bus did not answer", or "" unless the change was undone. All who may read the host may
+// see it. The tasks must be loaded.
+func (c *Change) UndoneSummary() string {
+	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone })
+	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {
+		return ""
+	}
+	line, _, _ := strings.Cut(c.Tasks[0].Error, "\n")
+	if len(c.Secrets) > 0 || !strings.HasPrefix(line, "undone") {
+		return "undone by the agent"
+	}
+	return PlainText(line)
+}

@@ -45,6 +45,9 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	if len(c.Secrets) > 0 { // where a file could not be rendered may tell something about a secret
 		text = fmt.Sprintf("change %d (%s) failed", c.OrderNum, c.Description)
 	}
+	if undone := c.UndoneSummary(); undone != "" {
+		text = fmt.Sprintf("change %d (%s) failed and was %s", c.OrderNum, c.Description, undone)
+	}
 	return Host(tx, model.NotificationLogOf, model.NoticeError, c.HostID, text)
 }
 

@@ -56,7 +56,7 @@ func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, r
 		what += " to " + release
 	}
 	return planTasks(r, ctx, "", func(p *planner) {
-		t := p.task(pkg.Ref(), VerbApply, what)
+		t := p.taskFor(pkg, VerbApply, what)
 		t.Watch = described
 		p.want(t, want)
 	})
@@ -123,7 +123,7 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 // resetTask returns a task as if it had never run.
 func resetTask(t model.Task, num int) model.Task {
 	t.OrderNum, t.Status = num, model.TaskPending
-	t.Error, t.Output, t.Interrupted, t.Changed, t.Reported = "", "", false, false, false
+	t.Error, t.Output, t.Interrupted, t.Changed, t.Reported, t.Undone = "", "", false, false, false, false
 	return t
 }
 
@@ -135,7 +135,7 @@ func restartOf(t model.Task, num int) model.Task {
 	}
 	return model.Task{
 		OrderNum: num, Description: "Restart service " + t.Origin.Name, Status: model.TaskPending,
-		Collection: t.Collection, Resource: t.Resource, Verb: verbAct, Action: action, Origin: t.Origin,
+		Collection: t.Collection, Resource: t.Resource, Verb: verbAct, Action: action, Origin: t.Origin, Risky: t.Risky,
 	}
 }
 

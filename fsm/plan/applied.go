@@ -149,13 +149,16 @@ func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || a.Inputs != "" && a.Inputs == b.Inputs
 }
 
-// leftover is a resource that a machine has got and that nothing declares any more. Only its Ref is known.
+// leftover is a resource that a machine has got and that nothing declares any more. Only its Ref and its mark are known.
 type leftover struct {
 	model.Resource
-	ref model.ResourceRef
+	ref   model.ResourceRef
+	risky *model.Risky
 }
 
 func (l leftover) Ref() model.ResourceRef { return l.ref }
+
+func (l leftover) Handled() model.Handling { return model.Handling{Risky: l.risky} }
 
 // removeLeftovers plans the removal of the resources that no application declares and no open change removes.
 func (p *planner) removeLeftovers() {
@@ -181,7 +184,7 @@ func (p *planner) removeLeftovers() {
 	byApp := map[string][]model.Resource{}
 	for _, t := range inOrderOfRun(left) {
 		ref := model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name}
-		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftover{ref: ref})
+		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftover{ref: ref, risky: t.Risky})
 	}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
 		p.ctx, p.app = &model.ContextRow{}, &model.ApplicationRow{} // the application may be deleted

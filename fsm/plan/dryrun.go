@@ -74,7 +74,7 @@ func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && 
 // Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on secrets that the caller may
 // not see, it describes the file with masks instead.
 func (o *HostPlan) Change(c *model.Change) model.PlanChange {
-	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}}
+	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}, Risk: describeRisk(c.Tasks)}
 	if !o.NewMachine {
 		out.Planned = c.Tasks
 	}

@@ -42,11 +42,12 @@ func (p *planner) handler(h *model.Handler) {
 		case kind == "service" && s != nil:
 			p.serviceHandler(serviceOn(p.ctx, s), do.Action)
 		}
+		p.markAction(h.Risky, do)
 	}
 }
 
 func (p *planner) execute(f *model.File) model.Task {
-	t := p.task(f.Ref(), verbAct, "Execute file "+f.Name)
+	t := p.taskFor(f, verbAct, "Execute file "+f.Name)
 	t.Collection, t.Action, t.Args = collectionExecutables, "run", model.ToJSON(map[string]any{"argv": []string{f.Path}})
 	return t
 }
@@ -69,7 +70,7 @@ func (p *planner) serviceHandler(s *model.Service, action string) {
 }
 
 func (p *planner) serviceAction(s *model.Service, action string) model.Task {
-	t := p.task(s.Ref(), verbAct, strings.ToUpper(action[:1])+action[1:]+" service "+s.Name)
+	t := p.taskFor(s, verbAct, strings.ToUpper(action[:1])+action[1:]+" service "+s.Name)
 	t.Action = action
 	return t
 }

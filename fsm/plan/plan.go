@@ -140,7 +140,7 @@ func (p *planner) restartShared(first map[string]*model.Service) {
 			first[own.Name] = own
 		} else if len(p.files) > 0 && mayRun(s) {
 			title, want := s.Apply()
-			t := p.task(s.Ref(), VerbApply, title)
+			t := p.taskFor(s, VerbApply, title)
 			t.Restart = slices.Clone(p.files)
 			delete(p.done, doneKey(&t))
 			p.want(t, want)
@@ -228,7 +228,7 @@ func inOrder(doc *model.Application) []model.Resource {
 func (p *planner) apply(r model.Resource) {
 	r, err := p.onHost(r)
 	title, want := r.Apply()
-	t := p.task(r.Ref(), VerbApply, title)
+	t := p.taskFor(r, VerbApply, title)
 	file, isFile := r.(*model.File)
 	num, had := p.done[doneKey(&t)]
 	if !had {

@@ -25,6 +25,7 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 		clear(p.done) // another application may describe the same files
 	}
 	p.beginRemoval(p.app.Document.Resources(), purge).finish()
+	p.dropChecks()
 	return p.draft
 }
 
@@ -70,11 +71,12 @@ type removal struct {
 	shared  map[int]bool        // positions in others of the resources that these take over
 	files   []int               // tasks that release files or hand them over
 	written map[string][]int    // tasks that hand files over, by the context that gets them
+	risky   map[model.ResourceRef]*model.Risky
 }
 
 // beginRemoval stops services, and releases what may be in the way of new resources. resources are in the order of Application.Resources.
 func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal {
-	m := &removal{p: p, purge: purge, shared: map[int]bool{}, written: map[string][]int{}}
+	m := &removal{p: p, purge: purge, shared: map[int]bool{}, written: map[string][]int{}, risky: map[model.ResourceRef]*model.Risky{}}
 	if len(resources) == 0 {
 		return m
 	}
@@ -84,7 +86,7 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
-			own = append(own, ref)
+			own, m.risky[ref] = append(own, ref), p.riskyRelease(r)
 		} else if m.shared[i] = true; m.others[i].Ref().Key != ref.Key {
 			p.forget(ref)
 		}
@@ -166,7 +168,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 		title = "Purge "
 	}
 	t := m.p.task(ref, VerbRelease, title+noun(ref))
-	t.Monitor, t.Purge = new(bool), m.purge
+	t.Monitor, t.Purge, t.Risky = new(bool), m.purge, m.risky[ref]
 	return t
 }
 

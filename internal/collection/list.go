@@ -5,6 +5,7 @@ func List() []Definition {
 	return []Definition{
 		archives(),
 		git(),
+		firewall(),
 		links(),
 	}
 }

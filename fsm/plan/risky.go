@@ -1,0 +1,126 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// agentSettings is the folder of the agent's configuration.
+const agentSettings = "/etc/muster-agent/"
+
+// inheritRisky merges marks, the most specific first. The first that is stated decides whether the change is risky; if it is not, the
+// result is nil.
+func inheritRisky(marks ...*model.Risky) *model.Risky {
+	if first := cmp.Or(marks...); first == nil || first.Off {
+		return nil
+	}
+	out := &model.Risky{}
+	for _, m := range marks {
+		if m == nil {
+			continue
+		}
+		out.Timeout = cmp.Or(out.Timeout, m.Timeout)
+		if len(out.Check) == 0 {
+			out.Check = m.Check
+		}
+		if len(out.Undo) == 0 {
+			out.Undo = m.Undo
+		}
+	}
+	out.Timeout = cmp.Or(out.Timeout, model.DefaultRiskyTimeout)
+	return out
+}
+
+// RiskyOf returns the mark of a resource with all that it inherits, or nil if changing it is not risky.
+func RiskyOf(app *model.Application, r model.Resource) *model.Risky {
+	var byDefault *model.Risky
+	ref := r.Ref()
+	if ref.Type == "firewall" {
+		byDefault = &model.Risky{}
+	}
+	mark := inheritRisky(r.Handled().Risky, app.Risky, byDefault)
+	if mark != nil && len(mark.Check) == 0 && strings.HasPrefix(ref.Key, agentSettings) {
+		mark.Check = []string{"muster-agent", "doctor"} // the running agent does not read its configuration again
+	}
+	return mark
+}
+
+// taskFor returns a new task for a resource of the current application.
+func (p *planner) taskFor(r model.Resource, verb, description string) model.Task {
+	t := p.task(r.Ref(), verb, description)
+	t.Risky = RiskyOf(&p.app.Document, r)
+	return t
+}
+
+// riskyRelease returns the mark for releasing a resource. Its own check is left out, since it tests what is being removed.
+func (p *planner) riskyRelease(r model.Resource) *model.Risky {
+	mark := RiskyOf(&p.app.Document, r)
+	if mark != nil {
+		mark.Check = cmp.Or(p.app.Document.Risky, &model.Risky{}).Check
+	}
+	return mark
+}
+
+// dropChecks removes the checks of an application that is being uninstalled, except for those of its _uninstall handlers.
+func (p *planner) dropChecks() {
+	for _, t := range p.draft.Tasks {
+		if t.Risky == nil || t.Origin.Application != p.app.Name {
+			continue
+		}
+		declares := func(h model.Handler) bool {
+			return h.Triggers("_uninstall") && h.Risky != nil && slices.Equal(h.Risky.Check, t.Risky.Check)
+		}
+		if !slices.ContainsFunc(p.app.Document.Handlers, declares) {
+			t.Risky.Check = nil
+		}
+	}
+}
+
+// markAction gives the mark of a handler to the tasks of one of its actions, which the draft may have had before. A handler that is not
+// risky takes no mark from a resource that it updates.
+func (p *planner) markAction(mark *model.Risky, do model.Action) {
+	update := do.Action == "update"
+	if mark == nil || mark.Off && update {
+		return
+	}
+	kind, name, _ := do.Target()
+	for i := range p.draft.Tasks {
+		t := &p.draft.Tasks[i]
+		tree, _ := model.TreeOf(t.Origin.Name)
+		named := t.Origin.Type == kind+"s" && t.Origin.Name == name || kind == "tree" && tree == name
+		if named && t.Origin.Application == p.app.Name && update == (t.Verb == VerbApply) {
+			t.Risky = inheritRisky(mark, t.Risky)
+		}
+	}
+}
+
+// describeRisk says for a dry run how a change is guarded, or that it should be. It returns "" for other changes.
+func describeRisk(tasks []model.Task) string {
+	timeout, checks := 0, ""
+	for _, t := range tasks {
+		if t.Risky == nil {
+			continue
+		}
+		timeout = max(timeout, t.Risky.Timeout)
+		if text := " and `" + strings.Join(t.Risky.Check, " ") + "` passes"; len(t.Risky.Check) > 0 && !strings.Contains(checks, text) {
+			checks += text
+		}
+	}
+	if timeout > 0 {
+		return fmt.Sprintf("risky: undone unless the agent reaches the bus again%s within %d s", checks, timeout)
+	}
+	vital := []string{
+		agentSettings, "/etc/systemd/system/muster-agent", "/etc/ssh/sshd_config", "/etc/network/", "/etc/netplan/", "/etc/systemd/network/",
+		"/etc/NetworkManager/", "/etc/sysconfig/network", "/etc/resolv.conf", "/etc/nftables", "/etc/iptables/",
+	}
+	for _, t := range tasks {
+		if slices.ContainsFunc(vital, func(prefix string) bool { return strings.HasPrefix(t.Resource, prefix) }) {
+			return "warning: a mistake in " + t.Resource + ` can cut the machine off; with "risky": true the agent would undo it`
+		}
+	}
+	return ""
+}
