@@ -141,7 +141,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	}
 	s := &l.ex.steps[len(l.ex.results)]
 	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
-		if d, err := l.a.collections.Get(s.Collection).Check(ctx, s.Resource, s.Want); err != nil || !d.Empty() { // it may be restarted
+		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() { // it may be restarted
 			s.Fail = fmt.Sprintf("the orchestrator manages it with application %q: change it there, or uninstall that application", app)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // maxReleaseTexts limits the releases of an order that fail without ending it, and those that report why their resource stays.
@@ -83,13 +84,14 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		err = call.guard(ctx, "restore", p.Do)
 		r.Changed = r.Changed || err == nil
 	}
+	_, secrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
 	if err != nil {
-		fail(r, err)
+		fail(r, secrets.MaskError(err))
 		return nil
 	}
 	if p.InUse && ex.remarks < maxReleaseTexts {
 		ex.remarks++
-		r.Output = asJSON(resource.Output{Stdout: "stays: " + p.Detail}, r)
+		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(p.Detail)}, r)
 	}
 	if !p.Running || !ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource)) {
 		return nil
@@ -127,10 +129,12 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		var p resource.Plan
 		c, err := a.collection(s.Collection)
 		if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
-			err = previewer.Preview(change.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+			err = resource.Preview(change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want)
 		} else if err == nil && s.Verb == wire.VerbRelease {
 			p, err = change.Release(ctx, i)
 		}
+		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
+		p.Detail, err = secrets.MaskText(p.Detail), secrets.MaskError(err)
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()

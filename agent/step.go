@@ -201,7 +201,7 @@ func (k caller) read(ctx context.Context, id string) (st resource.State, err err
 
 func (k caller) check(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {
 	err = k.guard(ctx, "check", func(ctx context.Context) error {
-		d, err = k.c.Check(ctx, id, want)
+		d, err = resource.Check(ctx, k.c, id, want)
 		return err
 	})
 	return d, err
@@ -209,7 +209,7 @@ func (k caller) check(ctx context.Context, id string, want json.RawMessage) (d r
 
 func (k caller) apply(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {
 	err = k.guard(ctx, "apply", func(ctx context.Context) error {
-		d, err = k.c.Apply(ctx, id, want)
+		d, err = resource.Apply(ctx, k.c, id, want)
 		return err
 	})
 	return d, err

@@ -203,7 +203,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		return
 	}
 	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() {
-		e.Explain(ctx, id, x.Want, d.Observed)
+		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Collections whose resources also come into being with other resources.
@@ -66,7 +67,7 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	if !ok {
 		return resource.Original{}, resource.ErrUnavailable
 	}
-	return restorer.Record(ctx, k.ID, want, c.ledger)
+	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
 // Begin records all resources of the order that have no record, since one step may change the resource of another. journaled is the last
@@ -143,7 +144,7 @@ func stated(names []string, want json.RawMessage) []string {
 	var attributes map[string]json.RawMessage
 	_ = json.Unmarshal(want, &attributes) // the collection refuses an invalid want
 	for name := range attributes {
-		if name != "ensure" && !slices.Contains(names, name) {
+		if name != "ensure" && name != collection.SecretsMember && !slices.Contains(names, name) {
 			names = append(slices.Clip(names), name)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // maxCompared is the size in bytes of the largest file whose diff is shown.
@@ -21,7 +22,7 @@ const maxCompared = 1 << 20
 // describe puts a difference into the words of a compliance error.
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
 	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
-		e.Explain(ctx, s.Resource, agent.WantOf(s), d.Observed)
+		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
 		// The diff leads from the machine to the description, unlike that of a compliance error.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
@@ -66,8 +67,8 @@ func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context
 // print prints the outcome of a step.
 func (r *run) print(outcome string, s wire.Step, text string) {
 	name := s.Resource
-	if !strings.HasPrefix(name, "/") {
-		name = strings.TrimSuffix(s.Collection, "s") + " " + name
+	if name != s.Collection && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Collection)) {
+		name = collection.Noun(s.Collection) + " " + name
 	}
 	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") { // an error names its resource
 		text = rest

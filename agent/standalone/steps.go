@@ -84,7 +84,8 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 
 // mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file or the unit of a service.
 func mayBeProvided(s wire.Step, changed map[string]bool) bool {
-	return changed[model.TypeGroups] || changed[model.TypeUsers] || changed[model.TypeRepositories] || changed[model.TypePackages] ||
+	return len(changed) > 0 && model.IsEntryType(s.Collection) ||
+		changed[model.TypeGroups] || changed[model.TypeUsers] || changed[model.TypeRepositories] || changed[model.TypePackages] ||
 		s.Collection == model.TypeServices && changed[model.TypeFiles]
 }
 
@@ -105,9 +106,9 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
-	d, err := c.Check(ctx, s.Resource, agent.WantOf(s))
+	d, err := resource.Check(ctx, c, s.Resource, agent.WantOf(s))
 	if p, ok := c.(resource.Previewer); ok && r.DryRun && err == nil && !d.Empty() {
-		err = p.Preview(ctx, s.Resource, s.Want)
+		err = resource.Preview(ctx, p, s.Resource, s.Want)
 	}
 	switch {
 	case err != nil:

@@ -21,6 +21,7 @@ type Application struct {
 	Users         []UserResource  `json:"users"`         // users of the machine
 	Groups        []GroupResource `json:"groups"`        // groups of the machine
 	Repositories  []Repository    `json:"repositories"`  // sources of packages
+	Entries       []Entry         `json:"resources"`     // resources of all other collections and of plugins, applied in this order
 	Parameters    []Parameter     `json:"parameters"`    // settings that the templates use
 	Handlers      []Handler       `json:"handlers"`      // what to do when a setting changes, and when the application is installed or uninstalled
 	Compatibility []Compatibility `json:"compatibility"` // operating systems that the application is made for; not enforced
@@ -48,8 +49,10 @@ func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0, len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
 	out = appendResources(out, a.Groups)
 	out = appendResources(out, a.Users)
+	out = a.appendEntries(out, BeforePackages)
 	out = appendResources(out, a.Repositories)
 	out = appendResources(out, a.Packages)
+	out = a.appendEntries(out, BeforeFiles)
 	out = appendResources(out, a.Directories)
 	for i := range a.Trees {
 		out = appendResources(out, a.Trees[i].directories)
@@ -57,7 +60,9 @@ func (a *Application) Resources() []Resource {
 	for _, f := range a.AllFiles() {
 		out = append(out, f)
 	}
-	return appendResources(out, a.Services)
+	out = a.appendEntries(out, BeforeServices)
+	out = appendResources(out, a.Services)
+	return a.appendEntries(out, AfterServices)
 }
 
 func appendResources[T any, P interface {
@@ -74,6 +79,9 @@ func appendResources[T any, P interface {
 func (a *Application) Resource(collection, name string) Resource {
 	if f := a.File(name); f != nil && collection == TypeFiles { // without listing thousands
 		return f
+	}
+	if e := a.Entry(collection + "/" + name); e != nil {
+		return e
 	}
 	for _, r := range a.Resources() {
 		if ref := r.Ref(); ref.Type == collection && ref.Name == name {
@@ -131,10 +139,11 @@ func (a *Application) Parameter(key string) *Parameter {
 // Triggers reports whether the handler's on list contains the key.
 func (h *Handler) Triggers(key string) bool { return slices.Contains(h.On, key) }
 
-// Target splits the resource of an action, file://NAME, tree://NAME or service://NAME; ok is false for any other text.
+// Target splits the resource of an action, file://NAME, tree://NAME, service://NAME or resource://COLLECTION/NAME;
+// ok is false for any other text.
 func (a *Action) Target() (kind, name string, ok bool) {
 	kind, name, ok = strings.Cut(a.Resource, "://")
-	return kind, name, ok && name != "" && (kind == "file" || kind == "tree" || kind == "service")
+	return kind, name, ok && name != "" && (kind == "file" || kind == "tree" || kind == "service" || kind == "resource")
 }
 
 // Marks returns the delimiters of the file's interpolations, ${ and } by default.

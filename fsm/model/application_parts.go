@@ -115,7 +115,7 @@ type Repository struct {
 // Action is one step of a handler.
 type Action struct {
 	Action   string `json:"action"`   // `update`, `execute`, `restart` or `reload`; the last two do not start a service that should be stopped; required
-	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` for update, `service://NAME` for update, restart and reload; required
+	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and `resource://COLLECTION/NAME` for update, `service://NAME` for update, restart and reload; required
 
 	preserved
 }

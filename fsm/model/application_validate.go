@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/aptsource"
 )
 
-// Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles.
+// Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles or MaxEntries.
 func (a *Application) Validate() error {
 	files := len(a.Files)
 	for _, t := range a.Trees {
@@ -18,6 +18,9 @@ func (a *Application) Validate() error {
 	}
 	if files > MaxFiles {
 		return Errorf(TooLarge, "application %q would have %d files, counting all entries of its trees, but the maximum is %d: move some to another application", a.Name, files, MaxFiles)
+	}
+	if len(a.Entries) > MaxEntries {
+		return Errorf(TooLarge, "application %q lists %d resources, but the maximum is %d: move some to another application", a.Name, len(a.Entries), MaxEntries)
 	}
 	var c checker
 	c.check(CheckName("application", a.Name))
@@ -32,6 +35,7 @@ func (a *Application) Validate() error {
 		a.Trees[i].validate(&c)
 		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
 	}
+	a.validateEntries(&c)
 	a.validateParameters(&c)
 	for i := range a.Handlers {
 		a.validateHandler(&c, i)
@@ -265,10 +269,10 @@ func (a *Application) validateHandler(c *checker, i int) {
 func (a *Application) validateAction(c *checker, label string, do Action) {
 	kind, name, ok := do.Target()
 	if !ok {
-		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree", label, do.Resource)
+		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree, or resource://COLLECTION/NAME", label, do.Resource)
 		return
 	}
-	allowed := map[string]string{"execute": "file", "update": "file, tree or service", "restart": "service", "reload": "service"}
+	allowed := map[string]string{"execute": "file", "update": "file, tree, resource or service", "restart": "service", "reload": "service"}
 	tree, inTree := TreeOf(name)
 	with, known := allowed[do.Action]
 	switch {
@@ -276,6 +280,8 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 		c.fail("%s: action is %q: use execute, update, restart or reload", label, do.Action)
 	case !strings.Contains(with, kind):
 		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, with, do.Resource)
+	case kind == "resource" && a.Entry(name) == nil:
+		c.fail("%s names the resource %q, which the application does not have: write resource://COLLECTION/NAME", label, name)
 	case kind == "tree" && a.Tree(name) == nil:
 		c.fail("%s names the tree %q, which the application does not have: add the tree or correct the name", label, name)
 	case kind == "file" && inTree && a.Tree(tree) != nil: // the file may be uploaded later

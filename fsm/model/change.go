@@ -44,7 +44,8 @@ type Task struct {
 	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
 	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
-	Secret     bool            `json:"secret,omitempty"` // Fail, or the content, depends on secrets
+	Secret     bool            `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
+	Place      Place           `json:"place,omitempty"`  // of the entry that it applies
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).
@@ -110,6 +111,7 @@ type Change struct {
 	Retries     string       `json:"retries,omitempty"`   // id of the change whose failed tasks it repeats
 	Cancelled   bool         `json:"cancelled,omitempty"` // cancellation was requested; the agent may not know yet
 	Secrets     []Owner      `json:"secrets,omitempty"`   // owners of the secrets that files of the host had read when it was planned
+	Warnings    []string     `json:"warnings,omitempty"`  // about resources that other applications describe differently
 	Cause       Cause        `json:"cause,omitzero"`
 	Started     time.Time    `json:"started,omitzero"` // when its order was created
 	Ended       time.Time    `json:"ended,omitzero"`

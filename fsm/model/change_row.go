@@ -81,6 +81,7 @@ type ChangeView struct {
 	Done         bool       `json:"done"`
 	Waiting      string     `json:"waiting,omitempty"`   // while it is open: why it is not done yet
 	Cancelled    bool       `json:"cancelled,omitempty"` // while it is open: it ends as soon as the agent knows
+	Warnings     []string   `json:"warnings,omitempty"`  // about resources that other applications describe differently
 	Tasks        []TaskView `json:"tasks"`
 	Abridged     bool       `json:"abridged,omitempty"` // in a long list: Tasks has only the first failed and the first pending task
 }

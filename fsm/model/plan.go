@@ -59,6 +59,8 @@ type PlanChange struct {
 	Tasks       []PlanTask `json:"tasks"`
 	// Risk says when the agent would undo the change, or warns that it should be marked as risky.
 	Risk string `json:"risk,omitempty"`
+	// Warnings name the resources that other applications of the host describe differently.
+	Warnings []string `json:"warnings,omitempty"`
 	// Planned has the same tasks as the agent would get them; nil if there is no machine yet.
 	Planned []Task `json:"-"`
 }
@@ -76,7 +78,7 @@ type PlanTask struct {
 	Effect string `json:"effect,omitempty"`
 	// Detail says what is restored, what else is removed, or why the resource stays.
 	Detail string `json:"detail,omitempty"`
-	// Diff is a unified diff from the current to the new rendered file, with secrets masked.
+	// Diff is a unified diff from the current to the new rendered file or attributes, with secrets masked.
 	Diff string `json:"diff,omitempty"`
 	// Note says why there is no diff, or what it omits.
 	Note string `json:"note,omitempty"`

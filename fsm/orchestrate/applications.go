@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -18,6 +19,9 @@ func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*mode
 	doc.ClearServerFields()
 	a := &model.ApplicationRow{Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)}, Document: doc}
 	if err := checkNew(tx, a); err != nil {
+		return nil, err
+	}
+	if err := plan.CheckEntryTemplates(tx, a); err != nil {
 		return nil, err
 	}
 	if err := checkNameFree(tx, a); err != nil {
@@ -62,6 +66,9 @@ func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 		a.Manifests = keptManifests(a, &doc)
 		a.Name, a.Document = doc.Name, doc
 		if err := checkTrees(tx, a); err != nil {
+			return err
+		}
+		if err := plan.CheckEntryTemplates(tx, a); err != nil {
 			return err
 		}
 		return putTemplated(tx, a)

@@ -168,7 +168,7 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 	var out []*model.Change
 	for _, ctx := range plan.ContextsByPosition(tx, h.ID) {
 		if d := plan.Install(tx, ctx); len(d.Tasks) > 0 {
-			out = append(out, &model.Change{HostID: h.ID, OrderNum: first + len(out), Description: d.Description, Tasks: d.Tasks, Secrets: d.Secrets})
+			out = append(out, &model.Change{HostID: h.ID, OrderNum: first + len(out), Description: d.Description, Tasks: d.Tasks, Secrets: d.Secrets, Warnings: d.Warnings})
 		}
 	}
 	return out, nil

@@ -151,7 +151,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 	}
 	res := app.Document.Resource(t.Origin.Type, t.Origin.Name)
 	switch res.(type) {
-	case *model.File, *model.UserResource:
+	case *model.File, *model.UserResource, *model.Entry:
 	default: // does not depend on the host
 		return nil, nil, false
 	}

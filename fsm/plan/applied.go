@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Collection, t.Resource} }
@@ -138,6 +139,7 @@ func whyNotApplied(was, is *model.Task) string {
 			}
 		}
 	}
+	delete(changed, collection.SecretsMember)
 	if len(changed) == 0 {
 		return ""
 	}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"strconv"
@@ -87,11 +88,16 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 		return map[string]any{}
 	}
 	_, out := res.Apply()
+	if e, ok := res.(*model.Entry); ok { // rendered values are in the agent's report, if they differ
+		for _, t := range e.Templates() {
+			delete(out, t.Attribute)
+		}
+	}
+	out["present"] = out["ensure"] != "absent"
 	delete(out, "ensure")
-	out["present"] = true
 	if key := res.Ref().Key; strings.HasPrefix(key, "/") {
-		out["path"] = key
-	} else {
+		out["path"] = cmp.Or(out["path"], any(key))
+	} else if out["name"] == nil {
 		out["name"] = key
 	}
 	if mode, ok := out["mode"].(string); ok { // the format of agents

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // maxDriftValue is the length in characters of a value in the text of a difference.
@@ -41,7 +42,7 @@ func Differences(c *model.ComplianceRow) []string {
 func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
 	kind, words := model.SyncDrifted, cmp.Or(strings.Join(Differences(c), ", "), "it differs")
 	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
-		kind, words = model.SyncUnchecked, cannotBeChecked+strings.TrimPrefix(why, singular(c.Type)+" "+key+": ")
+		kind, words = model.SyncUnchecked, cannotBeChecked+strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
 	}
 	return kind, model.PlainText(title(c.Type, key) + ": " + words)
 }
@@ -49,21 +50,11 @@ func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
 const cannotBeChecked = "cannot be checked: "
 
 // title names a resource in a sentence: "/etc/motd", "service nginx".
-func title(collection, key string) string {
-	if strings.HasPrefix(key, "/") {
+func title(kind, key string) string {
+	if strings.HasPrefix(key, "/") && !model.IsEntryType(kind) || key == kind {
 		return key
 	}
-	return singular(collection) + " " + key
-}
-
-func singular(collection string) string {
-	switch collection {
-	case model.TypeRepositories:
-		return "repository"
-	case model.TypeDirectories:
-		return "directory"
-	}
-	return strings.TrimSuffix(collection, "s")
+	return collection.Noun(kind) + " " + key
 }
 
 func inWords(key string, want, found any) string {
@@ -85,7 +76,11 @@ func inWords(key string, want, found any) string {
 		return ContentDiffers
 	case "passwordHash":
 		return "the password differs"
-	case "type":
+	}
+	switch {
+	case want == collection.Mask:
+		return key + " differs"
+	case key == "type":
 		return fmt.Sprintf("a %v instead of a %v", found, want)
 	}
 	return key + " " + driftValue(found) + " instead of " + driftValue(want)

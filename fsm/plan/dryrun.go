@@ -74,7 +74,7 @@ func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && 
 // Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on secrets that the caller may
 // not see, it describes the file with masks instead.
 func (o *HostPlan) Change(c *model.Change) model.PlanChange {
-	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}, Risk: describeRisk(c.Tasks)}
+	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}, Warnings: c.Warnings, Risk: describeRisk(c.Tasks)}
 	if !o.NewMachine {
 		out.Planned = c.Tasks
 	}
@@ -90,6 +90,8 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 			doc.File = t.Origin.Name
+		} else if t.Place != "" && doc.Error == "" {
+			doc.Diff, doc.Note = o.diff(t)
 		}
 		doc.Drift = o.drift(t)
 		if doc.Error != "" && o.NewMachine {
@@ -114,7 +116,11 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	if err != nil {
 		return "", "not shown: " + err.Error()
 	}
-	diff, note = o.differ(t.Resource, was, is, had, has)
+	name := t.Resource
+	if t.Place != "" {
+		name = t.Collection + "/" + t.Origin.Name
+	}
+	diff, note = o.differ(name, was, is, had, has)
 	if diff == "" && had && has && !t.Secret && bytes.Equal(was, is) {
 		note = "" // the description is unchanged
 	}
@@ -147,11 +153,19 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	return diff, ""
 }
 
-// text renders the file of a task as r describes it, with masked secrets; false if r has no such file.
+// text renders the file or the attributes of a task as r describes it, with masked secrets; false if r has no such file.
 func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, bool, error) {
 	ctx, app := o.context(r, t.Origin.Application)
 	if ctx == nil {
 		return nil, false, nil
+	}
+	re := o.Renderers[when+ctx.ID]
+	if re == nil {
+		re = newRenderer(r, o.Host, lookup.OwnerOf(ctx), o.masked)
+		o.Renderers[when+ctx.ID] = re
+	}
+	if t.Place != "" {
+		return entryText(re, app, t)
 	}
 	f := app.Document.File(t.Origin.Name)
 	if f == nil || f.Path != t.Resource { // it may have another name in this state
@@ -161,11 +175,6 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 			return nil, false, nil
 		}
 		f = all[i]
-	}
-	re := o.Renderers[when+ctx.ID]
-	if re == nil {
-		re = newRenderer(r, o.Host, lookup.OwnerOf(ctx), o.masked)
-		o.Renderers[when+ctx.ID] = re
 	}
 	content, _, err := re.file(app, f)
 	return content, true, err

@@ -33,6 +33,8 @@ func (p *planner) handler(h *model.Handler) {
 			t := p.execute(&model.File{Name: name, Path: "/" + name})
 			t.Fail = "a handler names the file " + name + ", which is not in its tree: upload the tree with this file, or change the handler"
 			p.act(t)
+		case kind == "resource":
+			p.apply(p.app.Document.Entry(name))
 		case kind == "tree":
 			for _, r := range p.app.Document.Tree(name).Resources() {
 				p.apply(r)

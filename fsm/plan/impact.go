@@ -178,6 +178,17 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 		x.handlers(h, app, run)
 	}
 	x.files(h, o, app, keys, written)
+	for _, e := range app.Document.Entries {
+		name := e.Collection + "/" + e.Name
+		uses, ok := x.uses[app.ID+"#"+name]
+		if !ok {
+			uses = entryUses(x.r, e)
+			x.uses[app.ID+"#"+name] = uses
+		}
+		if !written["resource://"+name] && slices.ContainsFunc(keys, uses.Reads) {
+			x.other(h, o, name)
+		}
+	}
 }
 
 func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []bool) {
@@ -223,12 +234,17 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 		if written["file://"+f.Name] || inTree && written["tree://"+tree] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}
-		if _, ok := x.see(lookup.OwnerOf(h)); !ok {
-			x.out.NoAccessToAllResources = true
-			continue
-		}
-		x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, o)+"/files/"+f.Name)
+		x.other(h, o, "files/"+f.Name)
 	}
+}
+
+// other adds a resource of a context, named COLLECTION/NAME, unless its host is hidden.
+func (x *impact) other(h *model.HostRow, o model.Owner, name string) {
+	if _, ok := x.see(lookup.OwnerOf(h)); !ok {
+		x.out.NoAccessToAllResources = true
+		return
+	}
+	x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, o)+"/"+name)
 }
 
 // usesOf returns which of the keys a file may read.

@@ -24,6 +24,9 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 			found[p.Key] = true
 		}
 		if app, ok := k.(*model.ApplicationRow); ok {
+			uses := entryUses(r, app.Document.Entries...)
+			maps.Copy(found, uses.Names)
+			all = all && !uses.Any
 			for _, h := range app.Document.Handlers {
 				for _, on := range h.On {
 					found[on] = true

@@ -14,7 +14,9 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	var out []model.Task
 	restarts := map[string][]resourceKey{} // the files for which a task restarts its service, by doneKey
 	early := map[resourceKey]bool{}        // files that a repository needs
+	var entries []resourceKey
 	for _, list := range lists {
+		entries = mergeEntryOrder(entries, list)
 		repeated, verbs := map[string]bool{}, map[resourceKey]string{}
 		repository := slices.IndexFunc(list, func(t model.Task) bool { return t.Collection == model.TypeRepositories && t.Verb == VerbApply })
 		for i := range list {
@@ -40,6 +42,9 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		if order == 0 && a.Verb == VerbApply && a.Collection == model.TypeDirectories {
 			return cmp.Compare(a.Resource, b.Resource) // parents first
 		}
+		if order == 0 && a.Place != "" {
+			return slices.Index(entries, keyOfTask(&a)) - slices.Index(entries, keyOfTask(&b))
+		}
 		return order
 	})
 	numbers := map[resourceKey]int{}
@@ -58,13 +63,31 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	return out
 }
 
+// mergeEntryOrder adds the entries that a list applies to those of earlier lists. An entry keeps its position, unless the list has it
+// before another one that it would then follow.
+func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
+	next := len(order) // position of the entry that follows in the list
+	for _, t := range slices.Backward(list) {
+		if t.Place == "" {
+			continue
+		}
+		key := keyOfTask(&t)
+		if at := slices.Index(order[:next], key); at >= 0 {
+			next = at
+			continue
+		}
+		order = slices.DeleteFunc(order, func(k resourceKey) bool { return k == key })
+		order = slices.Insert(order, next, key)
+	}
+	return order
+}
+
 // phase returns the position of a task's kind in a change.
 func phase(t *model.Task, early bool) int {
 	const first, beforeRepositories, last = "first", "before repositories", "last"
-	kind := t.Collection
-	releasedLast := []string{model.TypeUsers, model.TypeDirectories, model.TypeGroups, model.TypeServices}
+	kind := cmp.Or(string(t.Place), t.Collection)
 	switch {
-	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast, kind):
+	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast(), kind):
 		kind = last
 	case t.Verb != VerbApply:
 		kind = first
@@ -72,7 +95,8 @@ func phase(t *model.Task, early bool) int {
 		kind = beforeRepositories
 	}
 	return slices.Index([]string{
-		first, model.TypeGroups, model.TypeUsers, beforeRepositories, model.TypeRepositories, model.TypePackages,
-		model.TypeDirectories, model.TypeFiles, model.TypeServices, last,
+		first, model.TypeGroups, model.TypeUsers, string(model.BeforePackages), beforeRepositories, model.TypeRepositories, model.TypePackages,
+		string(model.BeforeFiles), model.TypeDirectories, model.TypeFiles, string(model.BeforeServices), model.TypeServices,
+		string(model.AfterServices), last,
 	}, kind)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Collections and verbs of tasks, as in dispatch/wire.
@@ -31,7 +32,16 @@ type Draft struct {
 	Compare   bool              // the tasks may leave the description ahead of the machine
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
-	templates map[string]string // what files are rendered from, by doneKey; "": nothing was uploaded
+	Warnings  []string          // about resources that other applications describe differently
+	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
+}
+
+// noteTemplate records what a task is rendered from.
+func (d *Draft) noteTemplate(t *model.Task, template string) {
+	if d.templates == nil {
+		d.templates = map[string]string{}
+	}
+	d.templates[doneKey(t)] = template
 }
 
 // Size estimates the size of the draft in a commit.
@@ -53,7 +63,7 @@ type planner struct {
 	ctx   *model.ContextRow
 	app   *model.ApplicationRow
 	draft Draft
-	files []int          // orderNums of the file tasks of the context being planned
+	files []int          // orderNums of the context's tasks that restart its services: those of files and of some entries
 	done  map[string]int // orderNum of the draft's tasks by doneKey
 	data  *Renderer
 }
@@ -90,6 +100,7 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 	p.draft.Description = "Install application " + p.app.Name
 	p.applyAll()
 	p.handlers("_install")
+	p.draft.Warnings = p.conflicts()
 	return p.draft
 }
 
@@ -229,15 +240,17 @@ func (p *planner) apply(r model.Resource) {
 	r, err := p.onHost(r)
 	title, want := r.Apply()
 	t := p.taskFor(r, VerbApply, title)
-	file, isFile := r.(*model.File)
 	num, had := p.done[doneKey(&t)]
 	if !had {
 		num = len(p.draft.Tasks)
-		if isFile {
-			err = p.content(file, &t, want)
+		switch r := r.(type) {
+		case *model.File:
+			err = p.content(r, &t, want)
+		case *model.Entry:
+			err = p.attributes(r, &t, want)
 		}
 		if err != nil {
-			t.Fail = strings.TrimSuffix(t.Collection, "s") + " " + t.Origin.Name + ": " + err.Error()
+			t.Fail = collection.Noun(t.Collection) + " " + t.Origin.Name + ": " + err.Error()
 		}
 		// A service restarts when a file of its application changed: its package may have started it before the file was there.
 		if s, ok := r.(*model.Service); ok && mayRun(s) {
@@ -245,9 +258,16 @@ func (p *planner) apply(r model.Resource) {
 		}
 		p.want(t, want)
 	}
-	if isFile && (!had || !slices.Contains(p.files, num)) {
+	if restartsServices(r) && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
+}
+
+// plan is apply, and returns the resource's task.
+func (p *planner) plan(r model.Resource) model.Task {
+	p.apply(r)
+	t := p.task(r.Ref(), VerbApply, "")
+	return p.draft.Tasks[p.done[doneKey(&t)]]
 }
 
 // onHost returns a resource as needed on the host: a service with the host's override, a user with the hash of the password.
@@ -268,12 +288,9 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 
 // content renders a file for the host into its task.
 func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
-	if p.draft.templates == nil {
-		p.draft.templates = map[string]string{}
-	}
 	if digest := p.app.Files[f.Name].Content; digest != "" {
 		start, end := f.Marks()
-		p.draft.templates[doneKey(t)] = digest + start + end
+		p.draft.noteTemplate(t, digest+start+end)
 	}
 	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) { // it is stored as the host needs it
 		t.Content = digest

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false. The agent then puts back what
@@ -83,13 +84,23 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 	var at map[resourceKey]int
 	m.others, at = declarations(p.r, p.host.ID, p.ctx.ID)
 	var own []model.ResourceRef
+	restarts := map[model.ResourceRef]bool{}
+	early := map[model.ResourceRef]bool{} // entries that were applied after the services
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
+		restarts[ref] = restartsServices(r)
+		if e, ok := r.(*model.Entry); ok {
+			early[ref] = e.Placed() == model.AfterServices
+		}
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
 			own, m.risky[ref] = append(own, ref), p.riskyRelease(r)
 		} else if m.shared[i] = true; m.others[i].Ref().Key != ref.Key {
 			p.forget(ref)
 		}
+	}
+	for len(own) > 0 && early[own[0]] { // they may need the services
+		p.add(m.task(own[0]))
+		own = own[1:]
 	}
 	for _, ref := range own {
 		if ref.Type == model.TypeServices {
@@ -102,8 +113,7 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 		}
 	}
 	m.handOver(false)
-	// Accounts go when nothing refers to them any more. A directory may contain their homes, and files of packages.
-	last := []string{model.TypeUsers, model.TypeDirectories, model.TypeGroups, model.TypeServices}
+	last := releasedLast()
 	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
 		if a.Type == model.TypeDirectories && b.Type == a.Type {
 			return cmp.Compare(b.Key, a.Key) // each before its parent
@@ -111,13 +121,19 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
 	for len(own) > 0 && (own[0].Type == model.TypeDirectories || !slices.Contains(last, own[0].Type)) {
-		if num := p.add(m.task(own[0])); own[0].Type == model.TypeFiles {
+		if num := p.add(m.task(own[0])); restarts[own[0]] {
 			m.files = append(m.files, num)
 		}
 		own = own[1:]
 	}
 	m.later = own
 	return m
+}
+
+// releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing refers to them any
+// more. A directory may contain their homes and files of packages, and all these may be on a mount.
+func releasedLast() []string {
+	return []string{model.TypeUsers, model.TypeDirectories, "mounts", model.TypeGroups, model.TypeServices}
 }
 
 // finish releases the remaining resources. Services that keep running are restarted if files have changed.
@@ -156,7 +172,7 @@ func (m *removal) handOver(services bool) {
 		if m.shared[i] {
 			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
 		}
-		if d.Ref().Type == model.TypeFiles {
+		if restartsServices(d.Resource) {
 			m.files, m.written[d.ctx.ID] = append(m.files, num), append(written, num)
 		}
 	}
@@ -196,4 +212,4 @@ func (p *planner) dropped(was *model.Application) (out []model.Resource) {
 }
 
 // noun names a resource with its kind: "file /etc/hosts".
-func noun(ref model.ResourceRef) string { return singular(ref.Type) + " " + ref.Key }
+func noun(ref model.ResourceRef) string { return collection.Noun(ref.Type) + " " + ref.Key }

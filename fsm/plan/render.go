@@ -26,6 +26,8 @@ type Renderer struct {
 	timed   bool                      // a file so far may contain the time of its rendering
 	sources map[string]model.Source   // by key, of the settings that renderings have read
 	derived map[string][]model.Source // by name, of variables that are computed from others
+
+	entryBytes int // that templates in entries have given so far
 }
 
 // newRenderer returns a Renderer that masks what see hides.

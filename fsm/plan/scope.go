@@ -342,5 +342,9 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 		}
 	}
 	removal.finish()
+	if len(out.Tasks) > 0 {
+		out.templates = is.templates
+		out.Warnings = p.conflicts()
+	}
 	return p.draft
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -26,6 +27,9 @@ func (s *Scope) Readers() []string {
 	keys = slices.Compact(keys)
 	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
 		app, ok := state.Get[model.ApplicationRow](s.after, id)
+		if ok && slices.ContainsFunc(keys, entryUses(s.after, app.Document.Entries...).Reads) {
+			return false
+		}
 		return !ok || !slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
 			return freemarker.MayUse(string(storedContent(s.after, app, f.Name)), keys...) && mayRead(s.after, app, f, keys)
 		})
@@ -74,7 +78,7 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
 
-// settingsDraft plans what changed settings mean for a context: first the files whose rendering changes, then the handlers. A file that
+// settingsDraft plans what changed settings mean for a context: first the resources whose rendering changes, then the handlers. A file that
 // reads secrets is written if it may read a changed key: whether its content differs would tell the writer something about them.
 func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	keys := s.keys(ctx, true)
@@ -87,43 +91,59 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
-	for _, f := range model.TemplatesOf(p.app) {
-		if !slices.Contains(s.Write.Readers, ctx.AppID) || !mayRead(r, p.app, f, keys) {
+	var candidates []model.Resource
+	if slices.Contains(s.Write.Readers, ctx.AppID) {
+		candidates = p.app.Document.Resources()
+	}
+	for _, res := range candidates {
+		uses := p.uses(res)
+		if !slices.ContainsFunc(keys, uses.Reads) {
 			continue
 		}
-		p.apply(f)
-		if is := p.draft.Tasks[len(p.draft.Tasks)-1]; !s.Write.Force && !is.Secret && was.plansSame(f, &is) {
-			p.dropLastFile()
+		if is := p.plan(res); !s.Write.Force && !is.Secret && was.plansSame(res, &is) {
+			p.dropLastTask()
 			// The state before a deferred plan includes later writes, so the machine may have yet another content.
 			p.draft.Compare = s.Write.Sequence > 0
 			continue
 		}
-		uses := usesOf(r, p.app, f)
 		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
 	}
 	p.handlers(handled...)
 	what := "Update files"
 	if len(handled) > 0 {
 		what = "Run handlers"
+	} else if slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool { return t.Place != "" }) {
+		what = "Update resources"
 	}
 	slices.Sort(named)
 	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
 	return p.draft
 }
 
-// plansSame reports whether the planner renders a file like a task does, without reading secrets.
-func (p *planner) plansSame(f *model.File, t *model.Task) bool {
-	p.apply(f)
-	own := &p.draft.Tasks[len(p.draft.Tasks)-1]
-	return !own.Secret && own.Fail == t.Fail && sameContent(own, t)
+// uses returns the variables that a resource of the application may read.
+func (p *planner) uses(res model.Resource) freemarker.Uses {
+	if f, ok := res.(*model.File); ok && !f.Verbatim() {
+		return usesOf(p.r, p.app, f)
+	}
+	if e, ok := res.(*model.Entry); ok {
+		return entryUses(p.r, *e)
+	}
+	return freemarker.Uses{}
 }
 
-// dropLastFile removes the task of the file that was just added.
-func (p *planner) dropLastFile() {
+// plansSame reports whether the planner renders a resource like a task does, without reading secrets.
+func (p *planner) plansSame(res model.Resource, t *model.Task) bool {
+	own := p.plan(res)
+	return !own.Secret && own.Fail == t.Fail && sameContent(&own, t) && bytes.Equal(own.Want, t.Want)
+}
+
+// dropLastTask removes the task that was just added.
+func (p *planner) dropLastTask() {
 	last := len(p.draft.Tasks) - 1
 	delete(p.done, doneKey(&p.draft.Tasks[last]))
 	delete(p.draft.Contents, last)
-	p.draft.Tasks, p.files = p.draft.Tasks[:last], p.files[:len(p.files)-1]
+	p.draft.Tasks = p.draft.Tasks[:last]
+	p.files = slices.DeleteFunc(p.files, func(num int) bool { return num == last })
 }
 
 // inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as applied.

@@ -3,7 +3,10 @@
 //
 // Each collection has a struct of attributes, from which its JSON schema and its reference are made. A field is required unless its json
 // tag has omitempty. Its comment describes it, the tag enum lists its values, and the tag id:"true" marks it as part of the resource's id.
+// An attribute with the tag secret:"true" must come from a setting, and is never shown.
 package collection
+
+import "strings"
 
 // PluginPrefix begins the name of a collection that a plugin provides. Only the machine knows its attributes.
 const PluginPrefix = "plugin."
@@ -36,4 +39,20 @@ func Get(name string) (Definition, bool) {
 		}
 	}
 	return Definition{}, false
+}
+
+// Noun returns the word for one resource of any collection: "link", "file", "plugin.motd".
+func Noun(name string) string {
+	if d, ok := Get(name); ok {
+		return d.Noun
+	}
+	switch {
+	case name == "repos":
+		return "repository"
+	case name == "directories":
+		return "directory"
+	case strings.HasPrefix(name, PluginPrefix):
+		return name
+	}
+	return strings.TrimSuffix(name, "s")
 }

@@ -12,6 +12,8 @@ import (
 	"unicode"
 
 	jsonv2 "github.com/go-json-experiment/json"
+
+	"github.com/muster-hq/muster/internal/typo"
 )
 
 // Decode decodes and validates the attributes of the resource with an id.
@@ -94,7 +96,11 @@ func Unmarshal(want json.RawMessage, into any) error {
 	known := attributes(reflect.TypeOf(into).Elem())
 	for name, value := range given {
 		if !slices.Contains(known, name) {
-			return fmt.Errorf("unknown attribute %q; known are %s", name, strings.Join(known, ", "))
+			hint := ""
+			if near := typo.Nearest(fmt.Sprintf("%.40s", name), known); near != "" {
+				hint = fmt.Sprintf("; did you mean %q?", near)
+			}
+			return fmt.Errorf("unknown attribute %q; known are %s%s", name, strings.Join(known, ", "), hint)
 		}
 		if string(value) == "null" {
 			delete(given, name)
@@ -109,6 +115,9 @@ func Unmarshal(want json.RawMessage, into any) error {
 	if err := decoder.Decode(into); err != nil {
 		var wrong *json.UnmarshalTypeError
 		if errors.As(err, &wrong) {
+			if wrong.Type.Kind() == reflect.String && (wrong.Value == "number" || wrong.Value == "bool") {
+				return fmt.Errorf("attribute %q cannot be a %s: write it in quotes", wrong.Field, wrong.Value)
+			}
 			return fmt.Errorf("attribute %q cannot be a %s", wrong.Field, wrong.Value)
 		}
 		return fmt.Errorf("the wanted attributes: %w", err)

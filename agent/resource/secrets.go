@@ -1,0 +1,50 @@
+package resource
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the results. So
+// collections need not know which attributes were rendered from secret settings.
+
+// Check calls c.Check and masks secrets.
+func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
+	want, secrets := collection.CutSecrets(want)
+	d, err := c.Check(ctx, id, want)
+	return d.masked(secrets), secrets.MaskError(err)
+}
+
+// Apply calls c.Apply and masks secrets.
+func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
+	want, secrets := collection.CutSecrets(want)
+	d, err := c.Apply(ctx, id, want)
+	return d.masked(secrets), secrets.MaskError(err)
+}
+
+// Record calls c.Record and masks secrets in its error.
+func Record(ctx context.Context, c Restorer, id string, want json.RawMessage, copies Copies) (Original, error) {
+	want, secrets := collection.CutSecrets(want)
+	original, err := c.Record(ctx, id, want, copies)
+	return original, secrets.MaskError(err)
+}
+
+// Preview calls c.Preview and masks secrets.
+func Preview(ctx context.Context, c Previewer, id string, want json.RawMessage) error {
+	want, secrets := collection.CutSecrets(want)
+	return secrets.MaskError(c.Preview(ctx, id, want))
+}
+
+// Explain calls c.Explain unless the resource has secrets.
+func Explain(ctx context.Context, c Explainer, id string, want json.RawMessage, observed State) {
+	if _, secrets := collection.CutSecrets(want); len(secrets.Attributes) == 0 {
+		c.Explain(ctx, id, want, observed)
+	}
+}
+
+func (d Diff) masked(s collection.Secrets) Diff {
+	d.Expected, d.Observed, d.Context = s.MaskState(d.Expected), s.MaskState(d.Observed), s.MaskState(d.Context)
+	return d
+}

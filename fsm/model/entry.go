@@ -1,0 +1,246 @@
+package model
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of its own.
+type Entry struct {
+	Collection string          `json:"collection"` // as `muster collection list` names it, or `plugin.NAME`; required
+	Name       string          `json:"name"`       // unique among the application's resources of the collection; required
+	Attributes json.RawMessage `json:"attributes"` // as `muster collection show` describes them; their texts are templates
+	Verbatim   bool            `json:"verbatim"`   // use the texts as they are, not as templates; default false
+	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
+	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git
+	Handling
+
+	preserved
+}
+
+// Place says when an entry is applied. Entries with the same place are applied in the order of their list.
+type Place string
+
+// The places, in their order.
+const (
+	BeforePackages Place = "before-packages" // after groups and users
+	BeforeFiles    Place = "before-files"
+	BeforeServices Place = "before-services"
+	AfterServices  Place = "after-services"
+)
+
+// Limits of entries.
+const (
+	MaxEntries        = 1000     // of an application
+	MaxAttributeBytes = 64 << 10 // of the attributes of an entry as JSON, also when they are rendered
+	maxEntryID        = 1024     // bytes
+)
+
+// IsEntryType reports whether the resources of a collection are entries.
+func IsEntryType(name string) bool {
+	if ListOf(name) != "" {
+		return false
+	}
+	_, builtIn := collection.Get(name)
+	return builtIn || strings.HasPrefix(name, collection.PluginPrefix)
+}
+
+// ListOf returns the field of an application that lists only the resources of one collection, or "".
+func ListOf(name string) string {
+	switch name {
+	case TypeRepositories, "repositories":
+		return "repositories"
+	case TypeFiles, TypeDirectories, TypePackages, TypeServices, TypeUsers, TypeGroups:
+		return name
+	}
+	return ""
+}
+
+// Ref implements Resource. The key is the id on the machine.
+func (e *Entry) Ref() ResourceRef {
+	if d, ok := collection.Get(e.Collection); ok {
+		return ResourceRef{e.Collection, d.IDOf(e.Name, e.Attributes), e.Name}
+	}
+	return ResourceRef{e.Collection, e.Name, e.Name}
+}
+
+// Apply implements Resource. Templates are not rendered yet.
+func (e *Entry) Apply() (string, map[string]any) {
+	want, verb := e.attributes(), "Apply "
+	if want["ensure"] == "absent" {
+		verb = "Remove "
+	}
+	return verb + collection.Noun(e.Collection) + " " + e.Name, want
+}
+
+func (e *Entry) attributes() map[string]any {
+	given, _ := collection.ParseObject(e.Attributes) // Validate has checked them
+	return given
+}
+
+// Placed returns the stated place, or else that of the collection.
+func (e *Entry) Placed() Place {
+	if d, _ := collection.Get(e.Collection); d.Early {
+		return cmp.Or(e.Place, BeforePackages)
+	}
+	return cmp.Or(e.Place, BeforeServices)
+}
+
+// Restarts reports whether the services of the application restart when the entry changes the machine.
+func (e *Entry) Restarts() bool {
+	if e.Restart != nil {
+		return *e.Restart
+	}
+	return slices.Contains([]string{"lines", "ini", "links", "archives", "git"}, e.Collection)
+}
+
+// EditedFile returns the path of the file of which the entry describes a part, or "".
+func (e *Entry) EditedFile() string {
+	switch e.Collection {
+	case "lines", "ini":
+		return e.path()
+	case "hosts":
+		return cmp.Or(e.path(), "/etc/hosts")
+	}
+	return ""
+}
+
+func (e *Entry) path() string {
+	text, _ := e.attributes()["path"].(string)
+	return text
+}
+
+// EntryTemplate is a text of an entry that is rendered for each host.
+type EntryTemplate struct {
+	Attribute string // which is or contains the text
+	Text      string
+}
+
+// Templates returns the texts that are templates, by attribute.
+func (e *Entry) Templates() (out []EntryTemplate) {
+	if e.Verbatim {
+		return nil
+	}
+	given := e.attributes()
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		collection.MapTexts(given[name], func(text string) any {
+			if collection.IsTemplate(text) {
+				out = append(out, EntryTemplate{name, text})
+			}
+			return nil
+		})
+	}
+	return out
+}
+
+// Label names the entry in errors: `resource "links/current"`.
+func (e *Entry) Label() string { return fmt.Sprintf("resource %.200q", e.Collection+"/"+e.Name) }
+
+// Entry returns an entry by COLLECTION/NAME, or nil.
+func (a *Application) Entry(name string) *Entry {
+	kind, name, _ := strings.Cut(name, "/")
+	return find(a.Entries, func(e *Entry) bool { return e.Collection == kind && e.Name == name })
+}
+
+func (a *Application) appendEntries(out []Resource, place Place) []Resource {
+	for i := range a.Entries {
+		if a.Entries[i].Placed() == place {
+			out = append(out, &a.Entries[i])
+		}
+	}
+	return out
+}
+
+func (e *Entry) validate(c *checker) {
+	c.check(CheckName("resource", e.Name))
+	c.unique("resource", e.Collection+"/"+e.Name)
+	if err := cmp.Or(e.checkCollection(), e.checkFields(), e.checkAttributes()); err != nil {
+		c.fail("%s: %v", e.Label(), err)
+		return
+	}
+	c.unique(collection.Noun(e.Collection), e.Ref().Key)
+	if e.Collection == "links" {
+		c.unique("path", path.Clean(e.path()))
+	}
+}
+
+var pluginCollection = regexp.MustCompile(`^plugin\.[a-z][a-z0-9_-]{0,62}$`)
+
+func (e *Entry) checkCollection() error {
+	if _, ok := collection.Get(e.Collection); ok || pluginCollection.MatchString(e.Collection) {
+		return nil
+	}
+	if list := ListOf(e.Collection); list != "" {
+		return fmt.Errorf("%s have a list of their own: move it from \"resources\" to %q", list, list)
+	}
+	var known []string
+	for _, d := range collection.List() {
+		known = append(known, d.Name)
+	}
+	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Collection), known); near != "" {
+		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Collection, near)
+	}
+	return fmt.Errorf("there is no collection %.80q: use %s, or plugin.NAME with a name in small letters", e.Collection, strings.Join(known, ", "))
+}
+
+// checkFields refuses unknown fields. They are usually attributes in the wrong place, which must not be ignored.
+func (e *Entry) checkFields() error {
+	var known []string
+	for _, f := range fieldsOf(nil, reflect.ValueOf(e).Elem()) {
+		known = append(known, f.name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(e.fields)) {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("there is no field %.40q: move it into \"attributes\", or use one of %s", name, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+func (e *Entry) checkAttributes() error {
+	if len(e.Attributes) > MaxAttributeBytes {
+		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file", len(e.Attributes), MaxAttributeBytes)
+	}
+	given, err := collection.ParseObject(e.Attributes)
+	d, builtIn := collection.Get(e.Collection)
+	id := e.Ref().Key
+	switch {
+	case err != nil:
+		return err
+	case given[collection.SecretsMember] != nil:
+		return errors.New("the attribute " + collection.SecretsMember + " is reserved: choose another name")
+	case len(id) > maxEntryID:
+		return fmt.Errorf("the attributes that identify it have %d bytes, but the maximum is %d", len(id), maxEntryID)
+	case !builtIn:
+		return nil
+	}
+	var templated []string
+	for _, t := range e.Templates() {
+		templated = append(templated, t.Attribute)
+	}
+	return d.Check(id, given, slices.Compact(templated))
+}
+
+// validateEntries checks the places of entries, and that none edits a file which the application writes. c has seen all paths.
+func (a *Application) validateEntries(c *checker) {
+	for i := range a.Entries {
+		e := &a.Entries[i]
+		if !slices.Contains([]Place{BeforePackages, BeforeFiles, BeforeServices, AfterServices}, e.Placed()) {
+			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
+		}
+		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {
+			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one", e.Label(), file)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Limits of planner.conflicts.
+const (
+	maxConflicts = 5   // warnings
+	maxShared    = 100 // resources that are compared
+)
+
+// resourceIndex finds the resources of an application.
+type resourceIndex struct {
+	byKey  map[resourceKey]model.Resource
+	edited map[string]bool // paths of the files that its entries edit
+}
+
+// indexKey is the cache key of resourceIndex.
+type indexKey struct {
+	app     *model.ApplicationRow
+	version int
+}
+
+func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
+	return state.Cached(r, indexKey{app, app.Version}, func() resourceIndex {
+		x := resourceIndex{map[resourceKey]model.Resource{}, map[string]bool{}}
+		for _, res := range app.Document.Resources() {
+			ref := res.Ref()
+			x.byKey[sharedKey(ref.Type, ref.Key)] = res
+			if e, ok := res.(*model.Entry); ok {
+				x.edited[e.EditedFile()] = true
+			}
+		}
+		return x
+	})
+}
+
+// conflicts returns warnings about the resources of the draft that another application of the host describes differently. Its reads
+// are untracked: a warning is not worth repeating a write.
+func (p *planner) conflicts() (warnings []string) {
+	r := p.r
+	if tx, ok := r.(*state.Tx); ok {
+		r = tx.Untracked()
+	}
+	compared := 0
+	for _, ctx := range ContextsByPosition(r, p.host.ID) {
+		other := newPlanner(r, ctx)
+		if ctx.ID == p.ctx.ID || other == nil {
+			continue
+		}
+		index := indexOf(r, other.app)
+		for i := range p.draft.Tasks {
+			t := &p.draft.Tasks[i]
+			if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(warnings) == maxConflicts {
+				continue
+			}
+			what := p.editConflict(t, index)
+			if res := index.byKey[sharedKey(t.Collection, t.Resource)]; res != nil && compared < maxShared {
+				compared++
+				if other.contradicts(res, t, p.draft.templates[doneKey(t)]) {
+					what = title(t.Collection, t.Resource)
+				}
+			}
+			if what != "" {
+				const format = "applications %s and %s describe %.200s differently, so each undoes the other: describe it in one of them"
+				warnings = slices.Compact(append(warnings, model.PlainText(fmt.Sprintf(format, p.app.Name, other.app.Name, what))))
+			}
+		}
+	}
+	return warnings
+}
+
+// editConflict returns the path of a file that a task edits and another application writes as a whole, or the other way round, or "".
+func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
+	if t.Collection == model.TypeFiles && other.edited[t.Resource] {
+		return t.Resource
+	}
+	if t.Place == "" {
+		return ""
+	}
+	file := p.app.Document.Entry(t.Collection + "/" + t.Origin.Name).EditedFile()
+	if other.byKey[resourceKey{model.TypeFiles, file}] == nil {
+		return ""
+	}
+	return file
+}
+
+// contradicts reports whether a resource of the planner's application states something else than a task with a template does. With
+// secrets, only the templates are compared: the answer would tell an author whether a guess is right.
+func (p *planner) contradicts(res model.Resource, t *model.Task, template string) bool {
+	own := p.plan(res)
+	if own.Secret || t.Secret {
+		return p.draft.templates[doneKey(&own)] != template
+	}
+	if own.Fail != "" || t.Fail != "" {
+		return false
+	}
+	a, b := statedBy(&own), statedBy(t)
+	maps.DeleteFunc(a, func(name string, value any) bool { return b[name] == nil || reflect.DeepEqual(value, b[name]) })
+	return len(a) > 0 || !sameContent(&own, t)
+}
+
+// statedBy returns the attributes of a task that can be compared.
+func statedBy(t *model.Task) map[string]any {
+	want, _ := collection.ParseObject(t.Want) // the planner has encoded it
+	delete(want, "passwordHash")
+	if want["ensure"] == nil {
+		want["ensure"] = "present"
+	}
+	if mode, ok := want["mode"].(string); ok {
+		want["mode"] = strings.TrimLeft(mode, "0")
+	}
+	return want
+}

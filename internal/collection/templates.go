@@ -1,0 +1,191 @@
+package collection
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// IsTemplate reports whether a text has to be rendered.
+func IsTemplate(text string) bool {
+	return strings.Contains(text, "${") || strings.Contains(text, "<#") || strings.Contains(text, "<@")
+}
+
+// ParseObject decodes attributes without rounding numbers. An attribute that is null is not stated, and is left out.
+func ParseObject(attributes json.RawMessage) (map[string]any, error) {
+	var out map[string]any
+	if len(attributes) > 0 && decodeExact(attributes, &out) != nil {
+		return map[string]any{}, errors.New("attributes must be an object")
+	}
+	if out == nil {
+		out = map[string]any{}
+	}
+	maps.DeleteFunc(out, func(_ string, v any) bool { return v == nil })
+	return out, nil
+}
+
+func decodeExact(data []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	return decoder.Decode(into)
+}
+
+// MapTexts returns a copy of a decoded JSON value in which replace has replaced each text.
+func MapTexts(v any, replace func(text string) any) any {
+	return mapTyped(v, nil, func(text string, _ reflect.Type) any { return replace(text) })
+}
+
+// mapTyped is MapTexts for a value that will be decoded into type t. replace gets the type of each place, or nil if it is unknown.
+func mapTyped(v any, t reflect.Type, replace func(text string, t reflect.Type) any) any {
+	for t != nil && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	switch v := v.(type) {
+	case string:
+		return replace(v, t)
+	case []any:
+		out := make([]any, len(v))
+		for i := range v {
+			out[i] = mapTyped(v[i], memberType(t, ""), replace)
+		}
+		return out
+	case map[string]any:
+		out := make(map[string]any, len(v))
+		for _, name := range slices.Sorted(maps.Keys(v)) {
+			out[name] = mapTyped(v[name], memberType(t, name), replace)
+		}
+		return out
+	}
+	return v
+}
+
+// memberType returns the type of a field or of the elements of t, or nil.
+func memberType(t reflect.Type, name string) reflect.Type {
+	switch {
+	case t == nil:
+	case t.Kind() == reflect.Slice, t.Kind() == reflect.Map:
+		return t.Elem()
+	case t.Kind() == reflect.Struct:
+		return fieldNamed(t, name).Type
+	}
+	return nil
+}
+
+func fieldNamed(t reflect.Type, name string) reflect.StructField {
+	for _, f := range reflect.VisibleFields(t) {
+		if tag, _, _ := strings.Cut(f.Tag.Get("json"), ","); tag == name {
+			return f
+		}
+	}
+	return reflect.StructField{}
+}
+
+// field returns the field of an attribute. It is zero for an unknown attribute, and for the zero Definition.
+func (d Definition) field(attribute string) reflect.StructField {
+	if d.New == nil {
+		return reflect.StructField{}
+	}
+	return fieldNamed(reflect.TypeOf(d.New()).Elem(), attribute)
+}
+
+// IsSecret reports whether an attribute is a password or a key.
+func (d Definition) IsSecret(attribute string) bool {
+	return d.field(attribute).Tag.Get("secret") != ""
+}
+
+// Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a number or a
+// list, the result of a template is read as JSON. For the zero Definition, all results are texts.
+func (d Definition) Render(attribute string, value any, render func(template string) (string, error)) (_ any, err error) {
+	value = mapTyped(value, d.field(attribute).Type, func(text string, t reflect.Type) any {
+		if err != nil || !IsTemplate(text) {
+			return text
+		}
+		text, err = render(text)
+		var typed any
+		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) || decodeExact([]byte(text), &typed) != nil {
+			return text
+		}
+		return typed
+	})
+	return value, err
+}
+
+// IDOf returns the id of a resource whose other attributes may be invalid or not rendered yet.
+func (d Definition) IDOf(name string, attributes json.RawMessage) string {
+	into := d.New()
+	if json.Unmarshal(attributes, into) == nil {
+		return into.ID(name)
+	}
+	given, _ := ParseObject(attributes)
+	maps.DeleteFunc(given, func(attribute string, _ any) bool { return d.field(attribute).Tag.Get("id") == "" })
+	_ = json.Unmarshal(encode(given), into) // Check reports the mistakes
+	return into.ID(name)
+}
+
+// encode encodes a value that was decoded from JSON.
+func encode(v any) json.RawMessage {
+	data, _ := json.Marshal(v) // cannot fail
+	return data
+}
+
+// Check validates attributes as they stand in an application. templated names those that contain templates: their values are validated
+// only when they are rendered.
+func (d Definition) Check(id string, given map[string]any, templated []string) error {
+	shapes := maps.Clone(given)
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		switch isTemplate := slices.Contains(templated, name); {
+		case isTemplate && d.field(name).Tag.Get("id") != "":
+			return fmt.Errorf(`attribute %q identifies the %s, so it cannot be a template: write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
+		case isTemplate:
+			shapes[name] = MapTexts(given[name], nullIfTemplate)
+		case d.IsSecret(name) && given[name] != "":
+			return fmt.Errorf("attribute %q would be visible to all who may read the application: put it into a secret setting, and write ${KEY} here", name)
+		}
+	}
+	if len(templated) == 0 {
+		return Decode(id, encode(given), d.New())
+	}
+	if err := Unmarshal(encode(shapes), d.New()); err != nil {
+		return err
+	}
+	return d.checkLiterals(id, given, templated)
+}
+
+func nullIfTemplate(text string) any {
+	if IsTemplate(text) {
+		return nil
+	}
+	return text
+}
+
+// checkLiterals validates the attributes without templates. Those of the example stand in for the others, so an error counts only if
+// it is about a literal attribute alone.
+func (d Definition) checkLiterals(id string, given map[string]any, templated []string) error {
+	example, _ := ParseObject([]byte(d.Example))
+	trial, into := maps.Clone(given), d.New()
+	for _, name := range templated {
+		trial[name] = example[name]
+	}
+	if err := Unmarshal(encode(trial), into); err != nil {
+		return err
+	}
+	if err := checkTags(reflect.ValueOf(into)); err != nil {
+		return err
+	}
+	err := into.Validate(id)
+	if err == nil {
+		return nil
+	}
+	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	involved := func(name string) bool { return slices.Contains(words, name) || d.field(name).Tag.Get("enum") != "" }
+	if len(words) == 0 || given[words[0]] == nil || slices.ContainsFunc(templated, involved) {
+		return nil
+	}
+	return err
+}
