@@ -165,7 +165,7 @@ func inFile() map[string]string {
 		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"instance": machine, "compliance": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "machinetimeline": machine,
-		"applied": work, "notapplied": work,
+		"applied": work, "notapplied": work, "waiver": work, "question": work,
 		"rollout": work, "rollouthost": work,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"selector": "", "hoststate": work, "hostcounts": work,

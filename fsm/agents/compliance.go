@@ -69,6 +69,9 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		o.Resource = declaredKey(tx, row)
 	}
 	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	if isWaived(tx, row) {
+		row.Sync = model.SyncWaived
+	}
 	old := lastReported(tx, row)
 	if old != nil {
 		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
@@ -173,6 +176,11 @@ func clearCompliance(tx *state.Tx, hostID string, o model.Origin, by *model.Aler
 	}
 	row := complianceRow(tx, h, o)
 	row.Resource = by.Resource
+	if q := openQuestion(tx, row); q != nil {
+		if err := CloseQuestion(tx, *q, model.AnswerNone); err != nil {
+			return err
+		}
+	}
 	if lastReported(tx, row) == nil {
 		return nil
 	}
@@ -210,6 +218,8 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.Com
 	if c.AppID != "" {
 		doc.Application = cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application)
 	}
+	doc.Resource = model.Origin{Application: doc.Application, Type: c.Type, Name: c.Name}.ID()
+	addAnswers(r, c, &doc)
 	return doc
 }
 
@@ -256,19 +266,23 @@ func GetComplianceError(r state.Reader, orgID, hostID, appName, typ, name string
 	return complianceDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
 }
 
-// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Error: NotFound.
+// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Errors: NotFound, Conflict.
 func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
 	c, err := complianceAt(tx, orgID, hostID, appName, typ, name)
 	if err != nil {
 		return err
 	}
+	if awaitsAnswer(tx, c) {
+		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it", name)
+	}
 	return Dismiss(tx, c)
 }
 
-// DeleteComplianceErrors deletes all compliance errors of a host. Error: NotFound.
+// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open question. Error: NotFound.
 func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
-	return Dismiss(tx, state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID))...)
+	errs := slices.Clone(state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
+	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return awaitsAnswer(tx, c) })...)
 }

@@ -136,6 +136,7 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	for _, t := range tasks {
 		ids[resourceID(t.Collection, t.Resource)], origins[t.Origin] = true, true
 	}
+	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		if ids[c.Resource] || c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}] {
 			state.Delete[model.ComplianceRow](tx, c.Key())

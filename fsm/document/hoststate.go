@@ -88,7 +88,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 			reasons = append(reasons, fmt.Sprintf("change %d failed (%s)", num, c.Description))
 		}
 	}
-	if len(reasons) > 0 || len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(hostID))) > 0 {
+	if len(reasons) > 0 || len(UnwaivedDrift(r, hostID)) > 0 {
 		doc.State = model.HostError
 	}
 	reasons = append(reasons, found...)

@@ -17,6 +17,12 @@ func hasUnlistedDrift(r state.Reader, hostID string) bool {
 	return len(state.Keys[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))) > 0
 }
 
+// UnwaivedDrift returns the compliance errors that count for the state of a host.
+func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
+	all := slices.Clone(state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)))
+	return slices.DeleteFunc(all, func(c *model.ComplianceRow) bool { return c.Sync == model.SyncWaived })
+}
+
 // driftOf returns what the agent of a host has reported: SyncDrifted, SyncUnchecked or "", and the reasons in words.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
 	count := map[model.Sync]int{}
@@ -32,6 +38,9 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	}
 	add(model.SyncDrifted, "has drifted", "have drifted")
 	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
+	if add(model.SyncWaived, "is waived", "are waived"); sync == model.SyncWaived {
+		sync = ""
+	}
 	if hasUnlistedDrift(r, hostID) {
 		return cmp.Or(sync, model.SyncDrifted), append(reasons, unlistedText)
 	}

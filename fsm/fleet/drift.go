@@ -173,7 +173,7 @@ func differences(findings []finding) []*model.DriftDifference {
 		key = append(append(append(key[:0], f.resource...), f.Expected...), f.Observed...)
 		d := known[string(key)]
 		if d == nil {
-			d = &model.DriftDifference{Resource: f.resource, Message: f.Message, Sync: f.Sync}
+			d = &model.DriftDifference{Resource: f.resource, Message: f.Message, Sync: f.Sync, Cause: f.Cause}
 			known[string(key)], all = d, append(all, d)
 		}
 		if d.Count++; d.Count <= hostsInDifference {

@@ -65,7 +65,7 @@ func readRecord(r state.Reader, id string) *record {
 		base:      model.HostSummary{UUID: id, Name: row.Name, Description: shorten(row.Description), Labels: row.Labels, Agent: agentNone},
 		contexts:  state.List[model.ContextRow](r, model.ContextsOf(id)),
 		settings:  state.List[model.SettingRow](r, model.SettingsOf(id)),
-		drift:     state.List[model.ComplianceRow](r, model.ComplianceOf(id)),
+		drift:     document.UnwaivedDrift(r, id),
 		documents: state.List[model.DocumentRow](r, model.ObjectsOf(id)),
 		facts:     inventory.FactsOf(r, id),
 	}

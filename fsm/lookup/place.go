@@ -91,6 +91,10 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return string(model.LevelPlatform)
 	case *model.DistributionContextRow:
 		return string(model.LevelDistribution)
+	case *model.WaiverRow:
+		return collection + row.Type + "/" + row.Name
+	case *model.QuestionRow:
+		return collection + row.Type + "/" + row.Name
 	case *model.ComplianceRow:
 		return row.Table() + strings.TrimSuffix("/"+row.Type+"/"+row.Name, "/")
 	}

@@ -39,6 +39,8 @@ func urlPart(row state.Row, readers []state.Reader) string {
 		return "/instance"
 	case *model.NotAppliedRow:
 		return "/sync"
+	case *model.WaiverRow, *model.QuestionRow:
+		return "/compliance/"
 	case *model.BusRow:
 		return "/cluster"
 	case *model.MachineWork:

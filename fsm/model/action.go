@@ -21,8 +21,13 @@ type HostAction struct {
 	Release     string             `json:"release,omitempty"`
 	Environment string             `json:"environment,omitempty"`
 	Labels      map[string]*string `json:"labels,omitempty"` // null removes one
-	For         string             `json:"for,omitempty"`    // length of a pause, or of the trial of a new agent
+	For         string             `json:"for,omitempty"`    // length of a pause, of a waiver, or of the trial of a new agent
 	Reason      string             `json:"reason,omitempty"`
+	Until       string             `json:"until,omitempty"`   // end of a waiver: a date or a time
+	Any         bool               `json:"any,omitempty"`     // the waiver covers every deviation
+	To          string             `json:"to,omitempty"`      // who should answer a question
+	Message     string             `json:"message,omitempty"` // of a question
+	Remind      string             `json:"remind,omitempty"`  // time between its reminders
 }
 
 // ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that match.

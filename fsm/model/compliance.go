@@ -12,10 +12,13 @@ type ComplianceError struct {
 	Application   string          `json:"application"`
 	Type          string          `json:"type"` // serviceResource, fileResource, ...
 	Name          string          `json:"name"`
-	CurrentState  json.RawMessage `json:"currentState"`  // an object, never null
-	ExpectedState json.RawMessage `json:"expectedState"` // an object, never null
+	Resource      string          `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
+	Waiver        *Waiver         `json:"waiver,omitempty"`
+	Question      *Question       `json:"question,omitempty"` // while it is open
+	CurrentState  json.RawMessage `json:"currentState"`       // an object, never null
+	ExpectedState json.RawMessage `json:"expectedState"`      // an object, never null
 	Since         string          `json:"since,omitempty"`
-	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED or CANNOT_BE_CHECKED
+	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED, CANNOT_BE_CHECKED or WAIVED
 	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
 	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
 	Cause         string          `json:"likelyCause,omitempty"` // one line, if the machine's logs show a cause
@@ -34,7 +37,7 @@ type ComplianceRow struct {
 	Expected    json.RawMessage `json:"expected"`
 	Observed    json.RawMessage `json:"observed"`
 	Since       time.Time       `json:"since"`
-	Sync        Sync            `json:"sync"` // SyncDrifted or SyncUnchecked
+	Sync        Sync            `json:"sync"` // SyncDrifted, SyncUnchecked or SyncWaived
 	Message     string          `json:"message"`
 	Cause       string          `json:"cause,omitempty"`    // the likely one
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it

@@ -58,6 +58,7 @@ type DriftDifference struct {
 	Resource string     `json:"resource"`
 	Message  string     `json:"message"`
 	Sync     Sync       `json:"sync"`
+	Cause    string     `json:"likelyCause,omitempty"` // on the first host
 	Count    int        `json:"count"`
 	Hosts    []HostName `json:"hosts"` // the first ones
 }

@@ -17,6 +17,8 @@ type Plan struct {
 	// Groups has the same hosts as Hosts. Those with equal steps and differences are in one group.
 	Groups []PlanGroup `json:"groups,omitempty"`
 	Waves  Waves       `json:"waves,omitzero"`
+	// Adoption is the proposal, for a request to adopt drift.
+	Adoption *Adoption `json:"adoption,omitempty"`
 
 	// Only for an action on a selection.
 	Description string      `json:"description,omitempty"`

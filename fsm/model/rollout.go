@@ -99,14 +99,16 @@ type Edit struct {
 	Keys  []string `json:"keys,omitempty"`
 	Undo  string   `json:"undo"`  // digest of the undo record
 	After string   `json:"after"` // fingerprint of the result, which shows later edits
+
+	ContextID string `json:"contextId,omitempty"` // of the application on a host whose services were switched
 }
 
 // Overlaps reports whether two edits changed the same application or setting.
 func (e *Edit) Overlaps(other *Edit) bool {
-	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner {
+	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
 		return false
 	}
-	return e.AppID != "" || slices.ContainsFunc(e.Keys, func(key string) bool { return slices.Contains(other.Keys, key) })
+	return e.AppID != "" || e.ContextID != "" || slices.ContainsFunc(e.Keys, func(key string) bool { return slices.Contains(other.Keys, key) })
 }
 
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.

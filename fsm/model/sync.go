@@ -19,6 +19,9 @@ const (
 	InSync         Sync = "IN_SYNC"
 )
 
+// SyncWaived marks a resource whose drift is accepted for a time. No host has this value.
+const SyncWaived Sync = "WAIVED"
+
 // SyncStatus is the document that lists why a host is not in sync.
 type SyncStatus struct {
 	Sync      Sync           `json:"sync,omitempty"` // absent for a host without a machine

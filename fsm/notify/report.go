@@ -51,9 +51,12 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 	return Host(tx, model.NotificationLogOf, model.NoticeError, c.HostID, text)
 }
 
-// Drift reports that a resource has drifted or cannot be checked.
+// Drift reports that a resource has drifted or cannot be checked. Waived drift is only logged.
 func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	what := o.ID()
+	if c.Sync == model.SyncWaived {
+		return Host(tx, model.NotificationLogOf, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
+	}
 	if c.Sync == model.SyncDrifted {
 		what += " has drifted"
 	}

@@ -145,6 +145,7 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 				return err
 			}
 		}
+		agents.DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return res.AppID == ctx.AppID })
 		deleteRow(tx, ctx)
 		_, err := QueueChange(tx, hostID, draft)
 		return err

@@ -29,6 +29,7 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 // installAll queues the installation of all applications of a host.
 func installAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
+	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		if _, err := QueueChange(tx, hostID, plan.Install(tx, ctx)); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -39,7 +40,7 @@ func tables() []state.TableDef {
 		ofOrganization(inClear, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
 		ofOrganization(inClear, state.AuditContent, func(t *model.EnrolToken) string { return t.OrgID }),
 		quotas(),
-		complianceErrors(), notApplied(),
+		complianceErrors(), notApplied(), waivers(), questions(),
 		ofOrganization(inClear, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
@@ -157,6 +158,25 @@ func complianceErrors() state.TableDef {
 	o := organizationOptions[model.ComplianceRow](sealed, state.AuditName, func(c *model.ComplianceRow) string { return c.OrgID })
 	o.Note = func(r state.Reader, c *model.ComplianceRow) string {
 		return document.EventNote(r, c.HostID, c.Sync, c.Message)
+	}
+	return state.Define(o)
+}
+
+// waivers defines the table of waivers. The digests of what they cover could reveal a short secret.
+func waivers() state.TableDef {
+	o := organizationOptions[model.WaiverRow](sealed, state.AuditContent, func(w *model.WaiverRow) string { return w.OrgID })
+	o.Masked = []string{"covers"}
+	o.Note = func(r state.Reader, w *model.WaiverRow) string {
+		return document.EventNote(r, w.HostID, model.SyncWaived, agents.OriginOf(r, &w.HostResource).ID()+": "+w.String())
+	}
+	return state.Define(o)
+}
+
+// questions defines the table of questions about drift. Their events have the question or its answer.
+func questions() state.TableDef {
+	o := organizationOptions[model.QuestionRow](inClear, state.AuditContent, func(q *model.QuestionRow) string { return q.OrgID })
+	o.Note = func(r state.Reader, q *model.QuestionRow) string {
+		return document.EventNote(r, q.HostID, "", agents.OriginOf(r, &q.HostResource).ID()+": "+q.String())
 	}
 	return state.Define(o)
 }

@@ -1,0 +1,137 @@
+package model
+
+import (
+	"cmp"
+	"time"
+)
+
+// Subject names the resource of a waiver or a question in its document.
+type Subject struct {
+	Environment string `json:"environment"`
+	Host        string `json:"host"`
+	Resource    string `json:"resource"`        // applications/APPLICATION/COLLECTION/NAME
+	Drift       string `json:"drift,omitempty"` // how it differs now; absent if it does not
+}
+
+// Waiver accepts the drift of a resource for a time.
+type Waiver struct {
+	Until  time.Time `json:"until"`
+	Reason string    `json:"reason"`
+	Any    bool      `json:"any,omitempty"` // it covers every deviation, not only the one at its creation
+	By     string    `json:"by"`
+	Since  time.Time `json:"since"`
+}
+
+// String describes the waiver for people.
+func (w *Waiver) String() string {
+	return "waived by " + w.By + " until " + w.Until.UTC().Format(time.RFC3339) + ": " + w.Reason
+}
+
+// HostWaiver is a waiver with its resource.
+type HostWaiver struct {
+	Subject
+	Waiver
+	Exceeded bool `json:"exceeded,omitempty"` // the resource now differs in a way that the waiver does not cover
+}
+
+// The answers that close a question.
+const (
+	AnswerReapply = "reapply"
+	AnswerAdopt   = "adopt"
+	AnswerWaive   = "waive"
+	AnswerNone    = "none" // the drift ended without an answer
+)
+
+// Question asks what to do about the drift of a resource.
+type Question struct {
+	To         string    `json:"to,omitempty"` // who should answer
+	Message    string    `json:"message,omitempty"`
+	By         string    `json:"by"`
+	Since      time.Time `json:"since"`
+	Reminders  int       `json:"reminders"`        // how many were sent
+	Answer     string    `json:"answer,omitempty"` // reapply, adopt, waive or none; absent while it is open
+	AnsweredBy string    `json:"answeredBy,omitempty"`
+	Closed     time.Time `json:"closed,omitzero"`
+}
+
+// String describes the question for people.
+func (q *Question) String() string {
+	switch {
+	case q.Answer == AnswerNone:
+		return "the question of " + q.By + " is closed, since the drift has ended"
+	case q.Answer != "":
+		return q.AnsweredBy + " answered the question of " + q.By + ": " + q.Answer
+	}
+	text := q.By + " asks"
+	if q.To != "" {
+		text += " " + q.To
+	}
+	return text + ": " + cmp.Or(q.Message, "reapply, adopt or waive?")
+}
+
+// HostQuestion is a question with its resource.
+type HostQuestion struct {
+	Subject
+	Question
+}
+
+// HostResource names a resource of a host in the row of a waiver or a question.
+type HostResource struct {
+	OrgID    string `json:"orgId"`
+	HostID   string `json:"hostId"`
+	AppID    string `json:"appId"`
+	Type     string `json:"type"`     // its collection
+	Name     string `json:"name"`     // in the application
+	ID       string `json:"id"`       // in the collection on the machine
+	Resource string `json:"resource"` // as in AlertMark
+}
+
+// Key stays the same when the resource or its application is renamed.
+func (h *HostResource) Key() string { return h.HostID + "/" + h.Resource }
+
+// Ranges returns the rows of the host, of its organization, and all.
+func (h *HostResource) Ranges() []string {
+	return []string{ObjectsOf(h.HostID), ObjectsOf(h.OrgID), AllAnswers}
+}
+
+// Parent returns the host.
+func (h *HostResource) Parent() (table, key string) { return "host", h.HostID }
+
+// AllAnswers is the range of all waivers, and that of all questions.
+const AllAnswers = "all"
+
+// WaiverRow is the row of a waiver until it expires or is revoked.
+type WaiverRow struct {
+	HostResource
+	Waiver
+	Covers []string `json:"covers,omitempty"` // digests of the differing attributes with their values
+}
+
+// Table names the table of waivers.
+func (*WaiverRow) Table() string { return "waiver" }
+
+// QuestionRow is the row of the last question about a resource.
+type QuestionRow struct {
+	HostResource
+	Question
+	Remind time.Duration `json:"remind"` // time between reminders
+	Due    time.Time     `json:"due"`    // of the next reminder, or of the deletion of a closed question
+}
+
+// Table names the table of questions.
+func (*QuestionRow) Table() string { return "question" }
+
+// Adoption is an edit of the description that makes the actual state of a resource the described one.
+type Adoption struct {
+	Proposal string   `json:"proposal"` // identifies the edit, the description and the state of the machine
+	Resource string   `json:"resource"` // applications/APPLICATION/COLLECTION/NAME
+	Scope    string   `json:"scope"`    // what is edited: application or host
+	Edits    []string `json:"edits"`    // in words
+	Diff     string   `json:"diff"`     // of the description
+}
+
+// AdoptRequest asks for the proposal of an adoption, or accepts it.
+type AdoptRequest struct {
+	Resource string `json:"resource"`
+	Proposal string `json:"proposal,omitempty"` // from the dry run; required without dry_run
+}
