@@ -1,4 +1,4 @@
-// Package guest boots Debian machines with systemd for tests. They are containers of systemd-nspawn on an
+// Package guest boots Debian machines for tests. They are containers of systemd-nspawn on an
 // overlay of one root directory, which is built once a day and shared by the tests of all packages.
 package guest
 
@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -29,6 +30,8 @@ type Options struct {
 	Network *Network
 	// OutboundOnly drops connections that others open to the guest over eth0.
 	OutboundOnly bool
+	// Init is the service manager.
+	Init Init
 }
 
 // Guest is a running machine. Its methods may be called concurrently.
@@ -40,6 +43,7 @@ type Guest struct {
 	// Address is the guest's IPv4 address on the network, without a prefix length; "" without a network.
 	Address string
 
+	init     Init
 	argv     []string // of systemd-nspawn
 	nspawn   *exec.Cmd
 	exited   chan struct{}
@@ -50,16 +54,19 @@ type Guest struct {
 
 const bootLimit = 60 * time.Second
 
-// Boot starts a guest and waits until systemd has started everything. Where guests cannot be booted it skips
+// Boot starts a guest and waits until it has started everything. Where guests cannot be booted it skips
 // the test with the reason, or fails it if CI=true is set. The guest ends with the test or by Close.
 func Boot(t testing.TB, o Options) *Guest {
 	t.Helper()
 	Require(t)
 	base, err := BaseRoot()
+	if err == nil {
+		base, err = o.Init.layers(base)
+	}
 	if err != nil {
 		t.Fatalf("make the guests' root: %v", err)
 	}
-	g := &Guest{Name: uniqueName("g"), exited: make(chan struct{})}
+	g := &Guest{Name: uniqueName("g"), init: o.Init, exited: make(chan struct{})}
 	dir := t.TempDir() // before Close is registered, so that the folder is removed after Close
 	t.Cleanup(g.Close)
 	if err := g.boot(dir, base, o); err != nil {
@@ -99,6 +106,9 @@ func (g *Guest) boot(dir, base string, o Options) error {
 	}
 	argv := []string{"systemd-nspawn", "-D", g.Root, "--boot", "--register=no", "--keep-unit", "--console=pipe",
 		"--machine=" + g.Name}
+	if o.Init != Systemd { // --boot prefers systemd if it is installed
+		argv = slices.DeleteFunc(argv, func(arg string) bool { return arg == "--boot" })
+	}
 	if o.Network == nil {
 		argv = append(argv, "--private-network")
 	} else {
@@ -107,6 +117,9 @@ func (g *Guest) boot(dir, base string, o Options) error {
 			return err
 		}
 		argv = append(argv, "--network-namespace-path="+path)
+	}
+	if o.Init != Systemd {
+		argv = append(argv, "/sbin/init")
 	}
 	if err := g.start(dir, argv); err != nil {
 		return err
@@ -183,6 +196,9 @@ func (g *Guest) waitUntilBooted() error {
 		}
 		if g.pid = child(g.nspawn.Process.Pid); g.pid == 0 {
 			continue
+		}
+		if _, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", g.pid, bootedFile)); err == nil {
+			return nil
 		}
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/dbus/system_bus_socket", g.pid)); err != nil {
 			continue
@@ -315,7 +331,7 @@ const powerOff = syscall.Signal(34 + 4)
 // kept.
 func (g *Guest) Reboot(t testing.TB) {
 	t.Helper()
-	if err := syscall.Kill(g.pid, powerOff); err != nil {
+	if err := g.shutDown(); err != nil {
 		t.Fatalf("power the guest off: %v", err)
 	}
 	select {
@@ -343,6 +359,9 @@ func (g *Guest) Kill() {
 
 // Close powers the guest off and removes everything that it used. It may be called more than once.
 func (g *Guest) Close() {
+	if g.init != Systemd {
+		g.Kill()
+	}
 	if g.nspawn != nil && g.nspawn.Process != nil {
 		if g.pid != 0 && child(g.nspawn.Process.Pid) == g.pid {
 			_ = syscall.Kill(g.pid, powerOff)
