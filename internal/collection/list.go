@@ -7,5 +7,17 @@ func List() []Definition {
 		git(),
 		firewall(),
 		links(),
+		lines(),
+		ini(),
+		hosts(),
+		sshKeys(),
+		sudoers(),
+		cron(),
+		timers(),
+		sysctl(),
+		mounts(),
+		hostname(),
+		timezone(),
+		certificates(),
 	}
 }

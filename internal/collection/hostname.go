@@ -1,0 +1,26 @@
+package collection
+
+import "errors"
+
+// Hostname is the name of the machine, now and after a boot.
+type Hostname struct {
+	Name string `json:"name"` // short or fully qualified
+}
+
+func hostname() Definition {
+	return Definition{
+		Name: "hostname", Noun: "hostname", Early: true, New: func() Attributes { return new(Hostname) },
+		Example: `{"name": "web1.example.com"}`,
+	}
+}
+
+// ID returns "hostname": a machine has one.
+func (h *Hostname) ID(string) string { return "hostname" }
+
+// Validate implements Attributes.
+func (h *Hostname) Validate(string) error {
+	if len(h.Name) > 64 || !matchesWhole(`[[:alnum:]]+((-+|\.)[[:alnum:]]+)*`, h.Name) {
+		return errors.New("name must have up to 64 characters: letters and digits, with hyphens or a dot between them")
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package collection
+
+import (
+	"errors"
+	"strings"
+)
+
+// Sudoers is a file of rules in /etc/sudoers.d. It has the name of the resource.
+type Sudoers struct {
+	Ensure  string `json:"ensure,omitempty" enum:"present,absent"` // whether the file exists
+	Content string `json:"content,omitempty"`                      // rules in the format of sudoers(5); required unless the file is absent
+}
+
+func sudoers() Definition {
+	return Definition{
+		Name: "sudoers", Noun: "sudoers file", New: func() Attributes { return new(Sudoers) },
+		Example: `{"content": "deploy ALL=(root) NOPASSWD: /usr/bin/systemctl restart shop"}`,
+	}
+}
+
+// ID returns the name.
+func (s *Sudoers) ID(name string) string { return name }
+
+// Validate implements Attributes.
+func (s *Sudoers) Validate(string) error {
+	if strings.TrimSpace(s.Content) == "" && s.Ensure != "absent" {
+		return errors.New("content is missing: state the rules")
+	}
+	if strings.ContainsAny(s.Content, "\r\x00") {
+		return errors.New("content contains a carriage return or NUL: end lines with a line feed alone")
+	}
+	return nil
+}

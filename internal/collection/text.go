@@ -1,0 +1,64 @@
+package collection
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// maxLineLength is the size in bytes of the longest text that becomes part of a line in a file.
+const maxLineLength = 16 << 10
+
+// checkOneLine returns an error if a value could end the line into which it is written.
+func checkOneLine(attribute string, values ...string) error {
+	for _, value := range values {
+		if strings.ContainsFunc(value, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }) {
+			return fmt.Errorf("%s contains a line break or another control character", attribute)
+		}
+		if len(value) > maxLineLength {
+			return fmt.Errorf("%s is longer than %d bytes", attribute, maxLineLength)
+		}
+	}
+	return nil
+}
+
+// matchesWhole reports whether a pattern matches all of a text.
+func matchesWhole(pattern, text string) bool {
+	return regexp.MustCompile(`^(?:` + pattern + `)$`).MatchString(text)
+}
+
+// checkEditedFile checks the attributes that lines and INI keys share.
+func checkEditedFile(path string, validate []string) error {
+	if strings.Contains(path, "#") {
+		return errors.New("path cannot contain #")
+	}
+	if len(validate) > 0 && !strings.Contains(strings.Join(validate[1:], " "), "%s") {
+		return errors.New(`validate needs an argument with %s for the file to check, as in ["sshd", "-t", "-f", "%s"]`)
+	}
+	return checkPath("path", path)
+}
+
+// checkLogin checks the attribute user, if it is stated.
+func checkLogin(user string) error {
+	if user != "" && (len(user) > 64 || !matchesWhole(`\w[\w.@-]*`, user)) {
+		return errors.New("user must be a login name: up to 64 letters, digits and _ . @ -")
+	}
+	return nil
+}
+
+// checkVariables checks the attribute environment.
+func checkVariables(environment map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(environment)) {
+		if !matchesWhole(`[A-Za-z_]\w*`, name) {
+			return fmt.Errorf("environment: %.40q is not the name of a variable", name)
+		}
+		if err := checkOneLine("environment: "+name, environment[name]); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,26 @@
+package collection
+
+import "errors"
+
+// Timezone is the time zone of the machine.
+type Timezone struct {
+	Zone string `json:"zone"` // a name in /usr/share/zoneinfo
+}
+
+func timezone() Definition {
+	return Definition{
+		Name: "timezone", Noun: "time zone", New: func() Attributes { return new(Timezone) },
+		Example: `{"zone": "Europe/Brussels"}`,
+	}
+}
+
+// ID returns "timezone": a machine has one.
+func (t *Timezone) ID(string) string { return "timezone" }
+
+// Validate implements Attributes.
+func (t *Timezone) Validate(string) error {
+	if len(t.Zone) > 64 || !matchesWhole(`[A-Z][\w+-]*(/[\w+-]+)*`, t.Zone) {
+		return errors.New("zone must be a name such as Europe/Brussels or UTC")
+	}
+	return nil
+}
