@@ -90,7 +90,7 @@ func TestImportTable(t *testing.T) {
 			}
 			may := append(slices.Clone(r.may), "internal/aptsource", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
 			may = append(may, "internal/filetree")                                                                                          // imports only the model
-			may = append(may, "internal/collection", "internal/selector", "internal/typo", "internal/version")                              // work on texts alone
+			may = append(may, "internal/collection", "internal/pkgname", "internal/selector", "internal/typo", "internal/version")          // work on texts alone
 			if strings.HasSuffix(p, "test") {                                                                                               // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}

@@ -48,7 +48,11 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 
 // Package is a package of an application.
 type Package struct {
-	Name string `json:"name"` // name of the package; required
+	Name    string            `json:"name"`              // name of the package; required
+	Names   map[string]string `json:"names,omitempty"`   // other names by package manager: `apt`, `dnf` (also for yum), `zypper`, `pacman`, `apk`
+	Ensure  string            `json:"ensure,omitempty"`  // `present` or `absent`; default present
+	Version string            `json:"version,omitempty"` // as the package manager writes it; another version is upgraded or downgraded; default any
+	Hold    *bool             `json:"hold,omitempty"`    // true: upgrades of the machine skip the package; false: they do not; default left as it is
 	Handling
 
 	preserved
@@ -104,9 +108,10 @@ type GroupResource struct {
 
 // Repository is a package repository of an application.
 type Repository struct {
-	Name       string   `json:"name"`       // unique in the application; required
-	Location   string   `json:"location"`   // a URL, or "URL SUITE COMPONENT..." as in sources.list(5), with options in square brackets before it; required
-	Components []string `json:"components"` // components in addition to those of location
+	Name       string   `json:"name"`               // unique in the application; required
+	Location   string   `json:"location"`           // a URL, or for apt "URL SUITE COMPONENT..." as in sources.list(5), with options in square brackets before it; required
+	Components []string `json:"components"`         // components in addition to those of location
+	Managers   []string `json:"managers,omitempty"` // machines with another package manager skip the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`; default all
 	Handling
 
 	preserved

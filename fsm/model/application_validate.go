@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 // Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles or MaxEntries.
@@ -73,7 +74,6 @@ func (c *checker) unique(what, value string) {
 
 // The names that agents accept.
 var (
-	packageName = regexp.MustCompile(`^[a-z0-9]([a-z0-9+.-]{0,199}[a-z0-9+.])?(:[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?)?$`)
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,239}$`)
 	accountName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}\$?$`)
 )
@@ -88,11 +88,6 @@ func (c *checker) onMachine(kind, name string, form *regexp.Regexp, letters stri
 	case !form.MatchString(name):
 		c.fail("%s: name %q cannot be used on a machine: use %s", kind, name, letters)
 	}
-}
-
-func (p *Package) validate(c *checker) {
-	c.onMachine("package", p.Name, packageName, "small letters, digits and + - . as apt does")
-	c.unique("package", p.Name)
 }
 
 func (s *Service) validate(c *checker) {
@@ -141,6 +136,11 @@ func (r *Repository) validate(c *checker) {
 	c.unique("repository", r.Name)
 	_, err := r.Source()
 	c.check(err)
+	for _, manager := range r.Managers {
+		if err := pkgname.CheckManager(manager); err != nil {
+			c.fail("repository %q: managers: %v", r.Name, err)
+		}
+	}
 }
 
 // maxID is the highest id of a user or group on Linux; the next one means "none".

@@ -86,12 +86,12 @@ func (r *Repository) Apply() (string, map[string]any) {
 	if s, err := r.Source(); err == nil { // Validate has checked it
 		location = s.String()
 	}
-	return "Add repository " + r.Name, present(map[string]any{"location": location})
+	want := present(map[string]any{"location": location})
+	if len(r.Managers) > 0 {
+		want["managers"] = r.Managers
+	}
+	return "Add repository " + r.Name, want
 }
-
-func (p *Package) Ref() ResourceRef { return ResourceRef{TypePackages, p.Name, p.Name} }
-
-func (p *Package) Apply() (string, map[string]any) { return "Install package " + p.Name, present(nil) }
 
 func (d *Directory) Ref() ResourceRef {
 	return ResourceRef{TypeDirectories, path.Clean(d.Path), d.Name}

@@ -90,6 +90,12 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 	if verb != "install" && verb != "update" {
 		return nil, model.Errorf(model.Invalid, "action %q on a package: use install or update", verb)
 	}
+	if pkg.Absent() {
+		return nil, model.Errorf(model.Conflict, "application %q states that package %q is absent: change the application instead", appName, name)
+	}
+	if pkg.Version != "" && release != pkg.Version && (verb == "update" || release != "") {
+		return nil, model.Errorf(model.Conflict, "application %q states version %s of package %q: change the version there instead", appName, pkg.Version, name)
+	}
 	return QueueChange(tx, hostID, plan.InstallPackage(tx, ctx, pkg, release, verb == "update"))
 }
 

@@ -58,7 +58,9 @@ func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []strin
 			continue
 		}
 		for _, p := range app.Document.Packages {
-			packages = append(packages, p.Name)
+			if !p.Absent() && len(p.Names) == 0 { // only the agent can choose among several names
+				packages = append(packages, p.Name)
+			}
 		}
 		for _, s := range app.Document.Services {
 			if mayRun(serviceOn(ctx, &s)) {

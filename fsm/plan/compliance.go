@@ -78,7 +78,7 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	case nil:
 		return nil
 	case *model.Package:
-		return map[string]any{"installed": true}
+		return map[string]any{"installed": !res.Absent()}
 	case *model.UserResource:
 		return userState(res)
 	case *model.Service:

@@ -1,5 +1,6 @@
 // Package aptsource is one package repository of apt as people write it, in one line: "URL SUITE COMPONENT...", with
 // options in square brackets before it, as in sources.list(5). Who stores such a line and who acts on it read it alike.
+// The other package managers use the same line without a suite.
 package aptsource
 
 import (
@@ -23,8 +24,8 @@ type Source struct {
 // Option is a word from the square brackets, such as signed-by=/etc/apt/keyrings/demo.asc.
 type Option struct{ Name, Value string }
 
-// flat is the suite of a repository whose index lies at its URL.
-const flat = "./"
+// Flat is the suite of a repository whose index lies at its URL.
+const Flat = "./"
 
 // schemes are those that apt fetches from without asking anybody or running a program of the address's choice.
 var schemes = []string{"http", "https", "file", "copy", "ftp", "mirror+http", "mirror+https", "mirror+file", "tor+http", "tor+https"}
@@ -49,14 +50,14 @@ func Parse(location string, components []string) (Source, error) {
 		return Source{}, fmt.Errorf("location begins with the word %s: leave it out", words[0])
 	}
 	s.URL = words[0]
-	if err := checkURL(s.URL); err != nil {
+	if err := checkURL(s.URL, s.Option(Mirrors) != ""); err != nil {
 		return Source{}, err
 	}
 	if len(words) > 1 {
 		s.Suite = words[1]
 		words = words[2:]
 	} else if words = nil; len(components) == 0 {
-		s.Suite = flat
+		s.Suite = Flat
 	}
 	for _, c := range slices.Concat(words, components) {
 		if !slices.Contains(s.Components, c) {
@@ -93,7 +94,7 @@ func (s *Source) check() error {
 // quote is a word as an error shows it.
 func quote(word string) string { return fmt.Sprintf("%q", Redact(word)) }
 
-func checkURL(text string) error {
+func checkURL(text string, mayHaveQuery bool) error {
 	if strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return errors.New("the URL of location holds characters that no URL has: write them as %XX")
 	}
@@ -109,8 +110,9 @@ func checkURL(text string) error {
 	case u.User != nil || Redact(text) != text:
 		return errors.New("location holds a login or password, which all who see the application would read: " +
 			"leave it out, and put it into a file of the application below /etc/apt/auth.conf.d (apt_auth.conf(5)), as a secret setting")
-	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.Contains(text, "#"):
-		return errors.New("the URL of location has a part after ? or #, where apt would append its paths: remove it")
+	case u.RawQuery != "" && !mayHaveQuery || u.ForceQuery || u.Fragment != "" || strings.Contains(text, "#"):
+		return errors.New("the URL of location has a part after ? or #, where apt would append its paths: remove it, " +
+			"or write [mirrors=mirrorlist] or [mirrors=metalink] before a list of mirrors")
 	case u.Host == "" && !strings.HasSuffix(scheme, "file") && scheme != "copy":
 		return fmt.Errorf("the URL of location names no server: write %s://SERVER/PATH", scheme)
 	case u.Host == "" && !strings.HasPrefix(u.Path, "/"):

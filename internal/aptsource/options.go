@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -16,6 +17,8 @@ const (
 	CheckValidUntil = "check-valid-until"
 	SignedBy        = "signed-by"
 	Trusted         = "trusted"
+	Mirrors         = "mirrors" // the URL is a "mirrorlist" or a "metalink"
+	Priority        = "priority"
 )
 
 // takeOptions reads the square brackets that text begins with, if any, and gives what follows.
@@ -54,6 +57,14 @@ func checkOption(name, value string) error {
 		if value != "yes" && value != "no" {
 			return fmt.Errorf("option %s of location is yes or no, not %q", name, value)
 		}
+	case Mirrors:
+		if value != "mirrorlist" && value != "metalink" {
+			return fmt.Errorf("option mirrors of location is mirrorlist or metalink, not %q", value)
+		}
+	case Priority:
+		if n, err := strconv.Atoi(value); err != nil || n < 1 || n > 200 {
+			return fmt.Errorf("option priority of location is a number from 1 to 200, not %q", value)
+		}
 	case Architectures:
 		for arch := range strings.SplitSeq(value, ",") {
 			if !archForm.MatchString(arch) {
@@ -62,12 +73,15 @@ func checkOption(name, value string) error {
 		}
 	case SignedBy:
 		for key := range strings.SplitSeq(value, ",") {
+			if strings.HasPrefix(key, "https://") && checkURL(key, false) == nil {
+				continue
+			}
 			if !fingerprintForm.MatchString(key) && (!keyForm.MatchString(key) || path.Clean(key) != key) {
-				return fmt.Errorf("option signed-by of location: %q is neither the absolute path of a key file nor a fingerprint of 40 hexadecimal capitals", key)
+				return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
 			}
 		}
 	default:
-		return fmt.Errorf("option %s of location is not known: use %s, %s, %s or %s", quote(name), Architectures, CheckValidUntil, SignedBy, Trusted)
+		return fmt.Errorf("option %s of location is not known: use %s, %s, %s, %s, %s or %s", quote(name), Architectures, CheckValidUntil, Mirrors, Priority, SignedBy, Trusted)
 	}
 	return nil
 }
@@ -86,4 +100,14 @@ func (s Source) KeyFiles() []string {
 		}
 	}
 	return files
+}
+
+// Option returns the value of an option, or "".
+func (s Source) Option(name string) string {
+	for _, o := range s.Options {
+		if o.Name == name {
+			return o.Value
+		}
+	}
+	return ""
 }

@@ -113,7 +113,7 @@ func TestScriptsAndNamesThatCannotWorkSayWhy(t *testing.T) {
 			"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://s"}]}]}`, "s", c.script)
 		r.contains(r.musterFails("host", "install", host, c.name, "--wait"), c.advice)
 	}
-	for resources, advice := range map[string]string{`"packages":[{"name":"--purge"}]`: "as apt does", `"directories":[{"name":"d","path":"relative"}]`: "must be absolute"} {
+	for resources, advice := range map[string]string{`"packages":[{"name":"--purge"}]`: "use letters, digits", `"directories":[{"name":"d","path":"relative"}]`: "must be absolute"} {
 		r.contains(r.musterFails("application", "create", "-f", r.local("bad.json", `{"name":"bad",`+resources+`}`)), advice)
 	}
 }

@@ -1,0 +1,60 @@
+package model
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/internal/pkgname"
+)
+
+// Absent reports whether the package must not be installed.
+func (p *Package) Absent() bool { return p.Ensure == "absent" }
+
+// Ref implements Resource. The key has all names, since only the agent knows which one applies.
+func (p *Package) Ref() ResourceRef {
+	return ResourceRef{TypePackages, pkgname.ID(p.Name, p.Names), p.Name}
+}
+
+// Apply implements Resource.
+func (p *Package) Apply() (string, map[string]any) {
+	title, want := "Install package "+p.Name, present(nil)
+	if p.Absent() {
+		title, want["ensure"] = "Remove package "+p.Name, p.Ensure
+	}
+	if p.Version != "" {
+		want["version"] = p.Version
+	}
+	if p.Hold != nil {
+		want["hold"] = *p.Hold
+	}
+	return title, want
+}
+
+func (p *Package) validate(c *checker) {
+	c.packageName(p.Name)
+	c.unique("package", p.Name)
+	for _, manager := range slices.Sorted(maps.Keys(p.Names)) {
+		if err := pkgname.CheckManager(manager); err != nil {
+			c.fail("package %q: names: %v", p.Name, err)
+		}
+		c.packageName(p.Names[manager])
+	}
+	if err := pkgname.CheckVersion(p.Version); p.Version != "" && err != nil {
+		c.fail("package %q: %v", p.Name, err)
+	}
+	switch {
+	case p.Absent() && (p.Version != "" || p.Hold != nil && *p.Hold):
+		c.fail("package %q: an absent package has no version and no hold: remove them", p.Name)
+	case !p.Absent() && p.Ensure != "" && p.Ensure != "present":
+		c.fail("package %q: ensure is %q: use present or absent", p.Name, p.Ensure)
+	}
+}
+
+func (c *checker) packageName(name string) {
+	switch {
+	case name == "":
+		c.fail("package: name is missing: give one")
+	case !pkgname.Valid(name):
+		c.fail("package: name %q cannot be used on a machine: use letters, digits and + - . _ @", name)
+	}
+}

@@ -1,0 +1,63 @@
+// Package pkgname defines the names of package managers and packages, and the ids of packages, for server and agent.
+package pkgname
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The package managers. Dnf also stands for yum.
+const (
+	Apt    = "apt"
+	Dnf    = "dnf"
+	Zypper = "zypper"
+	Pacman = "pacman"
+	Apk    = "apk"
+)
+
+// CheckManager returns an error unless name is a package manager.
+func CheckManager(name string) error {
+	if !slices.Contains([]string{Apt, Dnf, Zypper, Pacman, Apk}, name) {
+		return fmt.Errorf("%q is not a package manager: use apt, dnf (also for yum), zypper, pacman or apk", name)
+	}
+	return nil
+}
+
+// A trailing "-" would make apt remove the package.
+var (
+	nameForm    = regexp.MustCompile(`^\w([\w+.@-]*[\w+.])?(:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
+	versionForm = regexp.MustCompile(`^[0-9A-Za-z][\w.+:~^-]*$`)
+)
+
+const maxLength = 200
+
+// Valid reports whether some package manager accepts a name.
+func Valid(name string) bool { return len(name) <= maxLength && nameForm.MatchString(name) }
+
+// CheckVersion returns an error unless some package manager accepts a version.
+func CheckVersion(version string) error {
+	if len(version) > maxLength || !versionForm.MatchString(version) {
+		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it", version)
+	}
+	return nil
+}
+
+// ID returns the id of a package that has other names for some managers: "apache2,dnf=httpd".
+func ID(name string, others map[string]string) string {
+	for _, manager := range slices.Sorted(maps.Keys(others)) {
+		name += "," + manager + "=" + others[manager]
+	}
+	return name
+}
+
+// For returns the name that an id has for a manager.
+func For(id, manager string) string {
+	if _, rest, ok := strings.Cut(id, ","+manager+"="); ok {
+		id = rest
+	}
+	name, _, _ := strings.Cut(id, ",")
+	return name
+}
