@@ -20,6 +20,8 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
@@ -54,6 +56,8 @@ type Options struct {
 	Proxy string
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
 	Binary *upgrade.Binary
+	// Guard undoes a risky change if the agent cannot. It may be nil.
+	Guard *risky.Guard
 	// Inventory answers inventory commands. If it is nil, the agent ignores them.
 	Inventory inventory.Machine
 }
@@ -74,6 +78,8 @@ type Agent struct {
 	store        *store
 	ledger       *ownership.Ledger
 	contents     *contents
+	risky        *risky.Machine
+	link         link
 	clock        *clock
 	locks        *locks
 	outbox       *outbox
@@ -124,7 +130,11 @@ func Open(o Options) (*Agent, error) {
 	if a.heartbeat <= 0 {
 		a.heartbeat = DefaultHeartbeat
 	}
-	var err error
+	state, err := filepath.Abs(o.State)
+	if err != nil {
+		return nil, err
+	}
+	a.risky = &risky.Machine{Log: a.log, State: state, Collections: a.collections, Guard: o.Guard}
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
 		return nil, err
 	}
@@ -134,11 +144,11 @@ func Open(o Options) (*Agent, error) {
 	if a.journal, err = journal.Open(o.State, journal.Options{Log: a.log, Disk: o.Disk}); err != nil {
 		return nil, err
 	}
-	boot, _ := bootTime()
+	boot := sys.BootID()
 	if a.contents, err = openContents(filepath.Join(o.State, contentsDir), boot != a.journal.Seen().Boot); err != nil {
 		return nil, errors.Join(err, a.journal.Close())
 	}
-	a.clock = newClock(a.journal.Seen(), func() (string, time.Duration) { return boot, sinceBoot() })
+	a.clock = newClock(a.journal.Seen(), func() (string, time.Duration) { return boot, sys.SinceBoot() })
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
 		if a.box, err = wire.NewBox(o.Identity.Agent, o.Key, o.Identity.Key); err != nil {
@@ -379,7 +389,7 @@ func (a *Agent) storeContents(c wire.Contents) {
 		a.log.Warn("dropped contents for another agent", "for", c.Agent)
 		return
 	}
-	if c.Closed != "" {
+	if c.Closed != "" && !a.link.answer(c.Order) {
 		a.contents.close(c.Order, c.Closed)
 	}
 	for _, part := range c.Contents {

@@ -1,12 +1,8 @@
 package agent
 
 import (
-	"os"
-	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/agent/journal"
 )
@@ -55,20 +51,4 @@ func (c *clock) lastSeen() journal.Seen {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.seen
-}
-
-// bootTime returns the id of the current boot and the time since then.
-func bootTime() (id string, since time.Duration) {
-	if data, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
-		id = strings.TrimSpace(string(data))
-	}
-	return id, sinceBoot()
-}
-
-func sinceBoot() time.Duration {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return 0
-	}
-	return time.Duration(ts.Nano())
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 func TestClockAdvancesAcrossRestart(t *testing.T) {
@@ -38,8 +39,8 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 }
 
 func TestBootTime(t *testing.T) {
-	id, a := bootTime()
-	_, b := bootTime()
+	id, a := sys.BootID(), sys.SinceBoot()
+	_, b := sys.BootID(), sys.SinceBoot()
 	if id == "" || a <= 0 || b < a {
 		t.Errorf("%q %v %v", id, a, b)
 	}

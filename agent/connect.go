@@ -31,6 +31,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	user := bus.AgentUser(a.identity.Agent)
 	conn, err := bus.New(bus.Config{
 		URLs: urls, Proxy: a.proxy, TLS: tlsConfig, Log: a.log, Name: "muster-agent " + a.identity.Agent, Refused: a.refused,
+		Failed: a.link.setFailure,
 		Login: func(context.Context) (string, string, error) {
 			n, err := a.NextLogin()
 			if err != nil {
@@ -43,7 +44,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	err = conn.Run(ctx, a.serveConnection)
+	err = a.link.run(ctx, func(ctx context.Context) error { return conn.Run(ctx, a.serveConnection) })
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -15,13 +15,8 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
-)
-
-// Delays between attempts to write to a full disk.
-const (
-	writeRetryMin = time.Second
-	writeRetryMax = 30 * time.Second
 )
 
 // progressInterval is the time between reports of a running order.
@@ -34,6 +29,9 @@ var errStopping = errors.New("the agent is stopping")
 // on hold, or there is nothing to hold.
 func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 	defer holding()
+	if err := a.recoverTrial(ctx); err != nil {
+		return err
+	}
 	for {
 		if p, ok := a.journal.Next(); ok && ctx.Err() == nil {
 			err := a.execute(ctx, p, holding)
@@ -70,6 +68,7 @@ type execution struct {
 	expired bool
 	closed  string // why the orchestrator has closed the order
 
+	trial    *risky.Trial // nil unless a step is risky
 	owned    *ownership.Change
 	failures int // steps with an error
 	remarks  int // releases with an output
@@ -89,6 +88,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	release := a.holdChecks(ex.steps)
 	defer release(-1, true)
 	holding()
+	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
 	defer ex.reportProgress(ctx)()
 	ex.recordOriginals(ctx, p)
 	log := a.log.With("order", p.Order.ID, "change", p.Order.ChangeNum)
@@ -107,12 +107,19 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 		if ex.steps == nil {
 			continue
 		}
-		if err := a.updateWatch(ctx, ex.steps[i], r.Status); err != nil {
-			return err
+		if ex.trial == nil {
+			if err := a.updateWatch(ctx, ex.steps[i], r.Status); err != nil {
+				return err
+			}
+			release(i, r.Changed || r.Status == wire.StatusError)
 		}
-		release(i, r.Changed || r.Status == wire.StatusError)
 		if s := ex.steps[i]; r.Changed || r.Status == wire.StatusError {
 			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource, "status", r.Status, "changed", r.Changed, "error", r.Error)
+		}
+	}
+	if ex.trial != nil {
+		if err := ex.endTrial(ctx); err != nil {
+			return err
 		}
 	}
 	return ex.finish(ctx)
@@ -290,6 +297,9 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 		for reported := 0; sleep(ctx, progressInterval); {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
+				if ex.trial != nil { // the steps may still be undone
+					r.Outcomes, r.Details, r.Times = "", nil, nil
+				}
 				ex.a.outbox.setProgress(&r)
 			}
 		}
@@ -345,7 +355,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		}
 		defer unlock()
 		started := ex.a.clock.now()
-		if err := ex.outcome(ctx, s, begun, &r); err != nil {
+		if err := ex.guardedOutcome(ctx, s, begun, &r); err != nil {
 			return r, err
 		}
 		ex.recordTime(r, started)
@@ -395,7 +405,7 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 		fail(r, err)
 		return nil
 	}
-	call := caller{log: ex.a.log, c: c, limit: ex.a.stepTimeout}
+	call := ex.caller(c, s)
 	switch {
 	case ex.a.journal.Cancelled(ex.order.ID):
 		cancelled(ctx, call, s, begun, r)
@@ -453,27 +463,6 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 		}
 	}
 	return nil
-}
-
-// retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at once if the journal
-// is broken.
-func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
-	if a.local {
-		return write()
-	}
-	for wait := writeRetryMin; ; wait = min(2*wait, writeRetryMax) {
-		err := a.problems.record(writeProgress, write())
-		if err == nil || errors.Is(err, journal.ErrBroken) {
-			return err
-		}
-		if errors.Is(err, journal.ErrClosed) {
-			return errStopping
-		}
-		a.log.Error("cannot write to the state directory; retrying", "error", err, "retryIn", wait)
-		if !sleep(ctx, wait) {
-			return errStopping
-		}
-	}
 }
 
 // fail sets the result to err.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -36,19 +37,20 @@ type LocalOptions struct {
 	Enrolled    string // state directory of the enrolled agent, if there is one; it is only read
 	Collections []resource.Collection
 	StepTimeout time.Duration
+	Guard       *risky.Guard // as in Options
 }
 
 // OpenLocal opens or creates the journal.
 func OpenLocal(o LocalOptions) (*Local, error) {
 	a, err := Open(Options{
-		Log: o.Log, State: o.Dir, Collections: o.Collections, StepTimeout: o.StepTimeout,
+		Log: o.Log, State: o.Dir, Collections: o.Collections, StepTimeout: o.StepTimeout, Guard: o.Guard,
 		// Nothing is signed or verified without a bus.
 		Identity: Identity{Agent: "local", Key: make(ed25519.PublicKey, ed25519.PublicKeySize)}, Key: make(ed25519.PrivateKey, ed25519.PrivateKeySize),
 	})
 	if err != nil {
 		return nil, err
 	}
-	a.local = true
+	a.local, a.risky.Standalone = true, true
 	return &Local{a: a, dir: o.Dir, managed: sync.OnceValues(func() (map[string]string, error) { return listWatched(o.Enrolled) })}, nil
 }
 
@@ -162,7 +164,30 @@ func (l *Local) accept() error {
 	}
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
 	l.pending = true
+	l.ex.openTrial("the change")
 	return l.a.journal.Accept(l.ex.order, l.a.clock.lastSeen())
+}
+
+// RecoverRisky undoes the risky change of a process that died, unless its guard has. It returns the report, or "" if there was none. Call
+// it before Recover.
+func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
+	if err := l.a.risky.Recover(ctx, ""); err != nil {
+		return "", err
+	}
+	next, _ := l.a.journal.Next()
+	return l.a.risky.Open(next.Order.ID, "", nil).Report, nil
+}
+
+// Confirm undoes a risky change if a step has failed or a check does not pass. It returns the report, or "" if the change stays. Call it
+// before Finish.
+func (l *Local) Confirm(ctx context.Context) (report string, err error) {
+	if l.ex.trial == nil {
+		return "", nil
+	}
+	if err := l.ex.trial.End(ctx, l.ex.failure(), nil); err != nil {
+		return "", fmt.Errorf("the risky change was not confirmed, and is undone when its time is over: %w", err)
+	}
+	return l.ex.trial.Report, nil
 }
 
 // Finish ends the catalog.

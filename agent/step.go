@@ -149,6 +149,9 @@ func (ex *execution) describedDigest(s step) string {
 
 // begin journals that the step is about to run, after the records of what it may change.
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
+	if err := ex.recordForUndo(ctx, s); err != nil {
+		return err
+	}
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return err
 	}
@@ -168,11 +171,16 @@ type caller struct {
 	log   *slog.Logger
 	c     resource.Collection
 	limit time.Duration
+	// interruptible says that calls end with their context.
+	interruptible bool
 }
 
 // guard runs one call. It continues when ctx ends: a step that has started is finished.
 func (k caller) guard(ctx context.Context, what string, f func(ctx context.Context) error) (err error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), k.limit)
+	if !k.interruptible {
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, k.limit)
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {

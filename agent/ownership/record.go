@@ -25,6 +25,7 @@ type Change struct {
 	order       string
 	steps       []*wire.Step
 	watched     Watched
+	undo        bool                // the ledger has snapshots
 	families    map[key]*candidates // by key.family; nil until it is needed
 
 	journaled int          // last step that had begun before the agent was started again, or -1
@@ -209,7 +210,8 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 		r, _ := c.ledger.get(k)
 		now, err := c.observe(ctx, k, c.steps[step].Want)
 		untouched := err == nil && reflect.DeepEqual(now, r.Original) || err != nil && results[step].Status == wire.StatusSkipped
-		if untouched && !(r.Added && r.Exists) {
+		removed := results[step].Status == wire.StatusUndone && r.Added && (err != nil || !now.Exists)
+		if removed || untouched && !(r.Added && r.Exists) {
 			c.ledger.delete(k)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -33,6 +34,7 @@ type Options struct {
 	Diff        bool   // print how contents differ
 	Confined    bool   // the collections work below another root
 	StepTimeout time.Duration
+	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
 	// Collections opens the collections. They get the contents of files from the given function.
 	Collections func(contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error)
 
@@ -135,11 +137,15 @@ func (r *run) content(digest string) ([]byte, error) {
 
 // execute ends an interrupted run, and then plans and runs the steps.
 func (r *run) execute(ctx context.Context, all []resource.Collection) (err error) {
-	r.executor, err = agent.OpenLocal(agent.LocalOptions{Log: r.Log, Dir: r.dir, Enrolled: r.State, Collections: all, StepTimeout: r.StepTimeout})
+	r.executor, err = agent.OpenLocal(agent.LocalOptions{Log: r.Log, Dir: r.dir, Enrolled: r.State, Collections: all, StepTimeout: r.StepTimeout, Guard: r.Guard})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.executor.Close()) }()
+	undone, err := r.executor.RecoverRisky(ctx)
+	if err != nil {
+		return err
+	}
 	err = r.executor.Recover(ctx, func(s wire.Step, result wire.StepResult) error {
 		if s.Verb == wire.VerbAct && result.Status == wire.StatusInterrupted {
 			r.summary.Failed++
@@ -147,7 +153,7 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 		}
 		return r.noteAction(s, result)
 	})
-	if err != nil || r.summary.Failed > 0 {
+	if err = errors.Join(err, r.noteUndone("The last change", undone)); err != nil || r.summary.Failed > 0 {
 		return err
 	}
 	if err := r.plan(ctx); err != nil {
@@ -160,12 +166,28 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	if err := r.runSteps(ctx); err != nil {
 		return err
 	}
+	if undone, err = r.executor.Confirm(ctx); undone != "" {
+		r.summary.Failed, r.summary.Changed = r.summary.Failed+r.summary.Changed, 0
+	}
+	if err = errors.Join(err, r.noteUndone("The change", undone)); err != nil {
+		return err
+	}
 	if err := r.executor.Finish(); err != nil || r.summary.Failed > 0 {
 		return err
 	}
 	h := &r.history
 	h.Installed, h.Applied, h.Done = true, h.Attempted, nil
 	h.SecretFiles, h.Rotated = r.secret, false
+	return r.saveHistory()
+}
+
+// noteUndone prints the report of a risky change that was undone, and makes its handlers due again. It does nothing without a report.
+func (r *run) noteUndone(change, report string) error {
+	if report == "" {
+		return nil
+	}
+	fmt.Fprintln(r.Stdout, change, "was", r.mask(report))
+	r.history.Done = nil
 	return r.saveHistory()
 }
 
@@ -213,6 +235,9 @@ func (r *run) plan(ctx context.Context) error {
 		s := wire.Step{
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
 			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),
+		}
+		if t.Risky != nil {
+			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
 		}
 		if t.Inputs != "" { // the template prints the time, which alone is no reason to write the file
 			key, last := r.history.digest(t.Resource, t.Inputs), s

@@ -157,6 +157,8 @@ func (s *schemas) of(t reflect.Type) jsonObject {
 	}
 	kind := kindOf(t)
 	switch {
+	case t == reflect.TypeFor[model.Risky]():
+		return jsonObject{"anyOf": []any{jsonObject{"type": "boolean"}, s.named(t.Name(), t)}}
 	case kind == "array":
 		return jsonObject{"type": "array", "items": s.of(t.Elem())}
 	case t.Kind() == reflect.Map:

@@ -157,6 +157,9 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		}
 		return collections(root, o.State, contents)
 	}
+	if o.Guard, err = newGuard(root, true); err != nil {
+		return err
+	}
 	defer heap.Loading()() // most of what a run allocates is needed until it ends
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()

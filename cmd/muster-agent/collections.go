@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/resource/files"
+	"github.com/muster-hq/muster/agent/resource/firewall"
 	"github.com/muster-hq/muster/agent/resource/groups"
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/packages"
@@ -28,6 +29,7 @@ func collections(root, state string, contents func(digest string) ([]byte, error
 		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
 		directories.New(m, directories.Options{}),
 		links.New(m),
+		firewall.New(m),
 		repos.New(m, repos.Options{}),
 		packages.New(m, packages.Options{}),
 		services.New(m, services.Options{}),

@@ -42,6 +42,8 @@ Usage:
   muster-agent inventory [COMMAND] [--plugin-dir DIR]
       List the inventory commands of this machine and the mistakes in their files, or
       execute one and print its document. Nothing is sent.
+  muster-agent guard
+      Undo a risky change that is not confirmed in time. The agent starts this by itself.
   muster-agent version
       Print the version.
 
@@ -79,6 +81,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
+	case "guard":
+		err = guardCommand(ctx, args[1:], stderr)
 	case "inventory":
 		err = inventoryCommand(ctx, args[1:], stdout, stderr)
 	case "apply", "check":

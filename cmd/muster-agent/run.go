@@ -179,11 +179,15 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	defer closeCollections()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	guard, err := newGuard(f.root, false)
+	if err != nil {
+		return err
+	}
 	id := *state.Identity
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Proxy: f.proxy, Binary: binary, Inventory: f.machine(),
+		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: f.machine(),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/bus"
 )
 
@@ -29,6 +30,7 @@ type status struct {
 	Identity *agent.Identity `json:"identity,omitempty"`
 	Journal  journal.Counts  `json:"journal"`
 	Checks   []bus.Check     `json:"checks"`
+	Risky    string          `json:"risky,omitempty"` // what became of the last risky change
 }
 
 // statusCommand runs status or doctor. Both test the connection; status also describes the agent, and doctor fails
@@ -58,6 +60,9 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	}
 	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
 	s := status{Version: versionText(), Member: id != nil, Running: agent.Running(f.state), Identity: id, Journal: counts, Checks: f.diagnose(ctx, id, *timeout)}
+	if trial, err := risky.ReadRecord(f.state); err == nil {
+		s.Risky = trial.String()
+	}
 	err = s.print(stdout, name, *form, f.state)
 	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed }); i >= 0 && name == "doctor" {
 		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
@@ -120,6 +125,9 @@ func (s status) print(stdout io.Writer, command, form, dir string) error {
 		}
 	}
 	s.printChecks(stdout)
+	if s.Risky != "" {
+		fmt.Fprintln(stdout, "The risky", s.Risky)
+	}
 	return nil
 }
 

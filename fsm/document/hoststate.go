@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -85,7 +86,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	doc.State, doc.Failed = model.HostReady, failed
 	for _, num := range doc.Failed {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok {
-			reasons = append(reasons, fmt.Sprintf("change %d failed (%s)", num, c.Description))
+			reasons = append(reasons, failureReason(r, c))
 		}
 	}
 	if len(reasons) > 0 || len(UnwaivedDrift(r, hostID)) > 0 {
@@ -114,6 +115,15 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	}
 	doc.Reason = strings.Join(reasons, "; ")
 	return true
+}
+
+// failureReason names a failed change, and says why the agent undid it.
+func failureReason(r state.Reader, c *model.Change) string {
+	text := fmt.Sprintf("change %d failed (%s)", c.OrderNum, c.Description)
+	if undone := lookup.WithTasks(r, c).UndoneSummary(); undone != "" {
+		text += " and was " + undone
+	}
+	return text
 }
 
 // upcomingWaits is why a host waits for the changes of a write that concerns many hosts.

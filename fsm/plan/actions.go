@@ -150,6 +150,9 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 		return nil, nil, false
 	}
 	res := app.Document.Resource(t.Origin.Type, t.Origin.Name)
+	if res != nil { // its check may have been corrected
+		t.Risky = inheritRisky(RiskyOf(&app.Document, res), t.Risky)
+	}
 	switch res.(type) {
 	case *model.File, *model.UserResource, *model.Entry:
 	default: // does not depend on the host

@@ -125,6 +125,7 @@ export function Plan({ plan }) {
     return html`<div class="plan"><p class="muted">This request takes effect at once. The server cannot preview it.</p></div>`;
   const hosts = affectedHosts(plan);
   const groups = groupsOf(plan);
+  const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.filter((host) => host.warning) ?? [], (host) => host.warning);
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
@@ -132,6 +133,7 @@ export function Plan({ plan }) {
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} will change` : "no host will change"}</strong></p>
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
+      ${[...risks].map((risk) => html`<p class="remark differs">${risk}</p>`)}
       ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
       ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.hosts[0]} ...${group} first=${i === 0} />`)}
       ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}

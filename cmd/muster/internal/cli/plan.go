@@ -150,6 +150,9 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 			which = fmt.Sprintf("the same on %d hosts", len(g.Hosts))
 		}
 		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(g.Hosts), which, oneLine(ch.Description))
+		if ch.Risk != "" {
+			fmt.Fprintf(b, "  %s\n", oneLine(ch.Risk))
+		}
 		for j, t := range ch.Tasks {
 			details := func(g model.PlanGroup) string { return taskDetails(&g.Changes[i].Tasks[j]) }
 			b.WriteString(taskTitle(&t))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -86,6 +87,12 @@ func (s *session) noteFailures(ch client.Change) (failed int) {
 	for _, t := range ch.Tasks {
 		if t.Status != model.TaskError {
 			continue
+		}
+		if t.OrderNum == 0 && strings.HasPrefix(t.Error, "undone") { // the report is about the whole change
+			for line := range strings.SplitSeq(t.Error, "\n") {
+				s.note("change %d: %s", ch.OrderNum, oneLine(line))
+			}
+			return len(ch.Tasks)
 		}
 		if failed > 0 && t.Error == model.SkippedText {
 			skipped++

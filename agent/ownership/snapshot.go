@@ -1,0 +1,32 @@
+package ownership
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Snapshot records a resource as it is now, with its missing parents, unless the ledger has it. It is for a ledger of its own, from which
+// one change is undone. want has the attributes that may change. Call Sync before they do.
+func (l *Ledger) Snapshot(ctx context.Context, collections resource.Set, collection, id string, want json.RawMessage) (exists bool, err error) {
+	c := l.Change(collections, nil, "", nil)
+	r, known := l.get(keyOf(collection, id))
+	if !known {
+		if r.Original, err = c.observe(ctx, r.key, want); err != nil {
+			return false, err
+		}
+	}
+	r.Added, r.Undeclared, r.Stated = !r.Exists, false, stated(r.Stated, want)
+	l.put(r)
+	c.recordParents(ctx, r.Dir)
+	return r.Exists, nil
+}
+
+// Undo returns the Change whose steps release resources to their snapshots.
+func (l *Ledger) Undo(collections resource.Set, steps []*wire.Step) *Change {
+	c := l.Change(collections, func(string, string) json.RawMessage { return nil }, "", steps)
+	c.undo = true
+	return c
+}

@@ -1,0 +1,59 @@
+package firewall
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// Watch implements resource.Watcher, with the kernel's notifications about the table and inotify for what loads it at boot.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	if c.sys.Confined() {
+		return resource.ErrUnavailable
+	}
+	all := func() {
+		for _, id := range ids {
+			changed(id)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan error)
+	go func() { ended <- watchTable(ctx, all) }()
+	go func() {
+		ended <- c.sys.Watch(ctx, append(c.sys.BootJobPaths(bootJob()), scriptFile), func(string) { all() })
+	}()
+	err := <-ended
+	cancel()
+	return errors.Join(err, <-ended)
+}
+
+// watchTable calls changed for each notification that names the table, so that busy tables of other programs cause no checks.
+func watchTable(ctx context.Context, changed func()) error {
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
+	if err != nil {
+		return fmt.Errorf("open a netlink socket: %w", err)
+	}
+	socket := os.NewFile(uintptr(fd), "netlink")
+	defer socket.Close()
+	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)}); err != nil {
+		return fmt.Errorf("subscribe to nftables: %w", err)
+	}
+	defer context.AfterFunc(ctx, func() { socket.Close() })()
+	buffer := make([]byte, 64<<10)
+	for {
+		switch n, err := socket.Read(buffer); {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, unix.ENOBUFS), bytes.Contains(buffer[:n], []byte("muster\x00")):
+			changed()
+		case err != nil:
+			return fmt.Errorf("watch nftables: %w", err)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+)
+
+// Delays between attempts to write to a full disk.
+const (
+	writeRetryMin = time.Second
+	writeRetryMax = 30 * time.Second
+)
+
+// retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at once if the journal
+// is broken.
+func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
+	if a.local {
+		return write()
+	}
+	for wait := writeRetryMin; ; wait = min(2*wait, writeRetryMax) {
+		err := a.problems.record(writeProgress, write())
+		if err == nil || errors.Is(err, journal.ErrBroken) {
+			return err
+		}
+		if errors.Is(err, journal.ErrClosed) {
+			return errStopping
+		}
+		a.log.Error("cannot write to the state directory; retrying", "error", err, "retryIn", wait)
+		if !sleep(ctx, wait) {
+			return errStopping
+		}
+	}
+}

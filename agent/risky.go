@@ -1,0 +1,138 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// recoverTrial undoes a risky change that the agent left pending, unless its order can continue.
+func (a *Agent) recoverTrial(ctx context.Context) error {
+	next, _ := a.journal.Next()
+	return a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, next.Order.ID) })
+}
+
+// openTrial gives an order with risky steps its trial.
+func (ex *execution) openTrial(title string) {
+	if ex.steps != nil && !slices.ContainsFunc(ex.steps, func(s step) bool { return s.Risky != nil }) {
+		return
+	}
+	var services []string
+	for _, s := range ex.steps {
+		if s.Collection == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) && !slices.Contains(services, s.Resource) {
+			services = append(services, s.Resource)
+		}
+	}
+	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
+	ex.failed = ex.trial.Reason != ""
+}
+
+// guardedOutcome is outcome for a step that its trial may refuse, or that may stop the agent.
+func (ex *execution) guardedOutcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	err := ex.outcome(ctx, s, begun, r)
+	if ctx.Err() != nil && ex.stopsAgent(s) {
+		return errStopping // the next agent ends the step
+	}
+	if errors.Is(err, risky.ErrNotBegun) {
+		fail(r, err)
+		return nil
+	}
+	return err
+}
+
+// stopsAgent reports whether a step may wait for the agent to stop, so that the agent must not wait for the step.
+func (ex *execution) stopsAgent(s step) bool {
+	return !ex.a.local && risky.IsAgent(s.Collection, s.Resource)
+}
+
+// caller returns the caller for a step.
+func (ex *execution) caller(c resource.Collection, s step) caller {
+	call := caller{log: ex.a.log, c: c, limit: ex.a.stepTimeout, interruptible: ex.stopsAgent(s)}
+	if ex.trial != nil {
+		call.limit = min(call.limit, cmp.Or(ex.trial.Limit(s.Step), call.limit))
+	}
+	return call
+}
+
+// recordForUndo records what a step of a risky order is going to change. Errors wrap risky.ErrNotBegun.
+func (ex *execution) recordForUndo(ctx context.Context, s step) error {
+	if ex.trial == nil {
+		return nil
+	}
+	err := risky.ErrNotBegun // remains after a panic
+	ex.guard(ctx, func(ctx context.Context) {
+		err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Collection, s.Resource))
+	})
+	return err
+}
+
+// failure says why the order is incomplete, or returns "".
+func (ex *execution) failure() string {
+	for _, r := range ex.results {
+		if r.Status == wire.StatusSkipped {
+			return "the change was cancelled"
+		} else if r.Status != wire.StatusOK {
+			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
+		}
+	}
+	return ""
+}
+
+// endTrial keeps or undoes a risky order. Only a change that is kept becomes the expectation.
+func (ex *execution) endTrial(ctx context.Context) error {
+	a := ex.a
+	if err := a.endTrial(ctx, ex.trial, ex.failure(), a.reachBus); err != nil {
+		return err
+	}
+	if ex.trial.Report != "" {
+		ex.markUndone()
+		return nil
+	}
+	for i, s := range ex.steps {
+		if err := a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endTrial calls Trial.End until the decision is on disk or the agent stops.
+func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, reach func(context.Context) error) error {
+	err := a.retryWrite(ctx, func() error {
+		if err := t.End(ctx, failure, reach); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	})
+	if err == nil && t.Pending() {
+		return errStopping
+	}
+	if t.Report != "" {
+		a.link.redial() // without waiting for the back-off
+	}
+	return err
+}
+
+// markUndone replaces the results of an order that was undone. The first gets the report.
+func (ex *execution) markUndone() {
+	ex.mu.Lock()
+	defer ex.mu.Unlock()
+	for i := range ex.results {
+		r := &ex.results[i]
+		r.Status, r.Changed, r.Error = wire.StatusUndone, false, ""
+		if why, left := ex.trial.Left[i]; left {
+			r.Status, r.Error = wire.StatusError, "not undone: "+why
+		}
+	}
+	ex.results[0].Error = ex.trial.Report
+	summary, _, _ := strings.Cut(ex.trial.Report, "\n")
+	ex.a.log.Warn("a risky change failed", "change", ex.order.ChangeNum, "outcome", summary)
+}

@@ -1,0 +1,127 @@
+package risky
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+const (
+	agentService = "muster-agent"
+	guardPoll    = 100 * time.Millisecond
+	restartLimit = 10 * time.Minute // an agent that hangs must be killed first
+)
+
+// Guard describes the process that holds the deadline outside the agent's process and unit.
+type Guard struct {
+	System *sys.Machine // not confined
+	// Argv is a command that calls Machine.RunGuard. It gets the state directory as a further argument.
+	Argv []string
+	// AtBoot says that the command also runs at boot while a change is pending.
+	AtBoot bool
+}
+
+// IsAgent reports whether a resource is the agent's own service.
+func IsAgent(collection, id string) bool {
+	return collection == services && strings.TrimSuffix(id, ".service") == agentService
+}
+
+func (m *Machine) bootJob() sys.BootJob {
+	return sys.BootJob{
+		Name:   "muster-guard-" + wire.Digest([]byte(m.State))[:8],
+		Argv:   append(append([]string{}, m.Guard.Argv...), m.State),
+		Unit:   "[Unit]\nDescription=Undo a risky change of Muster that was not confirmed\nAfter=dbus.service\n[Service]\n",
+		Target: "multi-user.target",
+	}
+}
+
+func (m *Machine) deleteBootJob() error {
+	if m.Guard == nil || !m.Guard.AtBoot {
+		return nil
+	}
+	return m.Guard.System.DeleteBootJob(m.bootJob())
+}
+
+// startGuard starts a guard, and waits until one watches the trial.
+func (m *Machine) startGuard(ctx context.Context, id string) error {
+	if m.Guard == nil {
+		return nil
+	}
+	job := m.bootJob()
+	if m.Guard.AtBoot {
+		if err := m.Guard.System.CreateBootJob(job); err != nil {
+			return fmt.Errorf("make the guard start at boot: %w", err)
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		r, err := m.Guard.System.Run(context.WithoutCancel(ctx), sys.Command{Argv: job.Argv, OutlivesAgent: true})
+		cancel(errors.Join(err, &resource.ExitError{Code: r.ExitCode, Stderr: r.Stderr}))
+	}()
+	for pause(ctx, guardPoll) {
+		if guarded, _ := os.ReadFile(m.path(guardedFile)); string(guarded) == id {
+			return nil
+		}
+	}
+	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
+}
+
+// RunGuard waits until the pending trial has ended, and undoes its change if the agent does not decide in time. It then restarts an agent
+// that is gone or has read the new files. Several guards may run.
+func (m *Machine) RunGuard(ctx context.Context) error {
+	watched, err := ReadRecord(m.State)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(m.path(guardedFile), []byte(watched.ID), 0o600); err != nil && watched.Boot == sys.BootID() {
+		return err
+	}
+	for pending := true; pending; {
+		if !pause(ctx, guardPoll) {
+			return ctx.Err()
+		}
+		err = m.locked(func(r *Record) error {
+			pending = r.Pending() && r.ID == watched.ID
+			if reason := r.overdue(); pending && reason != "" {
+				pending = false
+				return m.undo(ctx, r, reason)
+			}
+			if !r.Pending() {
+				return m.deleteBootJob()
+			}
+			return nil
+		})
+	}
+	if os.Remove(m.path(restartFile)) != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, restartLimit)
+	defer cancel()
+	_, restartErr := m.act(ctx, services, agentService, resource.Action{Verb: "restart"})
+	return errors.Join(err, restartErr)
+}
+
+// overdue returns why the guard must undo a pending change now, or "".
+func (r Record) overdue() string {
+	switch now := sys.SinceBoot(); {
+	case r.Reason != "":
+		return r.Reason
+	case r.Boot != sys.BootID():
+		return rebootReason
+	case now > r.Deadline && errors.Is(unix.Kill(r.PID, 0), unix.ESRCH):
+		return fmt.Sprintf("the agent stopped, and was not back within %.0f s", r.timeout().Seconds())
+	case now > r.Latest:
+		return "the agent did not confirm the change in time"
+	}
+	return ""
+}

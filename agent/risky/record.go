@@ -1,0 +1,156 @@
+// Package risky undoes a change unless the machine still works after it. DESIGN.md explains who undoes it, and when.
+package risky
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Files below the state directory.
+const (
+	trialDir    = "risky"
+	recordFile  = "risky/trial.json"
+	beforeDir   = "risky/before" // an ownership.Ledger
+	entriesDir  = "risky/before/steps"
+	guardedFile = "risky/guarded" // the id of the trial whose guard has started
+	restartFile = "risky/restart" // asks the guard to restart the agent
+)
+
+// Machine is where risky changes are tried, one at a time.
+type Machine struct {
+	Log         *slog.Logger
+	State       string // the state directory
+	Collections resource.Set
+	Guard       *Guard // nil: only the agent undoes
+	Standalone  bool   // there is no agent to restart
+}
+
+// Record is the state of the last trial.
+type Record struct {
+	ID    string `json:"id"`
+	Title string `json:"title"` // "change 7"
+	// Marks are those of the risky steps that have begun. Without any, nothing is undone.
+	Marks    []wire.Risky `json:"marks,omitempty"`
+	Services []string     `json:"services,omitempty"` // that read the files of the change
+
+	Boot       string        `json:"boot"`
+	PID        int           `json:"pid"`               // of the process that runs the change
+	Resumed    bool          `json:"resumed,omitempty"` // another process began it
+	Confirming bool          `json:"confirming,omitempty"`
+	Deadline   time.Duration `json:"deadline"` // since the boot; then the guard undoes if the process is gone
+	Latest     time.Duration `json:"latest"`   // then it undoes in any case
+
+	Reason string         `json:"reason,omitempty"` // why the change is undone
+	Ended  time.Time      `json:"ended,omitzero"`
+	Report string         `json:"report,omitempty"` // of undoing; the first line quotes no program
+	Left   map[int]string `json:"left,omitempty"`   // why steps could not be undone
+}
+
+// Pending reports whether a risky step has begun, and the change is neither kept nor undone yet.
+func (r Record) Pending() bool { return len(r.Marks) > 0 && r.Ended.IsZero() }
+
+// String describes the trial for people. It returns "" if there was none.
+func (r Record) String() string {
+	switch at := r.Ended.Format(time.RFC3339); {
+	case len(r.Marks) == 0:
+		return ""
+	case r.Pending() && r.Reason != "":
+		return r.Title + " is being undone: " + r.Reason
+	case r.Pending():
+		return r.Title + " is not confirmed yet"
+	case r.Reason == "":
+		return r.Title + " at " + at + " was kept"
+	default:
+		return r.Title + " at " + at + " was " + r.Report
+	}
+}
+
+// timeout returns the longest timeout of the marks.
+func (r Record) timeout() (longest time.Duration) {
+	for _, mark := range r.Marks {
+		longest = max(longest, time.Duration(mark.Timeout)*time.Second)
+	}
+	return longest
+}
+
+// ReadRecord returns the last trial of a state directory, or the zero Record.
+func ReadRecord(state string) (r Record, err error) {
+	if err = readJSON(filepath.Join(state, recordFile), &r); errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	return r, err
+}
+
+func (m *Machine) path(name string) string { return filepath.Join(m.State, name) }
+
+// locked calls f with the record while no other process changes it. A damaged record counts as none, so that it blocks no later change.
+func (m *Machine) locked(f func(r *Record) error) error {
+	if err := os.MkdirAll(m.path(trialDir), 0o700); err != nil {
+		return err
+	}
+	dir, err := os.Open(m.path(trialDir))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", dir.Name(), err)
+	}
+	r, err := ReadRecord(m.State)
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return err
+	}
+	return f(&r)
+}
+
+func (m *Machine) save(r *Record) error { return writeJSON(m.path(recordFile), r) }
+
+// end records that a trial is over, and deletes what undoing needs.
+func (m *Machine) end(r *Record) error {
+	r.Ended = time.Now().UTC()
+	if err := m.save(r); err != nil {
+		return err
+	}
+	if err := errors.Join(os.RemoveAll(m.path(beforeDir)), m.deleteBootJob()); err != nil {
+		m.Log.Warn("could not clean up after a risky change", "error", err)
+	}
+	return nil
+}
+
+func readJSON(name string, into any) error {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(data, into); err != nil {
+		return fmt.Errorf("%s is damaged: %w", name, err)
+	}
+	return nil
+}
+
+// writeJSON replaces a file atomically and durably.
+func writeJSON(name string, value any) error {
+	f, err := os.OpenFile(name+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(json.NewEncoder(f).Encode(value), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), name); err != nil {
+		return err
+	}
+	return journal.OS{}.SyncDir(filepath.Dir(name))
+}

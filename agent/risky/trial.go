@@ -1,0 +1,314 @@
+package risky
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/ownership"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+const (
+	minStep     = 20 * time.Second // a step may take this long, however short the timeout is
+	minDownload = 10 * time.Minute // the same for a step that downloads
+	settleTime  = 2 * time.Second  // before the first check: network managers and daemons act after their restart has returned
+	retryPause  = time.Second
+	guardDelay  = 30 * time.Second // the guard leaves undoing to a living agent for this long
+)
+
+// Collections that are treated specially.
+const (
+	services    = "services"
+	executables = "executables"
+)
+
+const rebootReason = "the machine was restarted before the change was confirmed"
+
+// ErrNotBegun is returned by Trial.Before for a step that must not run.
+var ErrNotBegun = errors.New("not begun, since it could not be undone")
+
+// entry describes a step that has begun.
+type entry struct {
+	Num        int
+	Collection string
+	Resource   string
+	Action     resource.Action // only of wire.VerbAct
+	Risky      bool
+	Recorded   bool            // the ledger has a snapshot
+	Added      bool            // the resource did not exist
+	Previous   json.RawMessage `json:",omitempty"` // the description before the change, if the resource matched it
+}
+
+// Trial is a change with risky steps. Call Before for each step that is going to change something, then End. It is not safe for
+// concurrent use.
+type Trial struct {
+	Record
+	m      *Machine
+	ledger *ownership.Ledger
+}
+
+// Recover ends the trial of a process that died, unless it has the given id and can be resumed.
+func (m *Machine) Recover(ctx context.Context, id string) error {
+	if r, _ := ReadRecord(m.State); !r.Pending() {
+		return nil
+	}
+	return m.locked(func(r *Record) error {
+		if !r.Pending() {
+			return nil
+		}
+		r.PID, r.Resumed = os.Getpid(), true
+		if err := errors.Join(m.save(r), m.startGuard(ctx, r.ID)); err != nil {
+			m.Log.Warn("a risky change continues without a new guard", "error", err)
+		}
+		reason := "the agent stopped before the change was confirmed"
+		if r.Boot != sys.BootID() {
+			reason = rebootReason
+		} else if r.ID == id && r.Reason == "" {
+			return nil
+		}
+		return m.undo(ctx, r, reason)
+	})
+}
+
+// Open returns the trial with an id, which may have begun or ended before. It writes nothing. services are those that read the files of
+// the change.
+func (m *Machine) Open(id, title string, services []string) *Trial {
+	r, err := ReadRecord(m.State)
+	if err != nil || r.ID != id {
+		r = Record{ID: id, Title: title, Services: services}
+	}
+	return &Trial{Record: r, m: m}
+}
+
+// update calls f with the current record, which the guard may have changed.
+func (t *Trial) update(f func() error) error {
+	return t.m.locked(func(r *Record) error {
+		if r.ID == t.ID {
+			t.Record = *r
+			return f()
+		}
+		if err := os.RemoveAll(t.m.path(beforeDir)); err != nil {
+			return err
+		}
+		t.PID = os.Getpid()
+		if err := errors.Join(t.m.save(&t.Record), journal.OS{}.SyncDir(t.m.State)); err != nil {
+			return err
+		}
+		return f()
+	})
+}
+
+// Limit returns how long a step may take, or 0 if neither it nor an earlier step is risky.
+func (r Record) Limit(s wire.Step) time.Duration {
+	limit := r.timeout()
+	if s.Risky != nil {
+		limit = max(limit, time.Duration(s.Risky.Timeout)*time.Second)
+	}
+	switch {
+	case limit == 0:
+		return 0
+	case slices.Contains([]string{"packages", "repos", "archives", "git"}, s.Collection):
+		return max(limit, minDownload)
+	}
+	return max(limit, minStep)
+}
+
+// Before durably records what a step is going to change. From the first risky step on, a deadline runs. previous is the description of
+// the resource before the change, or nil. Errors wrap ErrNotBegun.
+func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.RawMessage) error {
+	err := t.update(func() error {
+		name := t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num))
+		if t.Reason != "" {
+			return errors.New("the change has been undone")
+		}
+		if _, err := os.Stat(name); err == nil || !t.Ended.IsZero() { // a step that is repeated gets no more time
+			return nil
+		}
+		e, err := t.snapshot(ctx, num, s, previous)
+		if err == nil {
+			err = t.arm(ctx, s)
+		}
+		if err != nil {
+			return err
+		}
+		return writeJSON(name, e)
+	})
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotBegun, err)
+	}
+	return nil
+}
+
+// snapshot records the resource of a step.
+func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
+	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Risky: s.Risky != nil}
+	if s.Verb == wire.VerbAct {
+		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
+	}
+	if t.ledger == nil {
+		if err := errors.Join(os.MkdirAll(t.m.path(entriesDir), 0o700), journal.OS{}.SyncDir(t.m.path(beforeDir))); err != nil {
+			return e, err
+		}
+		if t.ledger, err = ownership.Open(t.m.path(beforeDir), t.m.Log); err != nil {
+			return e, err
+		}
+	}
+	c, want := t.m.Collections.Get(s.Collection), s.Want
+	if s.Collection == services {
+		want = json.RawMessage(`{"running":true}`) // a restart changes it, too
+	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
+		e.Previous = previous
+	}
+	if len(want) == 0 {
+		want = previous
+	}
+	if _, e.Recorded = c.(resource.Restorer); !e.Recorded {
+		return e, nil
+	}
+	exists, err := t.ledger.Snapshot(ctx, t.m.Collections, s.Collection, s.Resource, want)
+	e.Added = !exists
+	return e, errors.Join(err, t.ledger.Sync())
+}
+
+// arm sets the deadline of a step. The first risky step starts the guard.
+func (t *Trial) arm(ctx context.Context, s wire.Step) error {
+	first := len(t.Marks) == 0
+	if first && s.Risky == nil {
+		return nil
+	}
+	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool { return reflect.DeepEqual(mark, *s.Risky) }) {
+		t.Marks = append(t.Marks, *s.Risky)
+	}
+	if err := t.setDeadline(t.Limit(s)); err != nil || !first {
+		return err
+	}
+	t.m.Log.Info("a risky change begins", "what", t.Title, "timeout", t.timeout().String())
+	return t.m.startGuard(ctx, t.ID)
+}
+
+func (t *Trial) setDeadline(limit time.Duration) error {
+	now := sys.SinceBoot()
+	t.Boot, t.PID, t.Deadline, t.Latest = sys.BootID(), os.Getpid(), now+t.timeout(), now+limit+guardDelay
+	return t.m.save(&t.Record)
+}
+
+// End keeps the change or undoes it; in the second case Report is set. failure says why the change is incomplete, or is "". reach tests
+// the bus, unless it is nil. If ctx ends before the decision, the trial stays pending. End may be repeated after an error.
+func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
+	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
+		return nil
+	}
+	if t.Pending() && failure == "" {
+		failure = t.confirm(ctx, reach)
+	}
+	if t.Pending() && ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return t.update(func() error {
+		r := t.Record
+		var err error
+		if r.Pending() && failure+r.Reason != "" {
+			err = t.m.undo(ctx, &r, failure)
+		} else if r.Ended.IsZero() {
+			t.m.Log.Info("a change with risky steps is kept", "what", r.Title)
+			err = t.m.end(&r)
+		}
+		if err == nil {
+			t.Record = r
+		}
+		return err
+	})
+}
+
+// confirm waits for the checks and the bus. It returns why the change must be undone, or "".
+func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
+	err := t.update(func() error {
+		if t.Confirming || !t.Pending() {
+			return nil
+		}
+		t.Confirming = true
+		return t.setDeadline(t.timeout())
+	})
+	if err != nil {
+		return "the agent could not write to its state directory\n" + err.Error()
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.Deadline+settleTime-sys.SinceBoot())
+	defer cancel()
+	pause(ctx, settleTime)
+	for _, mark := range t.Marks {
+		if len(mark.Check) == 0 {
+			continue
+		}
+		if err := retry(ctx, func(ctx context.Context) error { return t.m.run(ctx, mark.Check) }); err != nil {
+			return fmt.Sprintf("the check %s did not pass within %.0f s\n%v", quote(mark.Check), t.timeout().Seconds(), err)
+		}
+	}
+	if reach != nil {
+		if err := retry(ctx, reach); err != nil {
+			return fmt.Sprintf("the agent did not reach the bus again within %.0f s\n%v", t.timeout().Seconds(), err)
+		}
+	}
+	return ""
+}
+
+// retry repeats f until it succeeds or ctx ends. It prefers the error of an attempt that was not cut off.
+func retry(ctx context.Context, f func(context.Context) error) error {
+	last := f(ctx)
+	for last != nil && pause(ctx, retryPause) {
+		if err := f(ctx); err == nil || ctx.Err() == nil {
+			last = err
+		}
+	}
+	return last
+}
+
+// pause waits, and returns false if ctx has ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+// quote returns a command as one short line.
+func quote(argv []string) string {
+	return fmt.Sprintf("`%.200s`", strings.ReplaceAll(strings.Join(argv, " "), "\n", " "))
+}
+
+// run runs a program. Its error has the output, which is not shortened here: the orchestrator can mask only whole secrets.
+func (m *Machine) run(ctx context.Context, argv []string) error {
+	args, _ := json.Marshal(map[string]any{"argv": argv}) // texts can be encoded
+	out, err := m.act(ctx, executables, argv[0], resource.Action{Verb: "run", Args: args})
+	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
+		err = &resource.ExitError{Code: exit.Code}
+	}
+	if text := strings.TrimSpace(out.Stdout + out.Stderr); err != nil && text != "" {
+		return fmt.Errorf("%w: %s", err, text)
+	}
+	return err
+}
+
+func (m *Machine) act(ctx context.Context, collection, id string, a resource.Action) (resource.Output, error) {
+	actor, ok := m.Collections.Get(collection).(resource.Actor)
+	if !ok {
+		return resource.Output{}, resource.ErrUnavailable
+	}
+	return actor.Act(ctx, id, a)
+}
+
+// matches reports whether a resource is as described.
+func matches(ctx context.Context, c resource.Collection, id string, want json.RawMessage) bool {
+	d, err := resource.Check(ctx, c, id, want)
+	return err == nil && d.Empty()
+}

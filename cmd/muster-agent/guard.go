@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// newGuard describes the command that guards risky changes.
+func newGuard(root string, standalone bool) (*risky.Guard, error) {
+	program, err := os.Executable()
+	if err == nil && root != "" {
+		root, err = filepath.Abs(root)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("find the guard of risky changes: %w", err)
+	}
+	system, err := sys.New(sys.Options{})
+	return &risky.Guard{
+		System: system, AtBoot: (root == "" || root == "/") && os.Geteuid() == 0,
+		Argv: []string{program, "guard", "--root=" + root, fmt.Sprint("--standalone=", standalone), "--state"},
+	}, err
+}
+
+// guardCommand holds the deadline of a risky change. It reads no configuration, since the change may have broken that.
+func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
+	m := risky.Machine{Log: newLog(stderr, slog.LevelInfo), Collections: resource.Set{}}
+	fs := flag.NewFlagSet("muster-agent guard", flag.ContinueOnError)
+	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "state `DIR` of the agent")
+	fs.BoolVar(&m.Standalone, "standalone", false, "the change is one of muster-agent apply")
+	root := fs.String("root", "", "`DIR` that the agent is confined to")
+	if err := parse(fs, args, stderr); err != nil {
+		return err
+	}
+	all, closeAll, err := collections(*root, m.State, agent.ReadContent(m.State))
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	for _, c := range all {
+		m.Collections[c.Name()] = c
+	}
+	if m.Guard, err = newGuard(*root, m.Standalone); err != nil {
+		return err
+	}
+	return m.RunGuard(ctx)
+}

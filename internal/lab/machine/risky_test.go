@@ -1,0 +1,113 @@
+package machine
+
+import (
+	"fmt"
+	"testing"
+)
+
+// setRisky replaces the mark of an application. Changes that must be kept get a long timeout, and those that must be undone a short one.
+func (r *rig) setRisky(app, mark string) {
+	r.t.Helper()
+	r.muster("application", "update", app, "-f", r.local("risky.json", `{"risky":`+mark+`}`), "--wait")
+}
+
+// uploadArgs returns the command that gives the file "conf" of an application a new content.
+func (r *rig) uploadArgs(app, content string, flags ...string) []string {
+	return append([]string{"file", "upload", "conf", r.local("content", content), "--application", app}, flags...)
+}
+
+// waitUnguarded waits until nothing is left of the last risky change.
+func (r *rig) waitUnguarded() {
+	r.t.Helper()
+	r.waitSh(`test ! -e /var/lib/muster-agent/risky/before; test -z "$(find /etc -name 'muster-guard*'; grep -ls 'guar[d].--root' /proc/*/cmdline)"`)
+}
+
+func TestRiskyNetworkChangeIsUndone(t *testing.T) {
+	r := start(t)
+	const network = "[Match]\nName=eth0\n[Network]\nAddress=%s/24\n"
+	r.install(`{"name":"net","risky":{"timeout":150},"files":[{"name":"conf","path":"/etc/systemd/network/10-eth0.network"}],
+		"services":[{"name":"systemd-networkd","enabled":true}]}`, "conf", fmt.Sprintf(network, r.guest.Address))
+	r.contains(r.sh("muster-agent status"), "was kept")
+
+	r.setRisky("net", `{"timeout":5}`)
+	wrong := fmt.Sprintf(network, "192.0.2.9")
+	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...), "risky: undone unless the agent reaches the bus again within 5 s")
+	const why = "undone: the agent did not reach the bus again within 5 s"
+	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
+	t.Log(out)
+	r.contains(out, why, "put back: /etc/systemd/network/10-eth0.network", "restart service systemd-networkd")
+	r.contains(r.sh("cat /etc/systemd/network/10-eth0.network"), r.guest.Address)
+	r.contains(r.muster("host", "show", host), "ERROR", why, "not applied: content changed")
+	r.contains(r.muster("host", "timeline", host), why)
+	r.contains(r.sh("muster-agent status"), why)
+	r.waitSh("journalctl -u muster-agent | grep -q '" + why + "'")
+	r.waitDrift(0)
+	r.waitUnguarded()
+
+	app := r.create(`{"name":"down","files":[{"name":"d","path":"/opt/net/down","mode":"755"},{"name":"u","path":"/opt/net/up","mode":"755"}],
+		"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://d"}],"risky":{"timeout":5,"undo":["/opt/net/up"]}}]}`,
+		"d", "#!/bin/sh\nip link set eth0 down\necho no way back >&2\nexit 1\n", "u", "#!/bin/sh\nip link set eth0 up\n")
+	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: task 2 failed", "no way back", "run `/opt/net/up`")
+	r.sh("test ! -e /opt/net")
+}
+
+func TestRiskyFirewallChangeIsUndone(t *testing.T) {
+	r := start(t)
+	r.install(`{"name":"out","risky":{"timeout":150},"users":[{"name":"gate"}],"files":[{"name":"conf","path":"/srv/out/conf"}],"resources":[
+		{"collection":"firewall","name":"out","attributes":{"rules":[{"direction":"output","action":"accept","protocol":"tcp"}]}}]}`, "conf", "mine")
+	r.install(`{"name":"closed","resources":[{"collection":"firewall","name":"closed","attributes":{"policy":{"output":"drop"}}}]}`)
+	const show = "nft list table inet muster; id gate; cat /srv/out/conf; sort /var/lib/muster-agent/originals/records | uniq"
+	before := r.sh(show)
+
+	r.setRisky("out", `{"timeout":5}`) // the established connection survives the removal of the rule
+	r.contains(r.musterFails("host", "uninstall", host, "out", "--wait"), "undone: the agent did not reach the bus again", "firewall rule set out")
+	r.expect(show, before)
+
+	r.sh("systemctl stop muster-agent; systemctl enable nftables; nft delete table inet muster")
+	r.guest.Reboot(t)
+	r.expect(show, before)
+	r.sh("nft insert rule inet muster output udp dport 53 accept")
+	r.waitMuster([]string{"compliance", "list", "--host", host}, "udp dport 53")
+}
+
+func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
+	r := start(t)
+	const good = "log-level: debug"
+	r.install(`{"name":"agent","risky":{"timeout":150},"files":[{"name":"conf","path":"/etc/muster-agent/agent.yaml"}],
+		"services":[{"name":"muster-agent","enabled":true}]}`, "conf", good)
+
+	r.setRisky("agent", `{"timeout":5}`)
+	r.contains(r.musterFails(r.uploadArgs("agent", "nonsense: 1", "--wait")...), "undone: the agent stopped, and was not back within 5 s")
+	r.expect("cat /etc/muster-agent/agent.yaml", good)
+	r.waitUnguarded()
+
+	r.setRisky("agent", `{"timeout":3600}`)
+	r.muster(r.uploadArgs("agent", "worse: 1")...)
+	r.waitSh("journalctl -u muster-agent | grep -q worse")
+	r.guest.Reboot(t)
+	r.waitMuster([]string{"host", "show", host}, "undone: the machine was restarted")
+	r.expect("cat /etc/muster-agent/agent.yaml", good)
+	r.waitUnguarded()
+}
+
+func TestRiskyChangeNeedsItsCheck(t *testing.T) {
+	r := start(t)
+	app := r.create(`{"name":"app","risky":{"timeout":170,"check":["sh","-c","touch /asked; test -e /healthy"]},
+		"parameters":[{"name":"v","key":"v","value":"good"}],
+		"files":[{"name":"conf","path":"/srv/conf"},{"name":"load","path":"/srv/load","mode":"755"}],
+		"handlers":[{"on":["v"],"do":[{"action":"update","resource":"file://conf"},{"action":"execute","resource":"file://load"}]}]}`,
+		"conf", "${v}\n", "load", "#!/bin/sh\ncat /srv/conf >> /loaded\n")
+	r.muster("host", "install", host, app)
+	r.waitSh("test -e /asked")
+	r.sh("systemctl kill -s KILL --kill-whom=main muster-agent; touch /healthy")
+	r.waitMuster([]string{"host", "show", host}, "READY")
+
+	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
+	r.muster("host", "apply", host, "--wait") // it changes nothing, so nothing is checked
+	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"), "undone: the check", "then: run /srv/load")
+	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
+
+	r.write("/alone.json", `{"name":"alone","directories":[{"name":"d","path":"/srv/alone/d","risky":{"timeout":5,"check":["false"]}}]}`)
+	r.contains(r.sh("! muster-agent apply /alone.json"), "was undone: the check `false` did not pass", "1 failed")
+	r.sh("test ! -e /srv/alone")
+}
