@@ -32,6 +32,7 @@ func (ex *execution) openTrial(title string) {
 		}
 	}
 	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
+	ex.trial.Cancelled = func() bool { return ex.a.journal.Cancelled(ex.order.ID) }
 	ex.failed = ex.trial.Reason != ""
 }
 
@@ -78,7 +79,7 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 func (ex *execution) failure() string {
 	for _, r := range ex.results {
 		if r.Status == wire.StatusSkipped {
-			return "the change was cancelled"
+			return risky.CancelledReason
 		} else if r.Status != wire.StatusOK {
 			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
 		}

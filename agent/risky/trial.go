@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	minStep     = 20 * time.Second // a step may take this long, however short the timeout is
-	minDownload = 10 * time.Minute // the same for a step that downloads
+	minStep     = 20 * time.Second // a risky step may take this long, however short the timeout is
+	minSlowStep = 10 * time.Minute // the same for a step that downloads or is not risky
 	settleTime  = 2 * time.Second  // before the first check: network managers and daemons act after their restart has returned
 	retryPause  = time.Second
 	guardDelay  = 30 * time.Second // the guard leaves undoing to a living agent for this long
@@ -31,6 +31,9 @@ const (
 	services    = "services"
 	executables = "executables"
 )
+
+// CancelledReason is why a cancelled change is undone.
+const CancelledReason = "the change was cancelled"
 
 const rebootReason = "the machine was restarted before the change was confirmed"
 
@@ -53,6 +56,9 @@ type entry struct {
 // concurrent use.
 type Trial struct {
 	Record
+	// Cancelled reports whether the user has cancelled the change. It may be nil.
+	Cancelled func() bool
+
 	m      *Machine
 	ledger *ownership.Ledger
 }
@@ -117,8 +123,8 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	switch {
 	case limit == 0:
 		return 0
-	case slices.Contains([]string{"packages", "repos", "archives", "git"}, s.Collection):
-		return max(limit, minDownload)
+	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git"}, s.Collection):
+		return max(limit, minSlowStep)
 	}
 	return max(limit, minStep)
 }
@@ -210,6 +216,9 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	}
 	if t.Pending() && failure == "" {
 		failure = t.confirm(ctx, reach)
+		if t.cancelled() {
+			failure = CancelledReason
+		}
 	}
 	if t.Pending() && ctx.Err() != nil {
 		return ctx.Err()
@@ -230,6 +239,8 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	})
 }
 
+func (t *Trial) cancelled() bool { return t.Cancelled != nil && t.Cancelled() }
+
 // confirm waits for the checks and the bus. It returns why the change must be undone, or "".
 func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
 	err := t.update(func() error {
@@ -244,6 +255,13 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.Deadline+settleTime-sys.SinceBoot())
 	defer cancel()
+	go func() {
+		for pause(ctx, guardPoll) {
+			if t.cancelled() {
+				cancel()
+			}
+		}
+	}()
 	pause(ctx, settleTime)
 	for _, mark := range t.Marks {
 		if len(mark.Check) == 0 {

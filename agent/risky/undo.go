@@ -157,7 +157,7 @@ func (u *undoing) undoAll(ctx context.Context) {
 
 // try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being undone.
 func (u *undoing) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
-	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection}))
+	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection, Risky: &wire.Risky{}}))
 	defer cancel()
 	var err error
 	defer func() {
@@ -266,7 +266,9 @@ func (u *undoing) rerun(ctx context.Context, e entry) error {
 		return nil
 	}
 	added := slices.ContainsFunc(u.entries, func(other entry) bool { return other.Added && other.Resource == e.Resource })
-	risky := slices.ContainsFunc(u.entries, func(other entry) bool { return other.Risky && other.Num <= e.Num })
+	risky := slices.ContainsFunc(u.entries, func(other entry) bool {
+		return other.Risky && other.Num <= e.Num && other.Collection != "firewall" // rules need no script
+	})
 	if added || !risky || !u.followsResource(e) {
 		return errors.New("only a command in risky.undo can undo what this script did")
 	}

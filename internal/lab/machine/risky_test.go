@@ -103,7 +103,7 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 	r.waitMuster([]string{"host", "show", host}, "READY")
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
-	r.muster("host", "apply", host, "--wait") // it changes nothing, so nothing is checked
+	r.muster("compliance", "rebuild", "--host", host, "--wait") // it changes nothing, so nothing is checked
 	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"), "undone: the check", "then: run /srv/load")
 	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
 

@@ -1,0 +1,131 @@
+package risky
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/files"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// fixture is a trial on a machine whose files /a and /b contain "old".
+type fixture struct {
+	*Trial
+	t    *testing.T
+	root string
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, root: t.TempDir()}
+	system, err := sys.New(sys.Options{Root: f.root, Unprivileged: os.Geteuid() != 0})
+	f.must(err)
+	t.Cleanup(func() { system.Close() })
+	m := &Machine{Log: slog.New(slog.DiscardHandler), State: t.TempDir(), Collections: resource.Set{"files": files.New(system, files.Options{})}}
+	f.Trial = m.Open("order", "change 1", nil)
+	f.must(errors.Join(os.WriteFile(f.root+"/a", []byte("old"), 0o600), os.WriteFile(f.root+"/b", []byte("old"), 0o600)))
+	return f
+}
+
+func (f *fixture) must(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+// change runs a step that writes "new".
+func (f *fixture) change(num int, name string, risky bool) error {
+	s := wire.Step{Collection: "files", Resource: name, Verb: wire.VerbApply, Want: json.RawMessage(`{"content":"new"}`)}
+	if risky {
+		s.Risky = &wire.Risky{Timeout: 3600}
+	}
+	if err := f.Before(f.t.Context(), num, s, nil); err != nil {
+		return err
+	}
+	_, err := f.m.Collections.Get("files").Apply(f.t.Context(), name, s.Want)
+	return err
+}
+
+// expect checks the contents of both files, and a part of the stored record.
+func (f *fixture) expect(contents, record string) {
+	f.t.Helper()
+	a, _ := os.ReadFile(filepath.Join(f.root, "a"))
+	b, _ := os.ReadFile(filepath.Join(f.root, "b"))
+	r, err := ReadRecord(f.m.State)
+	if string(a)+" "+string(b) != contents || err != nil || !strings.Contains(r.String(), record) {
+		f.t.Errorf("files %q %q, record %q, %v; want %q and %q", a, b, r, err, contents, record)
+	}
+}
+
+func TestFailureBeforeFirstRiskyStepUndoesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.change(0, "/a", false))
+	f.must(f.End(t.Context(), "task 1 failed", nil))
+	f.expect("new old", "")
+}
+
+func TestResumedTrialKeepsItsSnapshotsAndDeadline(t *testing.T) {
+	f := newFixture(t)
+	f.must(errors.Join(f.change(0, "/a", false), f.change(1, "/b", true)))
+	deadline := f.Deadline
+	f.must(f.m.Recover(t.Context(), "order"))
+	f.Trial = f.m.Open("order", "", nil)
+	if f.must(f.change(1, "/b", true)); f.Deadline != deadline {
+		t.Error("a repeated step moved the deadline")
+	}
+	f.must(f.End(t.Context(), "task 2 failed", nil))
+	f.expect("old old", "undone: task 2 failed\nput back: /b, /a")
+}
+
+func TestGuardOverrulesAgentThatHangs(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.change(0, "/a", true))
+	f.Latest = 0
+	f.must(errors.Join(f.m.save(&f.Record), f.m.RunGuard(t.Context())))
+	if err := f.change(1, "/b", false); !errors.Is(err, ErrNotBegun) {
+		t.Errorf("a step after undoing: %v", err)
+	}
+	f.must(f.End(t.Context(), "", nil))
+	f.expect("old old", "did not confirm the change in time")
+}
+
+func TestInterruptedUndoIsCompleted(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.change(0, "/a", true))
+	f.Reason = "the first reason"
+	f.must(errors.Join(f.m.save(&f.Record), f.m.Recover(t.Context(), "order")))
+	f.expect("old old", "undone: the first reason")
+}
+
+func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
+	f := newFixture(t)
+	f.must(errors.Join(f.change(0, "/a", true), f.change(1, "/b", true), os.Remove(f.root+"/b"), os.Mkdir(f.root+"/b", 0o700)))
+	f.must(f.End(t.Context(), "why", nil))
+	f.expect("old ", "undone in part: why\nput back: /a\nnot undone: /b (")
+}
+
+func TestCancellationEndsTheWait(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.change(0, "/a", true))
+	f.Cancelled = func() bool { return true }
+	f.must(f.End(t.Context(), "", func(context.Context) error { return errors.New("cut off") }))
+	f.expect("old old", CancelledReason)
+}
+
+func TestStepDoesNotBeginWithoutGuard(t *testing.T) {
+	f := newFixture(t)
+	system, err := sys.New(sys.Options{})
+	f.must(err)
+	f.m.Guard = &Guard{System: system, Argv: []string{"false"}}
+	if err := f.change(0, "/a", true); !errors.Is(err, ErrNotBegun) {
+		t.Errorf("a step without a guard: %v", err)
+	}
+}
