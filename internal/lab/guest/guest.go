@@ -116,7 +116,7 @@ func (g *Guest) boot(dir, base string, o Options) error {
 		if err != nil {
 			return err
 		}
-		argv = append(argv, "--network-namespace-path="+path)
+		argv = append(argv, "--network-namespace-path="+path, "--capability=CAP_NET_ADMIN")
 	}
 	if o.Init != Systemd {
 		argv = append(argv, "/sbin/init")
