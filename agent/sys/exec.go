@@ -196,11 +196,8 @@ func killGroup(pid int, grace time.Duration) error {
 // program returns the path of a program on the host. Links are followed only within the root.
 func (m *Machine) program(name string) (string, error) {
 	if !strings.Contains(name, "/") {
-		for dir := range strings.SplitSeq(SearchPath, ":") {
-			path := filepath.Join(dir, name)
-			if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
-				return path, nil
-			}
+		if path, err := FindProgram(name); path != "" || err != nil {
+			return path, err
 		}
 		return "", fmt.Errorf("%s is not installed on this machine: %w", name, fs.ErrNotExist)
 	}

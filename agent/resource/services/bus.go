@@ -29,16 +29,16 @@ type bus struct {
 	ch   chan *dbus.Signal
 }
 
-func (c *Collection) dial(ctx context.Context) (*bus, error) {
-	conn, err := dbus.Dial(c.bus, dbus.WithContext(ctx))
+func (s systemd) dial(ctx context.Context) (*bus, error) {
+	conn, err := dbus.Dial(s.bus, dbus.WithContext(ctx))
 	if err != nil {
-		return nil, fmt.Errorf("systemd cannot be reached at %s: %w", c.bus, err)
+		return nil, fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err)
 	}
 	if err = conn.Auth(nil); err == nil {
 		err = conn.Hello()
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("systemd cannot be reached at %s: %w", c.bus, err), conn.Close())
+		return nil, errors.Join(fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err), conn.Close())
 	}
 	b := &bus{conn: conn, ch: make(chan *dbus.Signal, signalBuffer)}
 	conn.Signal(b.ch)

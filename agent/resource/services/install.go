@@ -20,13 +20,13 @@ const (
 )
 
 // findAlias returns the only unit whose file has a name in Alias=, or "". systemd knows an alias only while its unit is enabled.
-func (c *Collection) findAlias(ctx context.Context, b *bus, name string) string {
+func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	var dirs []string
 	if err := b.property(ctx, "UnitPath", &dirs); err != nil || len(dirs) == 0 {
 		return ""
 	}
 	pattern := `^\s*Alias\s*=(.*\s)?` + regexp.QuoteMeta(name) + `(\s|$)`
-	r, err := c.sys.Run(ctx, sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
+	r, err := s.sys.Run(ctx, sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
 	var units []string
 	for file := range strings.FieldsSeq(r.Stdout) {
 		units = append(units, path.Base(file))
@@ -39,8 +39,8 @@ func (c *Collection) findAlias(ctx context.Context, b *bus, name string) string 
 
 // readInstall returns the section [Install] of a unit, which systemd does not publish, and the path of its file without links. Both are
 // empty if the file cannot be read.
-func (c *Collection) readInstall(u unit) (install map[string][]string, file string) {
-	f, file, err := c.sys.OpenContent(u.fragment)
+func (s systemd) readInstall(u unit) (install map[string][]string, file string) {
+	f, file, err := s.sys.OpenContent(u.fragment)
 	if err != nil {
 		return nil, ""
 	}
@@ -69,8 +69,8 @@ func parseInstall(text, id string) map[string][]string {
 }
 
 // alsoEnabled returns the meaning of the state "indirect": that of the units in Also=.
-func (c *Collection) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, error) {
-	install, _ := c.readInstall(u)
+func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, error) {
+	install, _ := s.readInstall(u)
 	if len(install["WantedBy"])+len(install["RequiredBy"]) > 0 {
 		return no, nil // a disabled unit is also "indirect" if a link gives it another name
 	}
@@ -92,17 +92,17 @@ func (c *Collection) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, 
 }
 
 // setEnabled enables or disables a unit, which the owner calls name.
-func (c *Collection) setEnabled(ctx context.Context, b *bus, name string, u unit, on bool) error {
+func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on bool) error {
 	var err error
 	switch script := strings.TrimSuffix(u.id, ".service"); {
 	case u.initScript() && on:
-		err = c.run(ctx, sysvInstall, "enable", script)
+		err = run(ctx, s.sys, sysvInstall, "enable", script)
 	case u.initScript():
-		err = c.run(ctx, sysvInstall, "disable", script)
+		err = run(ctx, s.sys, sysvInstall, "disable", script)
 	case on:
 		err = b.call(ctx, "EnableUnitFiles", []string{u.id}, false, true).Err
 	default:
-		err = c.disable(ctx, b, name, u)
+		err = s.disable(ctx, b, name, u)
 	}
 	if err != nil {
 		return fmt.Errorf("change whether %s starts at boot: %w", u.id, err)
@@ -112,8 +112,8 @@ func (c *Collection) setEnabled(ctx context.Context, b *bus, name string, u unit
 
 // disable disables a unit. systemd deletes all links to its file, so those without which it could not be enabled again are put back: the
 // link of a linked unit, and an alias that was made by hand.
-func (c *Collection) disable(ctx context.Context, b *bus, name string, u unit) error {
-	install, file := c.readInstall(u)
+func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error {
+	install, file := s.readInstall(u)
 	var changes []struct{ Type, Link, Target string }
 	if err := b.call(ctx, "DisableUnitFiles", []string{u.id}, false).Store(&changes); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (c *Collection) disable(ctx context.Context, b *bus, name string, u unit) e
 	for _, change := range changes {
 		link := strings.TrimPrefix(change.Link, configDir+"/")
 		if change.Type == "unlink" && file != "" && (link == u.id || link == name && !slices.Contains(install["Alias"], name)) {
-			if err := c.run(ctx, "ln", "-sT", "--", file, change.Link); err != nil {
+			if err := run(ctx, s.sys, "ln", "-sT", "--", file, change.Link); err != nil {
 				return err
 			}
 		}
@@ -130,15 +130,7 @@ func (c *Collection) disable(ctx context.Context, b *bus, name string, u unit) e
 }
 
 // ownTriggers returns the sockets, timers and paths that start a unit and are enabled and disabled with it.
-func (c *Collection) ownTriggers(u unit) []string {
-	install, _ := c.readInstall(u)
+func (s systemd) ownTriggers(u unit) []string {
+	install, _ := s.readInstall(u)
 	return slices.DeleteFunc(install["Also"], func(name string) bool { return !slices.Contains(u.triggers, name) })
-}
-
-func (c *Collection) run(ctx context.Context, argv ...string) error {
-	r, err := c.sys.Run(ctx, sys.Command{Argv: argv})
-	if err == nil && r.ExitCode != 0 {
-		err = fmt.Errorf("%s failed: %s", argv[0], strings.TrimSpace(r.Stderr))
-	}
-	return err
 }

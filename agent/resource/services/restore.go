@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -19,33 +18,19 @@ type original struct {
 
 type switches struct{ Running, Enabled bool }
 
-func (u unit) switches() switches { return switches{!u.stopped(), u.enabled() == yes} }
-
-func (c *Collection) unitOf(ctx context.Context, id string) (unit, error) {
-	name, _, err := c.parse(id, nil)
-	if err != nil {
-		return unit{}, err
-	}
-	u, err := c.readUnit(ctx, name)
-	if err != nil {
-		return u, fmt.Errorf("service %s: %w", id, err)
-	}
-	return u, nil
-}
-
 // Canonical implements resource.Aliaser.
 func (c *Collection) Canonical(ctx context.Context, id string) string {
-	u, _ := c.unitOf(ctx, id) // Record and Restore return the error
-	return cmp.Or(u.id, id)
+	s, _ := c.status(ctx, id) // Record and Restore return the error
+	return cmp.Or(s.name, id)
 }
 
 // Record implements resource.Restorer.
 func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
-	u, err := c.unitOf(ctx, id)
-	if err != nil || !u.exists() && u.stopped() {
+	s, err := c.status(ctx, id)
+	if err != nil || !s.present {
 		return resource.Original{}, err
 	}
-	return resource.Found(original{u.switches(), c.packageOf(ctx, cmp.Or(u.source, u.fragment))})
+	return resource.Found(original{s.switches, c.packageOf(ctx, s.file)})
 }
 
 // packageOf returns the package that has a file, or "". The package may name it with or without /usr.
@@ -61,15 +46,15 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 // Restore implements resource.Restorer. A unit is stopped and disabled while its files are there, and enabled and started when they are
 // restored. One that came with a package goes with it; if the package stays, the unit is left as the package set it up.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	u, err := c.unitOf(ctx, id)
-	if err != nil || !u.exists() && u.stopped() {
+	s, err := c.status(ctx, id)
+	if err != nil || !s.present {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
 	var was original
 	if err := r.Decode(&was); err != nil {
 		return resource.Plan{}, err
 	}
-	is, to := u.switches(), was.switches
+	is, to := s.switches, was.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", was.Package).Gone()
 	ends := r.Purge || r.Added && r.Package == "" && (r.Exists || r.States("running")) || withPackage
 	switch {
@@ -80,7 +65,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case ends: // Debian remembers that the unit of a removed package was disabled, and would not start it when the package returns
 		to = switches{Enabled: to.Enabled && withPackage && !r.Purge}
 	case !r.States("running"): // it was left alone, but may have failed because of the application's files
-		to = switches{Running: is.Running || to.Running && u.active == "failed", Enabled: is.Enabled}
+		to = switches{Running: is.Running || to.Running && s.failed, Enabled: is.Enabled}
 	}
 	if r.Stop {
 		return c.planStop(id, is, to, ends), nil
@@ -131,8 +116,8 @@ func (c *Collection) disableRemains(ctx context.Context, id string) error {
 	if _, err := c.Apply(ctx, id, nil); err != nil { // reads changed unit files
 		return err
 	}
-	u, err := c.unitOf(ctx, id)
-	if err != nil || u.file != "enabled" {
+	s, err := c.status(ctx, id)
+	if err != nil || !s.startsWithoutPackage {
 		return err
 	}
 	return resource.Applying(c, id, resource.State{"enabled": false, "running": false})(ctx)

@@ -47,7 +47,7 @@ func TestMissingBusIsAnError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := services.New(m, services.Options{Bus: "unix:path=" + t.TempDir() + "/none"})
+	c := services.New(m, services.Options{Provider: "systemd", Bus: "unix:path=" + t.TempDir() + "/none"})
 	if _, err := c.Check(t.Context(), "x", nil); err == nil || !strings.Contains(err.Error(), "systemd cannot be reached") {
 		t.Errorf("Check = %v", err)
 	}
@@ -117,7 +117,7 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := services.New(m, services.Options{Bus: g.Bus()})
+	c := services.New(m, services.Options{Provider: "systemd", Bus: g.Bus()})
 	if s, err := c.Read(t.Context(), "dbus.socket"); err != nil || s["running"] != true {
 		t.Errorf("Read = %v, %v", s, err)
 	}

@@ -84,7 +84,22 @@ func (u unit) crashLoop() bool {
 	return u.isActive() && u.restarts >= crashLoopRestarts && time.Since(time.UnixMicro(int64(u.activeSince))).Abs() < stableAfter
 }
 
-func compare(w Want, u unit) resource.Diff {
+// observation is the state of a unit or an init script.
+type observation interface {
+	enabled() meaning
+	running() (meaning, time.Duration)
+}
+
+// needed returns the steps that remove a difference. A service that fulfils both values of running is started when it is enabled, and
+// stopped when it is disabled.
+func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
+	enable, disable = d.Expected["enabled"] == true, d.Expected["enabled"] == false
+	start = d.Expected["running"] == true || enable && w.Running != nil && *w.Running
+	stop = d.Expected["running"] == false || disable && w.Running != nil && !*w.Running
+	return start, stop, enable, disable
+}
+
+func compare(w Want, u observation) resource.Diff {
 	var d resource.Diff
 	if running, settle := u.running(); w.Running != nil && !running.fulfils(*w.Running) {
 		d.Add("running", *w.Running, !*w.Running)

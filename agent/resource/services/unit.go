@@ -36,7 +36,7 @@ type unit struct {
 	startDuration    time.Duration
 	triggers         []string // the sockets, timers and paths that start it
 
-	// Set by Collection.inspect:
+	// Set by systemd.inspect:
 	triggered   bool    // a trigger is active
 	alsoEnabled meaning // of the units in Also=
 }
@@ -101,10 +101,10 @@ func (u *unit) read(p map[string]dbus.Variant) {
 }
 
 // inspect returns the unit that a name or an alias stands for, with everything that the table of states needs.
-func (c *Collection) inspect(ctx context.Context, b *bus, name string) (unit, error) {
+func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error) {
 	u, err := b.unit(ctx, name)
 	if err == nil && !u.exists() && u.stopped() {
-		if primary := c.findAlias(ctx, b, name); primary != "" {
+		if primary := s.findAlias(ctx, b, name); primary != "" {
 			u, err = b.unit(ctx, primary)
 		}
 	}
@@ -119,34 +119,34 @@ func (c *Collection) inspect(ctx context.Context, b *bus, name string) (unit, er
 		u.triggered = u.triggered || trigger.isActive() && u.load == "loaded"
 	}
 	if u.oneshot && !u.hasRun {
-		_, err := c.sys.Lstat(path.Join(ranDir, u.id))
+		_, err := s.sys.Lstat(path.Join(ranDir, u.id))
 		u.hasRun = err == nil
 	}
 	if u.file == "indirect" {
-		u.alsoEnabled, err = c.alsoEnabled(ctx, b, u)
+		u.alsoEnabled, err = s.alsoEnabled(ctx, b, u)
 	}
 	return u, err
 }
 
 // inspectReloaded is inspect after systemd has read its unit files again, if they changed or the unit is unknown.
-func (c *Collection) inspectReloaded(ctx context.Context, b *bus, name string) (unit, error) {
-	u, err := c.inspect(ctx, b, name)
+func (s systemd) inspectReloaded(ctx context.Context, b *bus, name string) (unit, error) {
+	u, err := s.inspect(ctx, b, name)
 	if err != nil || !u.stale && u.load == "loaded" {
 		return u, err
 	}
 	if err := b.reload(ctx); err != nil {
 		return u, err
 	}
-	return c.inspect(ctx, b, name)
+	return s.inspect(ctx, b, name)
 }
 
 // ranDir has an empty file for each one-shot unit that the agent has run since the boot. systemd forgets an inactive unit to which no
 // other unit refers.
 const ranDir = "/run/muster-oneshot"
 
-func (c *Collection) recordRun(u unit) error {
-	if err := c.sys.MkdirAll(ranDir); err != nil {
+func (s systemd) recordRun(u unit) error {
+	if err := s.sys.MkdirAll(ranDir); err != nil {
 		return err
 	}
-	return c.sys.WriteFile(path.Join(ranDir, u.id), nil, sys.Attr{Perm: 0o644, UID: -1, GID: -1})
+	return s.sys.WriteFile(path.Join(ranDir, u.id), nil, sys.Attr{Perm: 0o644, UID: -1, GID: -1})
 }

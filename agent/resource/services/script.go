@@ -1,0 +1,146 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+const scriptDir = "/etc/init.d"
+
+// The states of an init script.
+const (
+	stateStarted    = "started"
+	stateStopped    = "stopped"
+	stateCrashed    = "crashed"    // it was started, but its daemon has ended
+	stateRespawning = "respawning" // a supervisor is about to start the daemon again
+	stateUnknown    = "unknown"    // the script has no status action, and names no daemon
+)
+
+// script is an init script.
+type script struct {
+	name     string
+	present  bool     // it exists and is executable
+	native   bool     // openrc-run interprets it
+	pidFiles []string // that it names
+	daemon   string   // the name of the program that it starts, or ""
+
+	// Set by scripts.inspect:
+	state  string
+	atBoot bool
+}
+
+func (s script) path() string     { return scriptDir + "/" + s.name }
+func (s script) enabled() meaning { return meaningOf(s.atBoot) }
+func (s script) stopped() bool    { return s.state == stateStopped || s.state == stateCrashed }
+
+func (s script) running() (meaning, time.Duration) {
+	switch s.state {
+	case stateRespawning:
+		return neither, maxRestartDelay
+	case stateUnknown:
+		return either, 0
+	}
+	return meaningOf(s.state == stateStarted), 0
+}
+
+func (s script) checkUsable() error {
+	if !s.present {
+		return fmt.Errorf("%s does not exist on this machine or is not executable; install the package that contains it, or check the name", s.path())
+	}
+	return nil
+}
+
+// likelyPIDFiles returns the pid files that the script names, and the usual ones.
+func (s script) likelyPIDFiles() []string {
+	return append(slices.Clone(s.pidFiles), "/run/"+s.name+".pid", "/run/"+s.name+"/"+s.name+".pid")
+}
+
+// loadScript reads the script of a service. Debian keeps the script of a removed package, without the permission to execute it.
+func loadScript(m System, id string) (script, error) {
+	s := script{name: strings.TrimSuffix(id, ".service"), state: stateStopped}
+	text, info, err := readFile(m, s.path())
+	s.present = info != nil && info.Mode()&0o111 != 0
+	s.parse(text)
+	return s, err
+}
+
+var (
+	assignment  = regexp.MustCompile(`^\s*(\w+)=["']?([\w/.${}@-]+)["']?\s*$`)
+	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
+)
+
+// parse finds the pid files and the daemon in the text of a script, with the variables that have plain values. The result only says
+// where to look: the script's status action decides whether the service runs.
+func (s *script) parse(text string) {
+	first, _, _ := strings.Cut(text, "\n")
+	s.native = strings.HasSuffix(first, "openrc-run") || strings.HasSuffix(first, "runscript")
+	variables := map[string]string{"RC_SVCNAME": s.name, "SVCNAME": s.name}
+	lookUp := func(name string) string {
+		if value, ok := variables[name]; ok {
+			return value
+		}
+		return "?"
+	}
+	for line := range strings.Lines(text) {
+		line = os.Expand(line, lookUp)
+		if m := assignment.FindStringSubmatch(line); m != nil && len(m[2]) < 256 {
+			variables[m[1]] = m[2]
+		}
+		if m := pidFileName.FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil && !slices.Contains(s.pidFiles, m[1]) {
+			s.pidFiles = append(s.pidFiles, m[1])
+		}
+	}
+	for _, name := range []string{"prog", "exec", "command", "DAEMON"} {
+		if program := variables[name]; program != "" {
+			s.daemon = path.Base(program)
+		}
+	}
+}
+
+// call runs an action of the script.
+func (s script) call(ctx context.Context, m System, verb string) (sys.Result, error) {
+	return m.Run(ctx, sys.Command{Argv: []string{s.path(), verb}, Env: []string{"EINFO_COLOR=no"}, Limit: maxOutput, StartsDaemons: true})
+}
+
+// lacksAction reports whether a script answered that it does not know an action.
+func lacksAction(r sys.Result) bool {
+	output := "\n" + strings.ToLower(r.Stdout+"\n"+r.Stderr)
+	return strings.Contains(output, "\nusage:") || strings.Contains(output, "unknown function")
+}
+
+// lsbState returns the state of a script with the exit codes of the Linux Standard Base.
+func (s script) lsbState(ctx context.Context, m System) (string, error) {
+	r, err := s.call(ctx, m, "status")
+	switch {
+	case err != nil:
+		return "", err
+	case lacksAction(r):
+		return s.stateByProcess(m)
+	case r.ExitCode == 0:
+		return stateStarted, nil
+	case r.ExitCode <= 2:
+		return stateCrashed, nil
+	case r.ExitCode == 3:
+		return stateStopped, nil
+	}
+	return "", failure(r, s.path(), "status")
+}
+
+func (s script) stateByProcess(m System) (string, error) {
+	pids, err := s.findDaemons(m, s.likelyPIDFiles())
+	switch {
+	case len(pids) > 0:
+		return stateStarted, err
+	case len(s.pidFiles) > 0:
+		return stateStopped, err
+	}
+	return stateUnknown, err
+}

@@ -1,0 +1,227 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+const (
+	// scriptPoll is the time between two checks while a script or a daemon starts or stops.
+	scriptPoll = 200 * time.Millisecond
+	// daemonDelay is how long a daemon may take to appear or to end after its script has succeeded.
+	daemonDelay = 10 * time.Second
+)
+
+// runlevels is what differs between OpenRC and System V.
+type runlevels interface {
+	state(ctx context.Context, s script) (string, error)
+	enabled(s script) (bool, error)
+	setEnabled(ctx context.Context, s script, on bool) error
+	// pidFiles returns the files that may have the process ids of the service.
+	pidFiles(s script) ([]string, error)
+	// marks returns the files that appear when the service is started or enabled.
+	marks(s script) (started string, links []string, err error)
+}
+
+// scripts is the provider for init scripts.
+type scripts struct {
+	sys System
+	rc  runlevels
+}
+
+func (p scripts) inspect(ctx context.Context, id string) (script, error) {
+	s, err := loadScript(p.sys, id)
+	if err != nil || !s.present {
+		return s, err
+	}
+	if s.atBoot, err = p.rc.enabled(s); err != nil {
+		return s, err
+	}
+	s.state, err = p.rc.state(ctx, s)
+	return s, err
+}
+
+// inspectIdle is inspect after other calls of the script have ended. System V has no lock against two starts at the same time.
+func (p scripts) inspectIdle(ctx context.Context, id string) (script, error) {
+	_, err := poll(ctx, settleJob, func() (bool, error) {
+		t, err := findTransition(id)
+		return !t.script, err
+	})
+	if err != nil {
+		return script{}, err
+	}
+	return p.inspect(ctx, id)
+}
+
+// poll repeats a test until it passes or fails with an error, or until limit has passed.
+func poll(ctx context.Context, limit time.Duration, test func() (bool, error)) (bool, error) {
+	for deadline := time.Now().Add(limit); ; {
+		if ok, err := test(); ok || err != nil || time.Now().After(deadline) {
+			return ok, err
+		}
+		select {
+		case <-ctx.Done():
+			return false, fmt.Errorf("wait for the service: %w", context.Cause(ctx))
+		case <-time.After(scriptPoll):
+		}
+	}
+}
+
+func (p scripts) read(ctx context.Context, id string) (status, error) {
+	s, err := p.inspectIdle(ctx, id)
+	return status{
+		switches: switches{Running: !s.stopped() && (s.state != stateUnknown || s.atBoot), Enabled: s.atBoot},
+		name:     s.name, file: s.path(), present: s.present, failed: s.state == stateCrashed,
+		startsWithoutPackage: s.native && s.atBoot,
+		details:              resource.State{"state": s.state},
+	}, err
+}
+
+// check confirms a difference, since a restart may have ended between the status action and the search for it.
+func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff, err error) {
+	for range 2 {
+		s, err := p.inspect(ctx, id)
+		if err != nil {
+			return d, err
+		}
+		if d = compare(w, s); d.Expected["running"] == nil {
+			return d, nil
+		}
+		if t, err := findTransition(id); err != nil || t.script || t.runlevel {
+			d.Settle = settleJob
+			return d, err
+		}
+	}
+	return d, nil
+}
+
+func (p scripts) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	s, err := p.inspectIdle(ctx, id)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d := compare(w, s)
+	start, stop, enable, disable := needed(w, d)
+	if start || enable {
+		err = s.checkUsable()
+	}
+	if stop && err == nil && !s.stopped() {
+		err = p.change(ctx, s, "stop")
+	}
+	if (enable || disable) && err == nil {
+		err = p.setEnabled(ctx, s, enable)
+	}
+	if start && err == nil && s.state != stateStarted {
+		err = p.start(ctx, s)
+	}
+	return d, err
+}
+
+func (p scripts) setEnabled(ctx context.Context, s script, on bool) error {
+	if err := p.rc.setEnabled(ctx, s, on); err != nil {
+		return err
+	}
+	if is, err := p.rc.enabled(s); err != nil || is == on {
+		return err
+	}
+	return fmt.Errorf("the link of %s in the default runlevel did not change; check the runlevels in the script's header", s.path())
+}
+
+func (p scripts) start(ctx context.Context, s script) error {
+	if s.state == stateRespawning {
+		return p.change(ctx, s, "restart")
+	}
+	if s.native && s.state == stateCrashed { // OpenRC refuses to start it, and may fail to stop it
+		if err := run(ctx, p.sys, s.path(), "zap"); err != nil {
+			return err
+		}
+	}
+	return p.change(ctx, s, "start")
+}
+
+// change runs an action and waits for its effect: many scripts succeed whatever their daemon does.
+func (p scripts) change(ctx context.Context, s script, verb string) error {
+	const unimplemented = 3 // in the Linux Standard Base
+	r, err := s.call(ctx, p.sys, verb)
+	switch lacks := lacksAction(r) || r.ExitCode == unimplemented; {
+	case err != nil:
+		return err
+	case lacks && verb == "reload":
+		return p.change(ctx, s, "restart")
+	case lacks && verb == "restart":
+		if err := p.change(ctx, s, "stop"); err != nil {
+			return err
+		}
+		return p.change(ctx, s, "start")
+	case r.ExitCode != 0:
+		return failure(r, s.path(), verb)
+	}
+	reached, err := poll(ctx, daemonDelay, func() (_ bool, err error) {
+		s.state, err = p.rc.state(ctx, s)
+		running, _ := s.running()
+		return running.fulfils(verb != "stop"), err
+	})
+	if err != nil || reached {
+		return err
+	}
+	return fmt.Errorf("%s %s succeeded, but the state of the service is %q; see the daemon's log", s.path(), verb, s.state)
+}
+
+func (p scripts) act(ctx context.Context, id string, a action) error {
+	s, err := p.inspectIdle(ctx, id)
+	switch {
+	case err != nil || !s.present:
+		return cmp.Or(err, s.checkUsable())
+	case a.onlyRunning && (s.stopped() || s.state == stateUnknown && !s.atBoot):
+		return nil
+	case s.stopped():
+		return p.start(ctx, s)
+	case a.reload:
+		return p.change(ctx, s, "reload")
+	}
+	return p.change(ctx, s, "restart")
+}
+
+// done compares started with the times of the files that a start writes. A reload writes none.
+func (p scripts) done(ctx context.Context, id string, a action, started time.Time) (bool, error) {
+	s, err := p.inspectIdle(ctx, id)
+	switch {
+	case err != nil:
+		return false, err
+	case s.stopped() && a.onlyRunning: // the interrupted script may have stopped it, and a repetition would hide that
+		return false, resource.ErrOutcomeUnknown
+	case s.stopped():
+		return false, nil
+	}
+	files, err := p.rc.pidFiles(s)
+	mark, _, markErr := p.rc.marks(s)
+	if err := cmp.Or(err, markErr); err != nil {
+		return false, err
+	}
+	known := false
+	for _, name := range append(files, mark) {
+		info, err := p.sys.Lstat(name)
+		if info.Modified.After(started) {
+			return true, nil
+		}
+		known = known || err == nil
+	}
+	if a.reload || !known {
+		return false, resource.ErrOutcomeUnknown
+	}
+	return false, nil
+}
+
+func (p scripts) list(context.Context) ([]string, error) {
+	names, err := p.sys.ReadDir(scriptDir + "/.") // it may be a link
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool {
+		s, _ := loadScript(p.sys, name) // what cannot be read is no service
+		return !s.present || slices.Contains([]string{"rc", "rcS", "functions", "functions.sh"}, name)
+	}), err
+}

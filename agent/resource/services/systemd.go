@@ -1,0 +1,217 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// systemd is the provider for units. Each call has its own connection to the bus, so that one that hangs does not block others.
+type systemd struct {
+	sys System
+	bus string
+}
+
+// unitName adds ".service" to an id without a suffix. See systemd.unit(5).
+func unitName(id string) string {
+	for _, suffix := range []string{".service", ".socket", ".timer", ".path", ".target", ".mount"} {
+		if strings.HasSuffix(id, suffix) && len(id) > len(suffix) {
+			return id
+		}
+	}
+	return id + ".service"
+}
+
+func (s systemd) read(ctx context.Context, id string) (status, error) {
+	b, err := s.dial(ctx)
+	if err != nil {
+		return status{}, err
+	}
+	defer b.close()
+	u, err := s.inspect(ctx, b, unitName(id))
+	return status{
+		switches: switches{Running: !u.stopped(), Enabled: u.enabled() == yes},
+		name:     u.id, file: cmp.Or(u.source, u.fragment), present: u.exists() || !u.stopped(), failed: u.active == "failed",
+		startsWithoutPackage: u.file == "enabled",
+		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
+	}, err
+}
+
+func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	b, err := s.dial(ctx)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	defer b.close()
+	booting := b.bootsOrShutsDown(ctx) // a boot may begin or end while the unit is read
+	u, err := s.inspect(ctx, b, unitName(id))
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d := compare(w, u)
+	if !d.Empty() && u.stopped() && (booting || b.bootsOrShutsDown(ctx)) {
+		d.Settle = max(d.Settle, settleJob)
+	}
+	return d, nil
+}
+
+func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	name := unitName(id)
+	b, err := s.dial(ctx)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	defer b.close()
+	u, err := s.inspectReloaded(ctx, b, name)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d := compare(w, u)
+	if d.Empty() {
+		return d, nil
+	}
+	start, stop, enable, disable := needed(w, d)
+	if err := u.checkUsable(name); err != nil && (start || enable) {
+		return d, err
+	}
+	if stop {
+		err = s.stop(ctx, b, u, disable)
+	}
+	if err == nil && (enable || disable) {
+		err = s.setEnabled(ctx, b, name, u, enable)
+	}
+	if err == nil && start {
+		if err = b.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
+			err = s.recordRun(u)
+		}
+	}
+	return d, err
+}
+
+// stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would start it again.
+func (s systemd) stop(ctx context.Context, b *bus, u unit, disabling bool) error {
+	if disabling {
+		for _, trigger := range s.ownTriggers(u) {
+			if err := b.job(ctx, "StopUnit", trigger); err != nil {
+				return err
+			}
+		}
+	}
+	return b.job(ctx, "StopUnit", u.id)
+}
+
+// checkUsable returns an error if the unit cannot be started or enabled.
+func (u unit) checkUsable(name string) error {
+	switch {
+	case !u.exists():
+		return fmt.Errorf("%s does not exist on this machine; install the package that contains it, or check the name", name)
+	case u.load == "masked" || strings.HasPrefix(u.file, "masked"):
+		return fmt.Errorf("%s is masked; to allow it to run, use systemctl unmask %[1]s on the machine", name)
+	case u.load == "error" || u.load == "bad-setting":
+		return fmt.Errorf("systemd cannot use the unit file of %s (%s): %s", name, u.load, u.loadError)
+	}
+	return nil
+}
+
+func (s systemd) act(ctx context.Context, id string, a action) error {
+	name, method := unitName(id), "RestartUnit"
+	if a.reload {
+		method = "ReloadOrRestartUnit"
+	}
+	b, err := s.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer b.close()
+	u, err := s.inspectReloaded(ctx, b, name)
+	if err != nil {
+		return err
+	}
+	if a.onlyRunning && u.exists() && u.stopped() {
+		return nil
+	}
+	if err := u.checkUsable(name); err != nil {
+		return err
+	}
+	return b.job(ctx, method, u.id)
+}
+
+// done waits for a running job, then reports whether the unit is active and was (re)started after started. For
+// a reload, and for a one-shot unit that has finished, the last change of its state counts.
+func (s systemd) done(ctx context.Context, id string, a action, started time.Time) (bool, error) {
+	b, err := s.dial(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer b.close()
+	u, err := s.inspect(ctx, b, unitName(id))
+	if err == nil {
+		u, err = b.unitWithoutJob(ctx, u.id)
+	}
+	if err != nil {
+		return false, err
+	}
+	if u.oneshot && !u.hasRun { // systemd may have forgotten the run
+		return false, resource.ErrOutcomeUnknown
+	}
+	since := u.activeSince
+	if a.reload || u.oneshot {
+		since = u.changedAt
+	}
+	return (u.isActive() || u.oneshot && u.active == "inactive") && since > uint64(max(started.UnixMicro(), 0)), nil
+}
+
+// watch subscribes to the signals of the units and to changes of unit files. A lost connection is an error.
+func (s systemd) watch(ctx context.Context, ids []string, changed func(id string)) error {
+	b, err := s.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer b.close()
+	paths := map[string][]string{}
+	for _, id := range ids {
+		watched, err := s.watchService(ctx, b, unitName(id))
+		if err != nil {
+			return fmt.Errorf("%s: %w", id, err)
+		}
+		for _, path := range watched {
+			paths[path] = append(paths[path], id)
+		}
+	}
+	if err := b.watchFiles(ctx); err != nil {
+		return err
+	}
+	return b.signals(ctx, paths, ids, changed)
+}
+
+// watchService subscribes to a unit and its triggers, and returns their paths.
+func (s systemd) watchService(ctx context.Context, b *bus, name string) (paths []string, err error) {
+	service, err := s.inspect(ctx, b, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range append(service.triggers, service.id) {
+		u, err := b.unit(ctx, name)
+		if err == nil {
+			err = b.watchUnit(ctx, u)
+		}
+		if err != nil {
+			return nil, err
+		}
+		paths = append(paths, string(u.path))
+	}
+	return paths, nil
+}
+
+func (s systemd) list(ctx context.Context) ([]string, error) {
+	b, err := s.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer b.close()
+	return b.list(ctx)
+}
