@@ -1,4 +1,4 @@
-// Package groups manages the groups in /etc/group with the shadow tools. The id is the group's name.
+// Package groups manages the groups in /etc/group with the shadow tools or BusyBox. The id is the group's name.
 package groups
 
 import (
@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
@@ -157,25 +158,47 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
-func (c *Collection) change(ctx context.Context, id string, w Want, d resource.Diff) error {
-	var argv []string
+// Provider implements resource.Detector.
+func (c *Collection) Provider(context.Context) resource.Provider {
+	return accounts.Provider(c.sys.Confined())
+}
+
+// command returns the command line that removes a difference.
+func command(id string, w Want, d resource.Diff) (argv []string, err error) {
+	busyBox, err := accounts.OnlyBusyBox()
 	_, create := d.Expected["present"]
 	switch {
+	case err != nil:
+		return nil, err
+	case w.Ensure == resource.Absent && busyBox:
+		return []string{"delgroup", id}, nil // it does not accept "--"
 	case w.Ensure == resource.Absent:
-		argv = []string{"groupdel"}
+		return []string{"groupdel", "--", id}, nil
+	case create && busyBox:
+		argv = []string{"addgroup"}
 	case create:
 		argv = []string{"groupadd"}
-		if w.System {
-			argv = append(argv, "--system")
-		}
+	case busyBox:
+		return nil, accounts.NeedsShadow("change the gid of an existing group")
 	default:
 		argv = []string{"groupmod"}
 	}
-	if w.GID != nil && w.Ensure != resource.Absent {
+	if create && w.System {
+		argv = append(argv, "--system")
+	}
+	if w.GID != nil {
 		argv = append(argv, "--gid", strconv.Itoa(*w.GID))
 	}
+	return append(argv, "--", id), nil
+}
+
+func (c *Collection) change(ctx context.Context, id string, w Want, d resource.Diff) error {
+	argv, err := command(id, w, d)
+	if err != nil {
+		return err
+	}
 	// A killed tool would leave its lock file behind.
-	r, err := c.sys.Run(ctx, sys.Command{Argv: append(argv, "--", id), OutlivesAgent: true})
+	r, err := c.sys.Run(ctx, sys.Command{Argv: argv, OutlivesAgent: true})
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -79,8 +78,11 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`)); err != nil || !keepGroup || !is.HasGroup {
 			return err
 		}
-		// userdel also deletes a login group with the user's name. With --force, an existing group is left alone.
-		return c.tool(ctx, nil, "groupadd", "--force", "--gid", strconv.Itoa(is.GID), "--", id)
+		tools, err := c.tools()
+		if err != nil {
+			return err
+		}
+		return tools.ensureGroup(ctx, id, is.GID) // a login group with the user's name was deleted with the user
 	}}, nil
 }
 
@@ -111,6 +113,10 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 			return err
 		}
 		defer unlock()
-		return c.modify(ctx, id, p, is.User, d)
+		tools, err := c.tools()
+		if err != nil {
+			return err
+		}
+		return tools.modify(ctx, id, p, is.User, d)
 	}}, nil
 }

@@ -12,7 +12,18 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-func (c *Collection) add(ctx context.Context, id string, p plan) error {
+// shadow uses useradd, usermod and userdel.
+type shadow struct{ *Collection }
+
+func (c shadow) delete(ctx context.Context, u sys.User) error {
+	return c.tool(ctx, nil, "userdel", "--", u.Name)
+}
+
+func (c shadow) ensureGroup(ctx context.Context, name string, gid int) error {
+	return c.tool(ctx, nil, "groupadd", "--force", "--gid", strconv.Itoa(gid), "--", name)
+}
+
+func (c shadow) add(ctx context.Context, id string, p plan) error {
 	argv := []string{"useradd"}
 	if p.managesHome() {
 		if err := c.checkHome(cmp.Or(p.Home, "/home/"+id)); err != nil {
@@ -61,7 +72,7 @@ func (p plan) common() []string {
 	return argv
 }
 
-func (c *Collection) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
+func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
 	differs := func(key string) bool { _, ok := d.Expected[key]; return ok }
 	argv := []string{"usermod"}
 	for _, a := range []struct{ key, flag, value string }{

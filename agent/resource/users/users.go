@@ -1,4 +1,4 @@
-// Package users manages the accounts in /etc/passwd with the shadow tools. The id is the login name.
+// Package users manages the accounts in /etc/passwd with the shadow tools or BusyBox. The id is the login name.
 package users
 
 import (
@@ -308,15 +308,19 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil || d.Empty() {
 		return d, err
 	}
+	tools, err := c.tools()
+	if err != nil {
+		return d, err
+	}
 	switch {
 	case p.Ensure == resource.Absent:
-		err = c.tool(ctx, nil, "userdel", "--", id)
+		err = tools.delete(ctx, o.user)
 	case !o.exists:
-		if err = c.add(ctx, id, p); err == nil && p.PasswordHash != "" {
+		if err = tools.add(ctx, id, p); err == nil && p.PasswordHash != "" {
 			err = c.setHash(ctx, id, p.PasswordHash)
 		}
 	default:
-		err = c.modify(ctx, id, p, o.user, d)
+		err = tools.modify(ctx, id, p, o.user, d)
 	}
 	return d, err
 }

@@ -1,0 +1,169 @@
+package users
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/accounts"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// tools changes accounts.
+type tools interface {
+	add(ctx context.Context, id string, p plan) error
+	modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error
+	delete(ctx context.Context, u sys.User) error
+	// ensureGroup creates a group unless one has that name.
+	ensureGroup(ctx context.Context, name string, gid int) error
+}
+
+// Provider implements resource.Detector.
+func (c *Collection) Provider(context.Context) resource.Provider {
+	return accounts.Provider(c.sys.Confined())
+}
+
+func (c *Collection) tools() (tools, error) {
+	only, err := accounts.OnlyBusyBox()
+	if only {
+		return busyBox{c}, err
+	}
+	return shadow{c}, err
+}
+
+// busyBox uses the applets of BusyBox. Some do not accept "--"; a valid name cannot begin with a dash.
+type busyBox struct{ *Collection }
+
+func (b busyBox) add(ctx context.Context, id string, p plan) error {
+	home := cmp.Or(p.Home, "/home/"+id)
+	argv := []string{"adduser", "-D", "-h", home, "-g", p.Gecos}
+	create, err := b.prepareHome(p, home)
+	if err != nil {
+		return err
+	}
+	if !create {
+		argv = append(argv, "-H")
+	}
+	if p.System {
+		argv = append(argv, "-S")
+	}
+	if p.Shell != "" {
+		argv = append(argv, "-s", p.Shell)
+	}
+	if p.UID != nil {
+		argv = append(argv, "-u", strconv.Itoa(*p.UID))
+	}
+	group, err := b.primaryGroup(ctx, id, p)
+	if err != nil {
+		return err
+	}
+	if group != "" {
+		argv = append(argv, "-G", group)
+	}
+	if err := b.tool(ctx, nil, append(argv, id)...); err != nil {
+		return err
+	}
+	return b.setGroups(ctx, id, p.groups)
+}
+
+// prepareHome reports whether adduser is to create the home. It would give an existing directory to the user.
+func (b busyBox) prepareHome(p plan, home string) (bool, error) {
+	if !p.managesHome() {
+		return false, nil
+	}
+	if _, err := b.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	if err := b.checkHome(home); err != nil {
+		return false, err
+	}
+	return true, b.sys.MkdirAll(path.Dir(home))
+}
+
+// primaryGroup returns the group of a new user, or "" if adduser creates it. adduser does not do so for a system user, nor if a
+// group has the user's number.
+func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, error) {
+	all, err := b.sys.Groups()
+	if err != nil {
+		return "", err
+	}
+	numberTaken := false
+	for _, g := range all {
+		if g.GID == p.gid || p.gid < 0 && g.Name == id {
+			return g.Name, nil
+		}
+		numberTaken = numberTaken || p.UID != nil && g.GID == *p.UID
+	}
+	switch {
+	case p.gid >= 0:
+		return p.Group, nil
+	case p.System:
+		return id, b.tool(ctx, nil, "addgroup", "-S", id)
+	case numberTaken:
+		return id, b.tool(ctx, nil, "addgroup", id)
+	}
+	return "", nil
+}
+
+// setGroups makes a user a member of exactly these groups, besides the primary one.
+func (b busyBox) setGroups(ctx context.Context, id string, groups []string) error {
+	o, err := b.observe(id)
+	for _, g := range o.groups {
+		if err == nil && g != o.group && !slices.Contains(groups, g) {
+			err = b.tool(ctx, nil, "delgroup", id, g)
+		}
+	}
+	for _, g := range groups {
+		if err == nil && !slices.Contains(o.groups, g) {
+			err = b.tool(ctx, nil, "addgroup", id, g)
+		}
+	}
+	return err
+}
+
+func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d resource.Diff) error {
+	differs := func(key string) bool { _, ok := d.Expected[key]; return ok }
+	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, differs) {
+		return accounts.NeedsShadow("change the uid, primary group, home, shell or gecos of an existing user")
+	}
+	if differs("groups") {
+		if err := b.setGroups(ctx, id, p.groups); err != nil {
+			return err
+		}
+	}
+	if differs("passwordHash") {
+		return b.setHash(ctx, id, p.PasswordHash)
+	}
+	return nil
+}
+
+// delete refuses to lose a group: deluser deletes any group with the user's name, even if others use it.
+func (b busyBox) delete(ctx context.Context, u sys.User) error {
+	groups, err := b.sys.Groups()
+	users, usersErr := b.sys.Users()
+	if err := cmp.Or(err, usersErr); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(groups, func(g sys.Group) bool { return g.Name == u.Name }); i >= 0 {
+		g := groups[i]
+		uses := func(other sys.User) bool {
+			return other.Name != u.Name && (other.GID == g.GID || slices.Contains(g.Members, other.Name))
+		}
+		if g.GID != u.GID || slices.ContainsFunc(users, uses) {
+			return accounts.NeedsShadow("delete a user and keep the group " + g.Name + ", which is not only this user's")
+		}
+	}
+	return b.tool(ctx, nil, "deluser", u.Name)
+}
+
+func (b busyBox) ensureGroup(ctx context.Context, name string, gid int) error {
+	if _, found, err := b.sys.LookupGroup(ctx, name); found || err != nil {
+		return err
+	}
+	return b.tool(ctx, nil, "addgroup", "-g", strconv.Itoa(gid), name)
+}
