@@ -1,0 +1,127 @@
+package cause
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// sample is a log with a change at 10:00:00 on the day DAY.
+type sample struct{ file, text, collection, id, want string }
+
+const auditEvent = `type=SYSCALL msg=audit(UNIX.100:7): arch=c000003e syscall=257 success=yes a2=241 pid=99 auid=0 exe="/usr/bin/vim"
+type=CWD msg=audit(UNIX.100:7): cwd="/etc"
+type=PATH msg=audit(UNIX.100:7): item=0 name=612062 nametype=NORMAL
+`
+
+func samples() []sample {
+	const sudo = "STAMP h sudo:    admin : TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND=/bin/rm /etc/x\n"
+	return []sample{
+		{"dpkg.log", "DAY 10:00:00 upgrade a-b:all 1 2\n", "packages", "a-b", "`dpkg` replaced the package a-b"},
+		{"dpkg.log.1", "DAY 10:00:00 remove a:all 1 <none>\n", "packages", "a", "`dpkg` removed the package a"},
+		{"dpkg.log", "DAY 10:00:00 remove a-b:all 1 <none>\n", "packages", "a", ""},
+		{"dnf.rpm.log", "DAYT11:00:00+0100 SUBDEBUG Erase: a-b-2:1.0-1.el9.noarch\n", "packages", "x,dnf=a-b", "`dnf` removed the package a-b"},
+		{"yum.log", "STAMP Updated: 1:a-1.0-1.noarch\n", "files", "/etc/a/conf", "`yum` replaced the package a"},
+		{"zypp/history", "DAY 10:00:00|command|root@h|'zypper' 'remove' 'a'|\nDAY 10:00:00|remove |a|1-1|noarch|root@h|\n",
+			"packages", "a", "`zypper remove a` removed the package a"},
+		{"pacman.log", "[DAYT10:00:00+0000] [PACMAN] Running 'pacman -R a'\n[DAYT10:00:00+0000] [ALPM] removed a (1-1)\n",
+			"services", "a", "`pacman -R a` removed the package a"},
+		{"apk.log", "Running `apk del -X https://u:secret@h a` at DAY 10:00:00\n(1/1) Purging a (1)\n", "packages", "a", "`apk del ... a` removed the package a"},
+		{"audit/audit.log", auditEvent, "files", "/etc/a b", "the process /usr/bin/vim (99) in a login of root"},
+		{"audit/audit.log", strings.Replace(auditEvent, "a2=241", "a2=0", 1), "files", "/etc/a b", ""},
+		{"auth.log", sudo, "files", "/etc/x", "`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
+		{"auth.log", strings.Replace(sudo, "pts/0", "pts/1", 1), "files", "/etc/x", ""},
+	}
+}
+
+// finder returns a Finder for a machine in UTC with the log, on which admin logged in at the moment.
+func (s sample) finder(t testing.TB, moment time.Time) *Finder {
+	login := make([]byte, utmpSize())
+	binary.NativeEndian.PutUint16(login, utmpLogin)
+	copy(login[8:], "pts/0")
+	copy(login[44:], "admin")
+	binary.NativeEndian.PutUint32(login[map[int]int{384: 340, 400: 344}[utmpSize()]:], uint32(moment.Unix()))
+	times := strings.NewReplacer("DAY", moment.Format(time.DateOnly), "STAMP", moment.Format(time.Stamp), "UNIX", strconv.FormatInt(moment.Unix(), 10))
+	utc := "TZif" + strings.Repeat("\x00", 35) + "\x01\x00\x00\x00\x04" + strings.Repeat("\x00", 6) + "UTC\x00"
+	root := t.TempDir()
+	for name, text := range map[string]string{"var/log/" + s.file: times.Replace(s.text), "var/log/wtmp": string(login), "etc/localtime": utc} {
+		name = filepath.Join(root, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m, err := sys.New(sys.Options{Root: root})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { m.Close() })
+	return New(m, time.Minute)
+}
+
+func yesterday() time.Time { return time.Now().UTC().Truncate(24 * time.Hour).Add(-14 * time.Hour) }
+
+func TestCauseIsRelevantAndInTime(t *testing.T) {
+	moment := yesterday()
+	for _, s := range samples() {
+		f, d := s.finder(t, moment), Drift{Collection: s.collection, ID: s.id, Since: moment.Add(-time.Hour)}
+		if got := f.Find(t.Context(), d); got != s.want {
+			t.Errorf("%s: %q, want %q", s.file, got, s.want)
+		}
+		d.Event = moment.Add(time.Hour)
+		if got := f.Find(t.Context(), d); got != "" {
+			t.Errorf("%s: %q for a change an hour later", s.file, got)
+		}
+	}
+}
+
+func TestOwnWorkIsNoCause(t *testing.T) {
+	moment := yesterday()
+	f := samples()[0].finder(t, moment)
+	f.Working()()
+	f.own[0].from = moment
+	if got := f.Find(t.Context(), Drift{Collection: "packages", ID: "a-b", Since: moment}); got != "" {
+		t.Errorf("cause = %q", got)
+	}
+}
+
+func TestOnlyOneActivePersonIsNamed(t *testing.T) {
+	now := time.Now()
+	f := samples()[0].finder(t, now)
+	shell := func(user string, age time.Duration) session {
+		return session{period: period{from: now.Add(-age)}, user: user, as: "root", command: "su", tty: "pts/9"}
+	}
+	for age, want := range map[time.Duration]string{time.Second: "", time.Hour: "`su` by a on pts/9 ran at that time"} {
+		s := f.newSearch(Drift{Collection: "sysctl", ID: "vm.swappiness", Event: now})
+		s.logs = &logs{sessions: []session{shell("b", age), shell("a", time.Second)}}
+		if got := s.bySession(); got != want {
+			t.Errorf("with another session of %v: %q, want %q", age, got, want)
+		}
+	}
+}
+
+func FuzzLogs(f *testing.F) {
+	for _, s := range samples() {
+		f.Add(strings.NewReplacer("DAY", "2020-01-01", "STAMP", "Jan  1 10:00:00", "UNIX", "1").Replace(s.text))
+	}
+	f.Add(`{"_PID":"1","_UID":"0","UNIT":"a.service","MESSAGE":"Stopped a."}`)
+	finder := samples()[0].finder(f, yesterday())
+	f.Fuzz(func(t *testing.T, text string) {
+		now := time.Now()
+		l := &logs{changes: readChanges(func(string) string { return text }, now), writes: parseAudit(text), logins: parseWtmp([]byte(text))}
+		l.addAuthLog(text, now)
+		l.addEntries(parseJournal(text))
+		s := finder.newSearch(Drift{Collection: "services", ID: "a"})
+		s.logs = l
+		t.Log(s.byRecord(), s.byTransaction(), s.byAudit(), s.byCommand(), s.bySession())
+		if got := quote("tool "+text+" hunter2", func(string) bool { return false }); strings.Contains(got, "hunter2") {
+			t.Errorf("%s shows an argument", got)
+		}
+	})
+}

@@ -1,0 +1,55 @@
+package cause
+
+import (
+	"path"
+	"slices"
+	"strings"
+)
+
+// Programs and words of command lines.
+const (
+	readers   = "cat less more head tail grep ls stat diff cmp wc file du df id getent journalctl top htop ps sleep true test watch md5sum sha256sum"
+	readVerbs = "status show list cat policy search info is-active is-enabled"
+	shells    = "sh bash dash ash zsh ksh fish su"
+	killers   = "kill pkill killall"
+	// fileTools change only the files that they are given.
+	fileTools = "chmod chown chgrp cp mv rm rmdir ln mkdir touch sed tee truncate install vi vim nano sudoedit"
+	// plainWords are the arguments that a report shows besides the resource.
+	plainWords = "install reinstall remove purge autoremove erase upgrade dist-upgrade full-upgrade downgrade update add del hold unhold " +
+		"start stop restart reload enable disable mask kill flush delete --now --purge --yes -y -q -i -r -f -c -R -S -Syu -rf -9"
+)
+
+func oneOf(list, word string) bool { return slices.Contains(strings.Fields(list), word) }
+
+// split returns the name of the program and the other words of a command line, including those in a script for a shell.
+func split(command string) (program string, args []string) {
+	words := strings.FieldsFunc(command, func(r rune) bool { return strings.ContainsRune(" \t'\"\\;<>|&", r) })
+	if len(words) == 0 {
+		return "", nil
+	}
+	return path.Base(words[0]), words[1:]
+}
+
+func onlyReads(command string) bool {
+	program, args := split(command)
+	if oneOf(shells, program) || oneOf(fileTools, program) {
+		return false
+	}
+	return oneOf(readers, program) || slices.ContainsFunc(args[:min(len(args), 2)], func(arg string) bool { return oneOf(readVerbs, arg) })
+}
+
+// quote returns a command line with "..." for the arguments that are neither plain words nor allowed: they may be secret.
+func quote(command string, allowed func(arg string) bool) string {
+	const maxWords = 10
+	program, args := split(command)
+	words := []string{program}
+	for _, arg := range args {
+		if !oneOf(plainWords, arg) && !allowed(arg) || len(words) >= maxWords {
+			arg = "..."
+		}
+		if arg != words[len(words)-1] {
+			words = append(words, arg)
+		}
+	}
+	return "`" + strings.Join(words, " ") + "`"
+}

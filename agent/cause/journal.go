@@ -1,0 +1,162 @@
+package cause
+
+import (
+	"context"
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// entry is a message of the systemd journal. A sender cannot choose the fields that begin with an underscore.
+type entry struct {
+	Time    int64  `json:"__REALTIME_TIMESTAMP,string"`
+	PID     int    `json:"_PID,string"`
+	UID     string `json:"_UID"`
+	GID     string `json:"_GID"`
+	Comm    string `json:"_COMM"` // missing if the process ended too soon
+	Sender  string `json:"_SYSTEMD_UNIT"`
+	Program string `json:"SYSLOG_IDENTIFIER"`
+	Unit    string `json:"UNIT"`
+	Message string `json:"MESSAGE"`
+}
+
+func (e entry) time() time.Time { return time.UnixMicro(e.Time) }
+
+// record is a message of systemd about a unit, or of a tool about accounts.
+type record struct {
+	at       time.Time
+	unit     string
+	accounts []string
+	text     string // "" if only the time is of use
+}
+
+func accountTools() []string {
+	return []string{"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "gpasswd", "passwd", "chpasswd", "chsh", "chfn"}
+}
+
+// readJournal returns the latest messages. journalctl prints the newest first, so that a timeout loses the oldest.
+func (f *Finder) readJournal(ctx context.Context) []entry {
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	argv := []string{"journalctl", "--quiet", "--reverse", "--lines=1000", "--output=json",
+		"--output-fields=_PID,_UID,_GID,_COMM,_SYSTEMD_UNIT,SYSLOG_IDENTIFIER,UNIT,MESSAGE"}
+	for _, program := range append(accountTools(), "systemd", "sudo", "su", "sshd", "sshd-session") {
+		argv = append(argv, "SYSLOG_IDENTIFIER="+program)
+	}
+	r, _ := f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog}) // a part is of use, too
+	return parseJournal(r.Stdout)
+}
+
+func parseJournal(text string) (entries []entry) {
+	for line := range strings.Lines(text) {
+		var e entry
+		if json.Unmarshal([]byte(line), &e) == nil {
+			entries = append(entries, e)
+		}
+	}
+	slices.Reverse(entries)
+	return entries
+}
+
+var (
+	sudoLine    = regexp.MustCompile(`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; .*?COMMAND=(.*)`)
+	sessionLine = regexp.MustCompile(`^pam_unix\(\S+\): session (opened|closed) for user ([^\s(]+)(?:\S* by ([^\s(]*))?`)
+	sshLine     = regexp.MustCompile(`^Accepted \S+ for (\S+) from (\S+) port`)
+	accountName = regexp.MustCompile(`(?:name=|'|changed for |^user |(?:to|from|of) group )([\w.$-]+)`)
+	unitEnd     = regexp.MustCompile(`: Main process exited, code=(\w+), status=(\S+)$`)
+)
+
+// addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that line counts only
+// if the same process then opens a session with an id of root.
+func (l *logs) addEntries(entries []entry) {
+	commands, stopping := map[int]string{}, map[string]bool{}
+	for _, e := range entries {
+		switch {
+		case e.Comm != "" && e.Comm != e.Program && e.PID != 1, isOwnUnit(e.Sender):
+		case e.Program == "sudo" && strings.Contains(e.Message, "COMMAND="):
+			commands[e.PID] = e.Message
+		case e.UID != "0" && e.GID != "0":
+		case e.PID == 1:
+			l.addUnitRecord(e, stopping)
+		case slices.Contains(accountTools(), e.Program):
+			l.addAccountRecord(e)
+		default:
+			l.addSession(e, commands[e.PID])
+		}
+	}
+}
+
+func isOwnUnit(unit string) bool { return strings.HasPrefix(unit, "muster-") }
+
+func (l *logs) addSession(e entry, command string) {
+	if m := sshLine.FindStringSubmatch(e.Message); m != nil && strings.HasPrefix(e.Program, "sshd") {
+		l.logins = append(l.logins, session{period: period{from: e.time()}, pid: e.PID, user: m[1], as: m[1], origin: m[2]})
+	}
+	m := sessionLine.FindStringSubmatch(e.Message)
+	switch {
+	case m == nil:
+	case m[1] == "closed":
+		end(l.sessions, e.time(), func(s session) bool { return s.pid == e.PID })
+		end(l.logins, e.time(), func(s session) bool { return s.pid == e.PID })
+	case e.Program == "sudo":
+		if s, ok := parseSudo(command, e.PID, e.time()); ok {
+			l.sessions = append(l.sessions, s)
+		}
+	case e.Program == "su" && m[3] != "":
+		l.sessions = append(l.sessions, session{period: period{from: e.time()}, pid: e.PID, user: m[3], as: m[2], command: "su"})
+	}
+}
+
+// parseSudo parses the line of a command that sudo has allowed.
+func parseSudo(message string, pid int, t time.Time) (session, bool) {
+	m := sudoLine.FindStringSubmatch(message)
+	if m == nil {
+		return session{}, false
+	}
+	return session{period: period{from: t}, pid: pid, user: m[1], tty: m[2], dir: m[3], as: m[4], command: m[5], sudo: true}, true
+}
+
+func (l *logs) addAccountRecord(e entry) {
+	if strings.Contains(e.Message, "fail") {
+		return
+	}
+	r := record{at: e.time(), text: e.Program + " changed it"}
+	for _, m := range accountName.FindAllStringSubmatch(e.Message, -1) {
+		r.accounts = append(r.accounts, m[1])
+	}
+	l.records = append(l.records, r)
+}
+
+// addUnitRecord records why a unit ended. stopping has the units whose further messages only follow from an earlier one.
+func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
+	r := record{at: e.time(), unit: e.Unit}
+	m := unitEnd.FindStringSubmatch(e.Message)
+	switch {
+	case strings.HasPrefix(e.Message, "Start"):
+		stopping[e.Unit] = false
+	case strings.HasPrefix(e.Message, "Stopping "):
+		stopping[e.Unit] = true
+	case stopping[e.Unit]:
+		return
+	case strings.HasSuffix(e.Message, "result 'oom-kill'."):
+		r.text = "the kernel killed it for lack of memory"
+	case m != nil && m[1] == "exited":
+		r.text = "its main process exited with status " + m[2]
+	case m != nil:
+		r.text = "its main process was killed by signal " + m[2]
+	case strings.HasSuffix(e.Message, ": Deactivated successfully."), strings.HasSuffix(e.Message, ": Succeeded."):
+		r.text = "its main process ended, and systemd had not stopped it"
+	case strings.HasPrefix(e.Message, "Stopped "): // a unit that stops at once has no line "Stopping"
+		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit && strings.Contains(l.records[n-1].text, "had not stopped") {
+			l.records[n-1].text = ""
+		}
+		return
+	default:
+		return
+	}
+	l.records = append(l.records, r)
+}

@@ -1,0 +1,96 @@
+package cause
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// maxLog is how many bytes are read from the end of each log.
+const maxLog = 256 << 10
+
+// logs has what the logs of a machine say, each list with the oldest first.
+type logs struct {
+	read     time.Time
+	changes  []change
+	sessions []session // of sudo and su
+	logins   []session
+	records  []record
+	writes   []write
+}
+
+// readLogs leaves out the logs that it cannot read.
+func (f *Finder) readLogs(ctx context.Context) *logs {
+	now := time.Now()
+	if zone, err := time.LoadLocationFromTZData("", []byte(f.tail("/etc/localtime", maxLog))); err == nil {
+		now = now.In(zone) // the zone may have changed since the agent started
+	}
+	l := &logs{read: now, changes: readChanges(f.log, now), writes: parseAudit(f.log("/var/log/audit/audit.log"))}
+	l.logins = parseWtmp([]byte(f.tail("/var/log/wtmp", maxLog-maxLog%utmpSize())))
+	f.endAbandoned(l.logins)
+	if _, err := f.machine.Lstat("/run/systemd/journal/socket"); err == nil {
+		l.addEntries(f.readJournal(ctx))
+	} else {
+		l.addAuthLog(f.log("/var/log/auth.log")+f.log("/var/log/secure"), now)
+	}
+	f.endAbandoned(l.logins)
+	f.endAbandoned(l.sessions)
+	slices.SortStableFunc(l.logins, func(a, b session) int { return a.from.Compare(b.from) })
+	return l
+}
+
+// endAbandoned ends the sessions whose process is gone without a record of their end.
+func (f *Finder) endAbandoned(sessions []session) {
+	for i, s := range sessions {
+		if !s.to.IsZero() {
+			continue
+		}
+		if _, err := f.machine.Lstat("/proc/" + strconv.Itoa(s.pid)); err != nil {
+			sessions[i].to = s.from.Add(time.Second)
+		}
+	}
+}
+
+// log returns the end of a log, which may begin in its rotated file.
+func (f *Finder) log(name string) string {
+	text := f.tail(name, maxLog)
+	return f.tail(name+".1", maxLog-len(text)) + text
+}
+
+// tail returns up to n bytes from the end of a file, unless every user may write to it.
+func (f *Finder) tail(name string, n int) string {
+	file, _, err := f.machine.OpenContent(name)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	info, err := sys.Stat(file)
+	if err != nil || info.Perm&0o002 != 0 {
+		return ""
+	}
+	data := make([]byte, min(info.Size, int64(n)))
+	if _, err := io.ReadFull(io.NewSectionReader(file, info.Size-int64(len(data)), info.Size), data); err != nil {
+		return ""
+	}
+	return string(data)
+}
+
+// parseTime parses the time stamps of logs, or returns the zero time. The zone and the year default to those of now.
+func parseTime(text string, now time.Time) time.Time {
+	for _, layout := range []string{time.DateTime, time.RFC3339, "2006-01-02T15:04:05Z0700"} {
+		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return t
+		}
+	}
+	for _, year := range []int{now.Year(), now.Year() - 1} {
+		t, err := time.ParseInLocation("2006 "+time.Stamp, strconv.Itoa(year)+" "+text, now.Location())
+		if err == nil && t.Before(now.Add(time.Hour)) {
+			return t
+		}
+	}
+	return time.Time{}
+}

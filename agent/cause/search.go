@@ -1,0 +1,276 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// tick is how far the times of files lag behind the clock.
+	tick = 10 * time.Millisecond
+	// eventDelay is the longest time from a change to its event.
+	eventDelay = time.Second
+	// maxIdle is the time without output after which a terminal is no longer suspected.
+	maxIdle = time.Minute
+	// maxPackages is how many packages are searched for a file.
+	maxPackages = 50
+)
+
+// search is the search for the cause of one drift.
+type search struct {
+	*Finder
+	*logs
+	Drift
+	path   string    // of the resource, or ""
+	owner  string    // of the file
+	names  []string  // by which logs and commands refer to the resource
+	window period    // in which it changed
+	moment time.Time // at which it changed; zero if that is not known
+}
+
+func (f *Finder) newSearch(d Drift) *search {
+	s := &search{Finder: f, Drift: d, window: period{d.Since, time.Now()}, moment: d.Event}
+	if earliest := d.Event.Add(-eventDelay); earliest.After(d.Since) {
+		s.window.from = earliest
+	}
+	s.path, s.names = subject(d.Collection, d.ID)
+	if s.path == "" {
+		return s
+	}
+	// The time of a directory also changes with its entries.
+	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() && s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
+		s.moment, s.window = info.Changed, period{info.Changed, info.Changed.Add(tick)}
+		s.owner = f.machine.UserName(int(info.UID))
+	}
+	return s
+}
+
+// subject returns the file of a resource, if it has one, and its names.
+func subject(collection, id string) (file string, names []string) {
+	first, _, _ := strings.Cut(id, "#")
+	switch collection {
+	case "files", "directories", "links":
+		return id, nil
+	case "hosts":
+		return "/etc/hosts", nil
+	case "services":
+		name := strings.TrimSuffix(id, ".service")
+		return "", []string{name, name + ".service"}
+	case "packages": // apache2,dnf=httpd
+		for name := range strings.SplitSeq(id, ",") {
+			name, _, _ = strings.Cut(name[strings.Index(name, "=")+1:], ":")
+			names = append(names, name)
+		}
+		return "", names
+	}
+	if path.IsAbs(first) {
+		return first, nil
+	}
+	return "", []string{first}
+}
+
+// isNamedBy reports whether an argument of a command in a working directory is the resource or a directory above it.
+func (s *search) isNamedBy(dir, arg string) bool {
+	if s.path == "" {
+		return slices.Contains(s.names, arg)
+	}
+	return strings.HasPrefix(s.path+"/", resolve(dir, arg)+"/")
+}
+
+// byRecord returns what systemd or a tool for accounts logged last about the resource, and sets the moment of the change.
+func (s *search) byRecord() string {
+	for _, r := range slices.Backward(s.records) {
+		unit := s.Collection == "services" && slices.Contains(s.names, r.unit)
+		account := oneOf("users groups", s.Collection) && slices.Contains(r.accounts, s.ID)
+		if (unit || account) && s.window.overlaps(at(r.at)) {
+			if account && s.worked(at(r.at)) {
+				return ""
+			}
+			s.moment = r.at
+			return r.text
+		}
+	}
+	return ""
+}
+
+// byTransaction describes the last change of the package, or of a package that has the resource.
+func (s *search) byTransaction() string {
+	searched := 0
+	for _, c := range slices.Backward(s.changes) {
+		if !c.overlaps(s.window) {
+			continue
+		}
+		if searched++; !slices.Contains(s.names, c.name) && (searched > maxPackages || !s.belongsTo(c.name)) {
+			continue
+		}
+		if s.isOwn(c) {
+			return ""
+		}
+		text := quote(c.command, func(arg string) bool { return arg == c.name })
+		if who := s.requester(c); who != "" {
+			text += " by " + who
+		}
+		return fmt.Sprintf("%s %s the package %s", text, c.verb, c.name)
+	}
+	return ""
+}
+
+// isOwn reports whether the agent may have made a change. Most logs of packages say neither who did, nor in which part of a second.
+func (s *search) isOwn(c change) bool {
+	switch {
+	case strings.Contains(c.command, ownApt):
+		return true
+	case c.user != "":
+		return false
+	case s.Collection == "packages" && !s.moment.IsZero():
+		return s.worked(at(s.moment))
+	}
+	return s.worked(c.period)
+}
+
+// belongsTo reports whether a package has the resource. Only dpkg lists the files of a package where they are cheap to read.
+func (s *search) belongsTo(pkg string) bool {
+	var endings []string
+	switch {
+	case s.path != "":
+		if strings.HasPrefix(s.path, "/etc/"+pkg+"/") || s.path == "/etc/"+pkg+".conf" {
+			return true
+		}
+		endings = []string{"\n" + s.path + "\n", "\n" + strings.TrimPrefix(s.path, "/usr") + "\n"}
+	case s.Collection == "services":
+		endings = []string{"/system/" + s.names[1] + "\n", "/init.d/" + s.names[0] + "\n"}
+	default:
+		return false
+	}
+	info := "/var/lib/dpkg/info/" + path.Base(pkg)
+	if _, words := split(strings.ReplaceAll(s.tail(info+".postinst", maxLog), "\n", " ")); slices.Contains(words, s.path) {
+		return true
+	}
+	list := "\n" + s.tail(info+".list", maxLog)
+	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool { return strings.Contains(list, e) })
+}
+
+// requester names the person who ran a package manager, or returns "".
+func (s *search) requester(c change) string {
+	tool, _ := split(c.command)
+	for _, command := range slices.Backward(s.sessions) {
+		program, args := split(command.command)
+		same := command.user == c.user || c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name)
+		if same && command.overlaps(c.period) && command.overlaps(s.window) {
+			return s.whoRan(command)
+		}
+	}
+	return c.user
+}
+
+func (s *search) whoRan(command session) string {
+	login, _ := s.loginOf(command)
+	command.origin = login.origin
+	return command.who()
+}
+
+// byAudit describes the last process that changed the file. The log has the time at which the file was opened.
+func (s *search) byAudit() string {
+	for _, w := range slices.Backward(s.writes) {
+		if s.path == "" || w.path != s.path || w.at.Add(tick).Before(s.Since) || !s.window.overlaps(period{w.at, w.at.Add(eventDelay)}) {
+			continue
+		}
+		if strings.Contains(w.program, "muster-agent") {
+			return ""
+		}
+		text := fmt.Sprintf("the process %s (%s)", w.program, w.pid)
+		if uid, err := strconv.ParseInt(w.user, 10, 32); err == nil && uid >= 0 { // a daemon has 4294967295
+			return text + " in a login of " + s.machine.UserName(int(uid))
+		}
+		if s.worked(at(w.at)) {
+			return ""
+		}
+		return text
+	}
+	return ""
+}
+
+// byCommand describes the last command of sudo that names the resource.
+func (s *search) byCommand() string {
+	for _, command := range slices.Backward(s.sessions) {
+		program, args := split(command.command)
+		names := slices.ContainsFunc(append(args, program), func(arg string) bool {
+			name, _, _ := strings.Cut(arg, "=") // sysctl KEY=VALUE
+			return name != "" && s.isNamedBy(command.dir, name)
+		})
+		if names && s.mayChange(command) && command.overlaps(s.window) {
+			return s.describe(command)
+		}
+	}
+	return ""
+}
+
+func (s *search) mayChange(session session) bool {
+	return (session.as == "root" || session.as == s.owner) && !onlyReads(session.command)
+}
+
+func (s *search) describe(command session) string {
+	text := quote(command.command, func(arg string) bool { return s.isNamedBy(command.dir, arg) })
+	if command.sudo {
+		text = "`sudo " + text[1:]
+	}
+	if text += " by " + s.whoRan(command); command.unverified {
+		text += " (unverified: from syslog)"
+	}
+	return text
+}
+
+// bySession describes the only person who was working with enough rights at the moment of the change.
+func (s *search) bySession() string {
+	if s.moment.IsZero() || s.worked(at(s.moment)) {
+		return ""
+	}
+	var user, command, login string
+	for _, session := range slices.Concat(s.sessions, s.logins) {
+		if !s.mayChange(session) || !s.wasActive(session) {
+			continue
+		}
+		if user != "" && user != session.user {
+			return ""
+		}
+		switch user = session.user; {
+		case session.command != "":
+			command = s.describe(session) + " ran at that time"
+		case login == "" || login == session.who():
+			login = session.who()
+		default:
+			login = user
+		}
+	}
+	if login != "" {
+		login = "the login of " + login + ", active at that time"
+	}
+	return cmp.Or(command, login)
+}
+
+// wasActive reports whether a session that does not name the resource may have changed it at the moment.
+func (s *search) wasActive(session session) bool {
+	program, args := split(session.command)
+	moment := period{s.moment, s.moment.Add(tick)}
+	switch {
+	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Collection)):
+		return false
+	case oneOf(killers, program): // a process may end after the command
+		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) && session.overlaps(s.window)
+	case !session.overlaps(moment):
+		return false
+	case s.moment.Sub(session.from) < maxIdle:
+		return true
+	case session.tty == "" || program != "" && (!oneOf(shells, program) || len(args) > 1):
+		return false
+	case !session.to.IsZero():
+		return session.to.Sub(s.moment) < maxIdle
+	}
+	terminal, err := s.machine.Lstat(path.Join("/dev", session.tty))
+	return err == nil && s.moment.Sub(terminal.Modified).Abs() < maxIdle
+}
