@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -30,6 +31,9 @@ func (h *HostsEntry) ID(string) string { return strings.ToLower(h.Name) }
 func (h *HostsEntry) Validate(string) error {
 	if len(h.Addresses) == 0 && h.Ensure != "absent" {
 		return errors.New("addresses is missing: state at least one")
+	}
+	if slices.Contains(h.Aliases, "localhost") {
+		return errors.New("aliases cannot contain localhost: make it the name")
 	}
 	for i, text := range h.Addresses {
 		if address, err := netip.ParseAddr(text); err != nil || address.Zone() != "" {

@@ -1,0 +1,142 @@
+package entries
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type hosts struct{ editor *textfile.Editor }
+
+// hostsLine is a line of /etc/hosts, seen from one name.
+type hostsLine struct {
+	address      string
+	others       []string // names
+	comment      string
+	named, first bool // the line has the name, and as its canonical one
+}
+
+func parseHostsLine(line, name string) (h hostsLine) {
+	line, comment, commented := strings.Cut(line, "#")
+	if commented {
+		h.comment = " #" + comment
+	}
+	for i, field := range strings.Fields(line) {
+		switch {
+		case i == 0:
+			h.address = field
+		case strings.EqualFold(field, name):
+			h.named, h.first = true, h.first || i == 1
+		default:
+			h.others = append(h.others, field)
+		}
+	}
+	return h
+}
+
+// format returns the line with these names, or "" if there are none.
+func (h hostsLine) format(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return h.address + "\t" + strings.Join(names, " ") + h.comment
+}
+
+// canonical returns the usual spelling of an address or a name.
+func canonical(text string) string {
+	if address, err := netip.ParseAddr(text); err == nil {
+		return address.String()
+	}
+	return strings.ToLower(text)
+}
+
+// canonicalSet returns the canonical forms of texts, sorted and once each, without except.
+func canonicalSet(texts []string, except string) []string {
+	set := []string{}
+	for _, text := range texts {
+		if text = canonical(text); text != except {
+			set = append(set, text)
+		}
+	}
+	slices.Sort(set)
+	return slices.Compact(set)
+}
+
+func hostsPart(name string) textfile.Part {
+	return textfile.Part{
+		Path:   "/etc/hosts",
+		Select: textfile.Where(func(line string) bool { return parseHostsLine(line, name).named }),
+		Remainder: func(line string) string {
+			h := parseHostsLine(line, name)
+			return h.format(h.others)
+		},
+	}
+}
+
+func (k hosts) Parts(_ context.Context, id string, _ *collection.HostsEntry) ([]textfile.Part, error) {
+	return []textfile.Part{hostsPart(id)}, nil
+}
+
+func (k hosts) observe(id string) (addresses, aliases []string, err error) {
+	found, err := k.editor.Lines(hostsPart(id))
+	for _, line := range found {
+		h := parseHostsLine(line, id)
+		if addresses = append(addresses, h.address); h.own() {
+			aliases = append(aliases, h.others...)
+		}
+	}
+	return canonicalSet(addresses, ""), canonicalSet(aliases, ""), err
+}
+
+// own reports whether the other names of the line are aliases, which move and go with the name. localhost never does.
+func (h hostsLine) own() bool { return h.first && !slices.Contains(h.others, "localhost") }
+
+func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
+	addresses, aliases, err := k.observe(id)
+	return resource.State{"present": len(addresses) > 0, "addresses": addresses, "aliases": aliases}, err
+}
+
+func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (resource.Diff, func() error, error) {
+	addresses, aliases, err := k.observe(id)
+	d, wanted := textfile.Presence(a.Ensure, len(addresses) > 0), canonicalSet(a.Addresses, "")
+	if a.Ensure == resource.Absent {
+		wanted = nil
+	} else if d.Empty() {
+		if !slices.Equal(addresses, wanted) {
+			d.Add("addresses", a.Addresses, addresses)
+		}
+		if a.Aliases != nil && !slices.Equal(aliases, canonicalSet(a.Aliases, id)) {
+			d.Add("aliases", a.Aliases, aliases)
+		}
+	}
+	if a.Aliases != nil {
+		aliases = a.Aliases
+	}
+	return d, func() error {
+		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string { return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...)) })
+	}, err
+}
+
+// rewriteHosts gives each address a line with the names, and takes the first name off the lines of other hosts.
+func rewriteHosts(old, addresses, names []string) (lines []string) {
+	for _, line := range old {
+		switch h := parseHostsLine(line, names[0]); {
+		case !h.own():
+			lines = append(lines, h.format(h.others))
+		case len(addresses) == 0:
+			lines = append(lines, "")
+		default:
+			h.address, addresses = addresses[0], addresses[1:]
+			lines = append(lines, h.format(names))
+		}
+	}
+	for _, address := range addresses {
+		lines = append(lines, hostsLine{address: address}.format(names))
+	}
+	return lines
+}

@@ -1,0 +1,93 @@
+package entries
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type lines struct{ editor *textfile.Editor }
+
+func (k lines) set(id string, a *collection.Line) (*set, error) {
+	file, name, _ := strings.Cut(id, "#")
+	s := &set{
+		editor: k.editor, absent: a.Ensure == resource.Absent,
+		part: textfile.Part{
+			Path: file, Validate: validator(k.editor, a.Validator, a.Line),
+			Place: func(lines []string) (int, string) { return placeLine(lines, a), "" },
+		},
+		identity: func(line string) string { return line },
+		same:     func(string, string) bool { return true },
+		replaces: func(string) bool { return false },
+	}
+	if a.Line != "" {
+		s.stated = []string{a.Line}
+	}
+	if pattern, ok := strings.CutPrefix(name, "~"); ok && (a.Match != "" || a.Line == "") { // a name may begin with ~, too
+		match, err := regexp.Compile(pattern)
+		if err != nil {
+			return nil, fmt.Errorf("match: %w", err)
+		}
+		s.replaces, s.unique = match.MatchString, true
+	}
+	return s, s.load(id)
+}
+
+func placeLine(lines []string, a *collection.Line) int {
+	if a.After == "" && a.Before == "" {
+		return len(lines)
+	}
+	found := textfile.Where(regexp.MustCompile(a.After + a.Before).MatchString)(lines) // one is empty, the other valid
+	switch {
+	case len(found) == 0:
+		return len(lines)
+	case a.Before != "":
+		return found[0]
+	}
+	return found[len(found)-1] + 1
+}
+
+func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfile.Part, error) {
+	s, err := k.set(id, a)
+	if err != nil {
+		return nil, err
+	}
+	return s.parts(), nil
+}
+
+// Read returns no text, which may be secret. It ignores the pattern, with which a reader could guess the content of any file.
+func (k lines) Read(_ context.Context, id string) (resource.State, error) {
+	s, err := k.set(id, new(collection.Line))
+	if err != nil {
+		return nil, err
+	}
+	s.part.Select = textfile.Where(func(line string) bool { return s.mine[s.digest(line)] })
+	found, err := k.editor.Lines(s.part)
+	return resource.State{"present": len(found) > 0}, err
+}
+
+func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resource.Diff, func() error, error) {
+	s, err := k.set(id, a)
+	if err != nil {
+		return resource.Diff{}, nil, err
+	}
+	old, d, err := s.compare(func(d *resource.Diff, old []string) {
+		if i := slices.IndexFunc(old, func(line string) bool { return line != a.Line }); i >= 0 {
+			d.Add("line", a.Line, textfile.Clip(old[i]))
+		} else {
+			d.Add("line", a.Line, a.Line+"\n"+a.Line)
+		}
+	})
+	return d, func() error {
+		if err := checkCreate(k.editor, s.part, a.Create); err != nil {
+			return err
+		}
+		return s.apply(ctx, old)
+	}, err
+}

@@ -1,0 +1,104 @@
+package entries
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type sshKeys struct{ editor *textfile.Editor }
+
+// set returns nil if the user does not exist.
+func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*set, error) {
+	name, _, named := strings.Cut(id, "#")
+	user, found, err := k.editor.Machine.LookupUser(ctx, name)
+	if err != nil || !found || !path.IsAbs(user.Home) {
+		return nil, err
+	}
+	s := &set{
+		editor: k.editor, absent: a.Ensure == resource.Absent, same: sameKey,
+		part: textfile.Part{Path: path.Join(user.Home, ".ssh/authorized_keys"), Perm: 0o600, Owner: &user},
+		identity: func(line string) string {
+			key, _ := collection.ParseAuthorizedKey(line)
+			return key.Data
+		},
+		replaces: func(line string) bool { // also lines that only sshd can read
+			line = strings.TrimSpace(line)
+			return !named && line != "" && line[0] != '#'
+		},
+	}
+	for _, line := range a.Keys {
+		s.stated = append(s.stated, strings.TrimSpace(line))
+	}
+	return s, s.load(id)
+}
+
+func sameKey(stated, line string) bool {
+	wanted, _ := collection.ParseAuthorizedKey(stated)
+	found, _ := collection.ParseAuthorizedKey(line)
+	if wanted.Comment == "" {
+		found.Comment = ""
+	}
+	return wanted == found
+}
+
+// reportedKeys bounds the lines, which their user can make as many and as long as the file allows.
+func reportedKeys(lines []string) []string {
+	return strings.FieldsFunc(textfile.Clip(strings.Join(lines, "\n")), func(r rune) bool { return r == '\n' })
+}
+
+func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([]textfile.Part, error) {
+	s, err := k.set(ctx, id, a)
+	if err != nil || s == nil {
+		return nil, err
+	}
+	return s.parts(), nil
+}
+
+func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
+	s, err := k.set(ctx, id, new(collection.SSHKeys))
+	if err != nil || s == nil {
+		return resource.State{"present": false}, err
+	}
+	found, err := k.editor.Lines(s.part)
+	return resource.State{"present": len(found) > 0}, err
+}
+
+func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (resource.Diff, func() error, error) {
+	s, err := k.set(ctx, id, a)
+	if err != nil || s == nil {
+		return textfile.Presence(a.Ensure, false), func() error { return fmt.Errorf("user %s does not exist or has no home: declare it", a.User) }, err
+	}
+	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
+	return d, func() error {
+		if len(old) == 0 {
+			if err := k.createDirectory(s.part.Owner); err != nil {
+				return err
+			}
+		}
+		return s.apply(ctx, old)
+	}, err
+}
+
+func (k sshKeys) createDirectory(user *sys.User) error {
+	attr := sys.Attr{Perm: 0o700, UID: user.UID, GID: user.GID}
+	if k.editor.Machine.Unprivileged() {
+		attr.UID, attr.GID = -1, -1
+	}
+	err := k.editor.Machine.Mkdir(path.Join(user.Home, ".ssh"), attr)
+	switch {
+	case errors.Is(err, fs.ErrExist):
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("the home of %s is missing; state createHome for the user: %w", user.Name, err)
+	}
+	return err
+}

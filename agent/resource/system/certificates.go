@@ -1,0 +1,184 @@
+package system
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+const noTrustStore = "no known trust store exists"
+
+// trustStore is the layout of a family of distributions.
+type trustStore struct {
+	name    string
+	signs   []string // paths that exist with this layout
+	anchors string   // the directory of local certificates
+	update  string   // the command that makes the bundle
+	bundle  string
+}
+
+func trustStores() []trustStore {
+	const local, bundle = "/usr/local/share/ca-certificates", "/etc/ssl/certs/ca-certificates.crt"
+	return []trustStore{
+		{"redhat", []string{"/etc/pki/ca-trust/source", "/usr/bin/update-ca-trust"},
+			"/etc/pki/ca-trust/source/anchors", "update-ca-trust extract", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
+		{"arch", []string{"/etc/ca-certificates/trust-source", "/usr/bin/update-ca-trust"},
+			"/etc/ca-certificates/trust-source/anchors", "update-ca-trust extract", "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
+		{"suse", []string{"/etc/pki/trust", "/var/lib/ca-certificates"},
+			"/etc/pki/trust/anchors", "update-ca-certificates", "/var/lib/ca-certificates/ca-bundle.pem"},
+		{"alpine", []string{"/etc/alpine-release", "/usr/sbin/update-ca-certificates"}, local, "update-ca-certificates", bundle},
+		{"debian", []string{"/etc/ca-certificates.conf", "/usr/sbin/update-ca-certificates"}, local, "update-ca-certificates", bundle},
+	}
+}
+
+func bundles(string) (names []string) {
+	for _, s := range trustStores() {
+		names = append(names, s.bundle)
+	}
+	return names
+}
+
+// detectTrustStore returns nil if the machine has none.
+func detectTrustStore() (*trustStore, error) {
+stores:
+	for _, s := range trustStores() {
+		for _, sign := range s.signs {
+			if found, err := exists(sign); err != nil {
+				return nil, err
+			} else if !found {
+				continue stores
+			}
+		}
+		return &s, nil
+	}
+	return nil, nil
+}
+
+// Provider implements resource.Detector.
+func (certificateCollection) Provider(context.Context) resource.Provider {
+	s, err := detectTrustStore()
+	if s == nil {
+		return resource.Provider{Reason: cmp.Or(err, errors.New(noTrustStore)).Error()}
+	}
+	return resource.Provider{Name: s.name, Reason: strings.Join(s.signs, " and ") + " exist"}
+}
+
+func (s *trustStore) anchor(id string) textfile.Part {
+	return textfile.Part{Path: path.Join(s.anchors, "muster-"+fileName(id)+".crt")}
+}
+
+func (s *trustStore) trusts(certificate []byte) (bool, error) {
+	data, err := os.ReadFile(s.bundle)
+	for block, rest := pem.Decode(data); block != nil && err == nil; block, rest = pem.Decode(rest) {
+		if bytes.Equal(block.Bytes, certificate) {
+			return true, nil
+		}
+	}
+	return false, ignoreMissing(err)
+}
+
+type certificates struct{ machine }
+
+// pendingUpdate exists from before a certificate changes until the bundle is made. Nothing else shows that a deleted one is still trusted.
+func pendingUpdate(id string) textfile.Part {
+	return textfile.Part{Path: "certificate-" + fileName(id), Private: true}
+}
+
+func (k certificates) Parts(_ context.Context, id string, _ *collection.Certificate) ([]textfile.Part, error) {
+	s, err := detectTrustStore()
+	if s == nil {
+		return nil, err
+	}
+	return []textfile.Part{s.anchor(id)}, nil
+}
+
+func (k certificates) Current(_ context.Context, id string) (string, error) {
+	f, err := k.Get(pendingUpdate(id))
+	return string(f.Data), err
+}
+
+func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func() error) error {
+	s, err := detectTrustStore()
+	if s == nil {
+		return err
+	}
+	if err := k.Put(ctx, pendingUpdate(id), textfile.Regular("pending\n", 0o600)); err != nil {
+		return err
+	}
+	if err := writeFile(); err != nil {
+		return err
+	}
+	if s.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
+		if err := k.Put(ctx, textfile.Part{Path: "/etc/ssl/certs/muster-" + fileName(id) + ".pem"}, textfile.File{}); err != nil {
+			return err
+		}
+	}
+	if err := k.run(ctx, strings.Fields(s.update)...); err != nil {
+		return err
+	}
+	return k.Put(ctx, pendingUpdate(id), textfile.File{})
+}
+
+func (k certificates) Read(_ context.Context, id string) (resource.State, error) {
+	s, err := detectTrustStore()
+	if s == nil {
+		return resource.State{"present": false}, err
+	}
+	f, err := k.Get(s.anchor(id))
+	return resource.State{"present": f.Exists, "content": firstCertificate(f.Data)}, err
+}
+
+// firstCertificate returns the first block of a file if it is a certificate, without the text or keys around it.
+func firstCertificate(data []byte) string {
+	if block, _ := pem.Decode(data); block != nil && block.Type == "CERTIFICATE" {
+		return string(pem.EncodeToMemory(block))
+	}
+	return ""
+}
+
+func (k certificates) Plan(ctx context.Context, id string, a *collection.Certificate) (resource.Diff, func() error, error) {
+	s, err := detectTrustStore()
+	if s == nil {
+		return textfile.Presence(a.Ensure, false), func() error { return errors.New(noTrustStore + ": add the package ca-certificates") }, err
+	}
+	write := func(f textfile.File) error {
+		return k.Revert(ctx, id, "", func() error { return k.Put(ctx, s.anchor(id), f) })
+	}
+	f, fileErr := k.Get(s.anchor(id))
+	pending, err := k.Current(ctx, id)
+	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
+		return textfile.Presence(a.Ensure, f.Exists || pending != ""), func() error { return write(textfile.File{}) }, err
+	}
+	block, _ := pem.Decode([]byte(a.Content))
+	wanted := rootFile(firstCertificate([]byte(a.Content)), 0o644)
+	trusted, err := s.trusts(block.Bytes)
+	d := textfile.Presence(a.Ensure, f.Exists)
+	switch observed := firstCertificate(f.Data); {
+	case !f.Exists:
+	case observed != string(wanted.Data):
+		d.Add("content", a.Content, textfile.Clip(observed))
+	case !trusted || pending != "":
+		d = ineffective(s.bundle + " is not up to date")
+	default:
+		d = compareFile(s.anchor(id), f, wanted)
+	}
+	return d, func() error {
+		if err := write(wanted); err != nil {
+			return err
+		}
+		if trusted, err := s.trusts(block.Bytes); err != nil || trusted {
+			return err
+		}
+		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted", s.update, s.bundle), write(f))
+	}, err
+}

@@ -1,0 +1,195 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+const (
+	busybox = "busybox"
+	header  = "# Managed by Muster.\n"
+)
+
+type cron struct{ machine }
+
+// cronTriggers returns where a daemon may be.
+func cronTriggers(string) []string {
+	return []string{"/usr/sbin/cron", "/usr/sbin/crond", "/usr/bin/crond", "/sbin/crond"}
+}
+
+func detectCron() (resource.Provider, error) {
+	for _, daemon := range cronTriggers("") {
+		switch real, err := filepath.EvalSymlinks(daemon); {
+		case ignoreMissing(err) != nil:
+			return resource.Provider{Reason: err.Error()}, err
+		case path.Base(real) == busybox:
+			return resource.Provider{Name: busybox, Reason: daemon + " is a link to " + real}, nil
+		case err == nil:
+			return resource.Provider{Name: "cron", Reason: daemon + " exists"}, nil
+		}
+	}
+	return resource.Provider{Reason: "neither cron nor crond is installed"}, nil
+}
+
+// Provider implements resource.Detector.
+func (cronCollection) Provider(context.Context) resource.Provider {
+	p, _ := detectCron() // the reason has the error
+	return p
+}
+
+// cronJob is the two places of an entry: a file in /etc/cron.d, and for BusyBox, which reads none, a marked line in the user's table.
+type cronJob struct {
+	user, mark string
+	file, line textfile.Part
+}
+
+func cronJobOf(id string) cronJob {
+	user, name, _ := strings.Cut(id, "#")
+	if user != "root" {
+		name = id
+	}
+	mark := " # muster-" + fileName(name)
+	return cronJob{
+		user: user, mark: mark, file: textfile.Part{Path: "/etc/cron.d/muster-" + fileName(name)},
+		line: textfile.Part{
+			Path: "/var/spool/cron/crontabs/" + user, Perm: 0o600,
+			Select: textfile.Where(func(line string) bool { return strings.HasSuffix(line, mark) }),
+		},
+	}
+}
+
+func (k cron) Parts(_ context.Context, id string, _ *collection.CronEntry) ([]textfile.Part, error) {
+	job := cronJobOf(id)
+	return []textfile.Part{job.file, job.line}, nil
+}
+
+func (k cron) observe(job cronJob) (textfile.File, []string, error) {
+	f, fileErr := k.Get(job.file)
+	lines, err := k.Lines(job.line)
+	return f, lines, cmp.Or(fileErr, err)
+}
+
+func (k cron) Read(_ context.Context, id string) (resource.State, error) {
+	f, lines, err := k.observe(cronJobOf(id))
+	return resource.State{"present": f.Exists || len(lines) > 0}, err
+}
+
+// cronCommand returns a command as the shell gets it.
+func cronCommand(text string) string { return strings.ReplaceAll(strings.TrimSpace(text), `\%`, "%") }
+
+func (j cronJob) content(a *collection.CronEntry) textfile.File {
+	text := header
+	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
+		quote := `"`
+		if strings.Contains(a.Environment[name], quote) {
+			quote = "'"
+		}
+		text += name + "=" + quote + a.Environment[name] + quote + "\n"
+	}
+	command := strings.ReplaceAll(cronCommand(a.Command), "%", `\%`)
+	return rootFile(text+singleSpaced(a.Schedule)+" "+j.user+" "+command+"\n", 0o600)
+}
+
+// exports returns commands of the shell that set variables.
+func exports(environment map[string]string) (text string) {
+	for _, name := range slices.Sorted(maps.Keys(environment)) {
+		text += "export " + name + "='" + strings.ReplaceAll(environment[name], "'", `'\''`) + "'; "
+	}
+	return text
+}
+
+// compareCronLine compares the schedule and the command of a line, if prefix is between them.
+func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.Diff) {
+	count := 5
+	if strings.HasPrefix(line, "@") {
+		count = 1
+	}
+	if fields := strings.SplitN(line, " ", count+1); len(fields) > count && line[0] != '#' && strings.HasPrefix(fields[count], prefix) {
+		compare(&d, "schedule", singleSpaced(a.Schedule), textfile.Clip(strings.Join(fields[:count], " ")))
+		if command := cronCommand(fields[count][len(prefix):]); command != cronCommand(a.Command) {
+			d.Add("command", a.Command, textfile.Clip(command))
+		}
+	}
+	return d
+}
+
+func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d resource.Diff) {
+	environment := map[string]string{}
+	for line := range strings.Lines(textfile.Clip(string(f.Data))) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.ContainsAny(name, " \t#") {
+			if len(value) > 1 && (value[0] == '"' || value[0] == '\'') {
+				value = value[1 : len(value)-1]
+			}
+			environment[name] = value
+		} else if d.Empty() {
+			d = compareCronLine(a, line, j.user+" ")
+		}
+	}
+	if !maps.Equal(environment, a.Environment) {
+		d.Add("environment", a.Environment, environment)
+	}
+	if whole := compareFile(j.file, f, j.content(a)); whole.Empty() || d.Empty() {
+		return whole
+	}
+	return d
+}
+
+// checkBusyboxLine refuses what crond of BusyBox would misread.
+func checkBusyboxLine(line string) error {
+	if strings.Contains(line, "#") {
+		return errors.New("crond of BusyBox ends a command at #: put it into a script")
+	}
+	if line[0] != '@' && strings.Contains(strings.Fields(line)[4], "7") {
+		return errors.New("crond of BusyBox has no weekday 7: write 0 for Sunday")
+	}
+	return nil
+}
+
+func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (resource.Diff, func() error, error) {
+	job := cronJobOf(id)
+	f, lines, err := k.observe(job)
+	write := func(f textfile.File, lines ...string) error {
+		return cmp.Or(k.Put(ctx, job.file, f), k.Set(ctx, job.line, lines...))
+	}
+	d := textfile.Presence(a.Ensure, f.Exists || len(lines) > 0)
+	if err != nil || a.Ensure == resource.Absent {
+		return d, func() error { return write(textfile.File{}) }, err
+	}
+	provider, err := detectCron()
+	line := singleSpaced(a.Schedule) + " " + exports(a.Environment) + cronCommand(a.Command)
+	switch {
+	case provider.Name == "":
+		return ineffective(provider.Reason), func() error { return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer") }, err
+	case !d.Empty():
+	case (provider.Name == busybox) != (len(lines) > 0):
+		d = ineffective("the entry was written for another kind of cron")
+	case provider.Name != busybox:
+		d = job.compareContent(a, f)
+	case !slices.Equal(lines, []string{line + job.mark}):
+		if d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), exports(a.Environment)); d.Empty() {
+			d = ineffective(job.line.Path + " was changed")
+		}
+	}
+	return d, func() error {
+		if err := k.checkUser(ctx, job.user); err != nil {
+			return err
+		}
+		if provider.Name != busybox {
+			return write(job.content(a))
+		}
+		if err := checkBusyboxLine(line); err != nil {
+			return err
+		}
+		return write(textfile.File{}, line+job.mark)
+	}, err
+}

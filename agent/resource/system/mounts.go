@@ -1,0 +1,282 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type mounts struct{ machine }
+
+// mountTriggers returns the mount point: the watch of a path also reports what is mounted there.
+func mountTriggers(point string) []string { return []string{point} }
+
+// Record adds the mount point, so that the agent removes one that it has created.
+func (c mountCollection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+	o, err := c.Collection.Record(ctx, id, want, copies)
+	o.Dir = id
+	return o, err
+}
+
+func (k mounts) Parts(_ context.Context, id string, _ *collection.Mount) ([]textfile.Part, error) {
+	return []textfile.Part{fstabPart(id)}, nil
+}
+
+// Current returns what is mounted as a line of fstab, or "".
+func (k mounts) Current(_ context.Context, id string) (string, error) {
+	live, err := mountedAt(id)
+	if err != nil || live == nil {
+		return "", err
+	}
+	return fstabLine(live.attributes()), nil
+}
+
+func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
+	now, err := k.Current(ctx, id)
+	switch {
+	case err != nil || now == state:
+	case state == "":
+		err = k.unmount(ctx, id)
+	default:
+		err = k.activate(ctx, new(parseFstabLine(state)))
+	}
+	if err != nil {
+		return err
+	}
+	return cmp.Or(restoreFiles(), k.reloadSystemd(ctx))
+}
+
+func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
+	lines, fileErr := k.Lines(fstabPart(id))
+	live, err := mountedAt(id)
+	state := resource.State{"present": live != nil || len(lines) > 0, "mounted": live != nil, "persist": len(lines) > 0}
+	if live != nil {
+		state["device"], state["fstype"], state["options"] = live.Device, live.FSType, live.Options
+	}
+	return state, cmp.Or(fileErr, err)
+}
+
+func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resource.Diff, func() error, error) {
+	a.FSType, a.Options = cmp.Or(a.FSType, "auto"), cmp.Or(a.Options, "defaults")
+	lines, fileErr := k.Lines(fstabPart(id))
+	live, err := mountedAt(id)
+	d := textfile.Presence(a.Ensure, live != nil || len(lines) > 0)
+	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
+		return d, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
+	}
+	mounted := *cmp.Or(a.Mounted, new(live != nil || !a.HasOption("noauto")))
+	var entries []string
+	if trueByDefault(a.Persist) {
+		entries = []string{fstabLine(a)}
+	}
+	stored := compareFstab(a, lines)
+	rewrite := !stored.Empty()
+	if d.Empty() || !mounted && !rewrite {
+		d = stored
+		compare(&d, "mounted", mounted, live != nil)
+	}
+	if mounted && live != nil {
+		err = k.compareLive(ctx, &d, a, live)
+	} else if mounted && !rewrite {
+		d.Settle = restOfBoot()
+	}
+	return d, func() (err error) {
+		if mounted { // first, so that fstab gets only entries that work
+			err = k.activate(ctx, a)
+		} else {
+			err = k.unmount(ctx, id)
+		}
+		if err != nil || !rewrite {
+			return err
+		}
+		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx))
+	}, err
+}
+
+// restOfBoot returns how long the boot may still be mounting remote file systems.
+func restOfBoot() time.Duration {
+	var info syscall.Sysinfo_t
+	if syscall.Sysinfo(&info) != nil {
+		return 0
+	}
+	return max(0, 2*time.Minute-time.Duration(info.Uptime)*time.Second)
+}
+
+func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
+	if compare(&d, "persist", trueByDefault(a.Persist), len(lines) > 0); !d.Empty() {
+		return d
+	}
+	for _, line := range lines {
+		entry := parseFstabLine(textfile.Clip(line))
+		compare(&d, "device", a.Device, entry.Device)
+		if a.FSType != "auto" {
+			compare(&d, "fstype", a.FSType, entry.FSType)
+		}
+		if entry.Options != a.Options {
+			d.Add("options", a.Options, hidePasswords(entry.Options))
+		}
+		compare(&d, "dump", a.Dump, entry.Dump)
+		compare(&d, "pass", a.Pass, entry.Pass)
+	}
+	return d
+}
+
+func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection.Mount, live *liveMount) error {
+	same, err := k.sameDevice(ctx, a, live)
+	if !same {
+		d.Add("device", a.Device, live.attributes().Device)
+	}
+	if !sameType(a, live) {
+		d.Add("fstype", a.FSType, live.FSType)
+	}
+	if !optionsInEffect(a, live) {
+		d.Add("options", a.Options, live.attributes().Options)
+	}
+	return err
+}
+
+// activate mounts, remounts or replaces a file system, and verifies the result: mount(8) succeeds for a missing device with nofail.
+func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
+	live, err := mountedAt(a.Path)
+	if err = cmp.Or(err, k.checkPaths(a)); err != nil {
+		return err
+	}
+	if live == nil {
+		return k.mount(ctx, *a, a.Path)
+	}
+	same, err := k.sameDevice(ctx, a, live)
+	if err != nil {
+		return err
+	}
+	if same && sameType(a, live) {
+		return k.remount(ctx, a, live)
+	}
+	// The new file system is tried elsewhere first, so that a mistake does not cost the old one.
+	trial := "/run/muster-mount-" + fileName(a.Path)
+	if err := cmp.Or(k.unmount(ctx, trial), k.mount(ctx, *a, trial), k.unmount(ctx, trial), ignoreMissing(k.Machine.Remove(trial))); err != nil {
+		return err
+	}
+	if err := k.unmountTop(ctx, a.Path); err != nil {
+		return err
+	}
+	return k.activate(ctx, a) // the wanted one may have been below
+}
+
+// checkPaths refuses paths that a user could redirect while mount(8) follows them.
+func (k mounts) checkPaths(a *collection.Mount) error {
+	names := []string{a.Path}
+	if path.IsAbs(a.Device) {
+		names = append(names, a.Device)
+	}
+	for _, name := range names {
+		real, err := resolve(name)
+		if err = cmp.Or(err, k.Machine.CheckProtected(path.Dir(name))); err == nil && real != name {
+			err = k.Machine.CheckProtected(path.Dir(real))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k mounts) mount(ctx context.Context, a collection.Mount, point string) error {
+	a.Path = point
+	if err := k.createMountPoint(&a); err != nil {
+		return err
+	}
+	argv := []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point}
+	if _, err := k.Run(ctx, sys.Command{Argv: argv, StartsDaemons: true}); err != nil {
+		return err
+	}
+	if err := k.verifyMounted(ctx, &a); err != nil {
+		return errors.Join(err, k.unmount(ctx, point))
+	}
+	return nil
+}
+
+func (k mounts) createMountPoint(a *collection.Mount) error {
+	if found, err := exists(a.Path); err != nil || found {
+		return err
+	}
+	if a.HasOption("bind") {
+		source, err := os.Stat(a.Device)
+		if err != nil {
+			return err
+		}
+		if !source.IsDir() {
+			return cmp.Or(k.Machine.MkdirAll(path.Dir(a.Path)), k.Machine.WriteFile(a.Path, nil, sys.Attr{Perm: 0o644}))
+		}
+	}
+	return k.Machine.MkdirAll(a.Path)
+}
+
+// remount names the device, so that mount(8) does not add the options of the old entry.
+func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMount) error {
+	options := "remount,rw,suid,dev,exec,"
+	if a.HasOption("bind") { // it inherits the restrictions of its source
+		var source unix.Statfs_t
+		if err := unix.Statfs(a.Device, &source); err != nil {
+			return fmt.Errorf("examine %s: %w", a.Device, err)
+		}
+		for flag, option := range map[int64]string{unix.ST_RDONLY: "ro,", unix.ST_NOSUID: "nosuid,", unix.ST_NODEV: "nodev,", unix.ST_NOEXEC: "noexec,"} {
+			if int64(source.Flags)&flag != 0 {
+				options += option
+			}
+		}
+	}
+	if live.HasOption("noatime") && !a.HasOption("noatime") { // the kernel keeps it unless another mode is named
+		options += "relatime,"
+	}
+	if err := k.run(ctx, "mount", "-o", options+a.Options, "--", live.Device, a.Path); err != nil {
+		return err
+	}
+	return k.verifyMounted(ctx, a)
+}
+
+func (k mounts) verifyMounted(ctx context.Context, a *collection.Mount) error {
+	live, err := mountedAt(a.Path)
+	if err != nil || live == nil {
+		return cmp.Or(err, errors.New("mount succeeded, but nothing is mounted: check that the device exists"))
+	}
+	var d resource.Diff
+	if err := k.compareLive(ctx, &d, a, live); err != nil || d.Empty() {
+		return err
+	}
+	return fmt.Errorf("the kernel mounts it as %q: state that if you mean it", fstabLine(live.attributes()))
+}
+
+// unmount unmounts everything that is stacked on a path.
+func (k mounts) unmount(ctx context.Context, point string) error {
+	for {
+		if live, err := mountedAt(point); err != nil || live == nil {
+			return err
+		}
+		if err := k.unmountTop(ctx, point); err != nil {
+			return err
+		}
+	}
+}
+
+func (k mounts) unmountTop(ctx context.Context, point string) error {
+	if err := k.Machine.CheckProtected(path.Dir(point)); err != nil {
+		return err
+	}
+	if err := k.run(ctx, "umount", "--", point); err != nil {
+		return fmt.Errorf("%s stays mounted (fuser -vm shows what uses it): %w", point, err)
+	}
+	return nil
+}

@@ -1,0 +1,208 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+func escapeField(text string) string {
+	return strings.NewReplacer(" ", `\040`, "\t", `\011`, `\`, `\134`).Replace(text)
+}
+
+// tableFields splits a line of fstab or mountinfo.
+func tableFields(line string) []string {
+	fields := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' })
+	for i, field := range fields {
+		if strings.Contains(field, `\`) {
+			fields[i] = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\043`, "#", `\134`, `\`).Replace(field)
+		}
+	}
+	return fields
+}
+
+// parseFstabLine returns the zero value for a comment.
+func parseFstabLine(line string) collection.Mount {
+	f := append(tableFields(line), make([]string, 6)...)
+	if f[1] == "" || strings.HasPrefix(f[0], "#") {
+		return collection.Mount{}
+	}
+	dump, _ := strconv.Atoi(f[4]) // both are optional
+	pass, _ := strconv.Atoi(f[5])
+	return collection.Mount{Device: f[0], Path: path.Clean(f[1]), FSType: cmp.Or(f[2], "auto"), Options: cmp.Or(f[3], "defaults"), Dump: dump, Pass: pass}
+}
+
+func fstabLine(a *collection.Mount) string {
+	return fmt.Sprintf("%s %s %s %s %d %d", escapeField(a.Device), escapeField(a.Path), a.FSType, escapeField(a.Options), a.Dump, a.Pass)
+}
+
+func fstabPart(point string) textfile.Part {
+	return textfile.Part{
+		Path:   "/etc/fstab",
+		Select: textfile.Where(func(line string) bool { return parseFstabLine(line).Path == point }),
+		Place: func(lines []string) (int, string) { // mount -a follows the order of the file
+			if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(parseFstabLine(line).Path, point+"/") }); i >= 0 {
+				return i, ""
+			}
+			return len(lines), ""
+		},
+	}
+}
+
+// liveMount is a line of proc_pid_mountinfo(5).
+type liveMount struct {
+	collection.Mount
+	id, parent string
+	number     string // of the device
+	root       string // the directory of the file system that is mounted
+	flags      string // the options that belong to the mount point
+	bindOf     string // where an earlier mount shows the same directory, or ""
+	image      string // the file behind a loop device, or ""
+}
+
+// resolve follows the links of a path, and returns other texts and missing paths as they are.
+func resolve(name string) (string, error) {
+	if !path.IsAbs(name) {
+		return name, nil
+	}
+	real, err := filepath.EvalSymlinks(name)
+	return cmp.Or(real, name), ignoreMissing(err)
+}
+
+// mountedAt returns the uppermost mount on a path, or nil. It does not touch a mounted file system, whose server may be down.
+func mountedAt(point string) (*liveMount, error) {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	top := findMount(string(table), point)
+	if top == nil {
+		if point, err = resolve(point); err != nil {
+			return nil, err
+		}
+		top = findMount(string(table), point)
+	}
+	if top == nil || !strings.HasPrefix(top.Device, "/dev/loop") {
+		return top, nil
+	}
+	image, err := os.ReadFile("/sys/block/" + path.Base(top.Device) + "/loop/backing_file")
+	top.image = strings.TrimSuffix(string(image), "\n")
+	return top, ignoreMissing(err)
+}
+
+func findMount(table, point string) (top *liveMount) {
+	var earlier []*liveMount
+	for line := range strings.Lines(table) {
+		before, after, _ := strings.Cut(line, " - ")
+		f, g := tableFields(before), tableFields(after)
+		if len(f) < 6 || len(g) < 3 || g[0] == "autofs" {
+			continue
+		}
+		m := &liveMount{id: f[0], parent: f[1], number: f[2], root: f[3], flags: f[5]}
+		m.Mount = collection.Mount{Path: f[4], FSType: g[0], Device: g[1], Options: f[5] + strings.TrimPrefix(","+g[2], ",rw")}
+		if m.Path == point && (top == nil || top.parent != m.id) {
+			top = m
+			for _, other := range slices.Backward(earlier) {
+				if rest, below := strings.CutPrefix(m.root+"/", strings.TrimSuffix(other.root, "/")+"/"); below && other.number == m.number {
+					m.bindOf = path.Join(other.Path, rest)
+				}
+			}
+		}
+		earlier = append(earlier, m)
+	}
+	return top
+}
+
+// attributes returns what would mount the same again.
+func (l *liveMount) attributes() *collection.Mount {
+	if l.bindOf != "" {
+		return &collection.Mount{Path: l.Path, Device: l.bindOf, FSType: "none", Options: "bind," + l.flags}
+	}
+	return &collection.Mount{Path: l.Path, Device: cmp.Or(l.image, l.Device), FSType: l.FSType, Options: l.Options}
+}
+
+// sameDevice reports whether the wanted source is what is mounted, under whichever name.
+func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveMount) (bool, error) {
+	device := a.Device
+	tag, _, _ := strings.Cut(device, "=")
+	switch {
+	case a.HasOption("bind"):
+		source, sourceErr := os.Stat(device)
+		target, err := os.Stat(a.Path)
+		return sourceErr == nil && err == nil && os.SameFile(source, target), cmp.Or(ignoreMissing(sourceErr), err)
+	case a.FSType == "tmpfs" && live.FSType == "tmpfs": // its source means nothing, and mounting again would lose its files
+		return true, nil
+	case slices.Contains([]string{"UUID", "LABEL", "PARTUUID", "PARTLABEL"}, tag):
+		out, err := k.Run(ctx, sys.Command{Argv: []string{"findfs", strings.ReplaceAll(device, `"`, "")}})
+		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Code == 1 {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+		device = strings.TrimSpace(out)
+	}
+	wanted, wantedErr := resolve(device)
+	found, err := resolve(live.Device)
+	return path.Clean(wanted) == path.Clean(found) || wanted == live.image, cmp.Or(wantedErr, err)
+}
+
+// sameType allows for types that the kernel names differently, such as nfs4 for nfs.
+func sameType(a *collection.Mount, live *liveMount) bool {
+	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) || strings.HasPrefix(live.FSType, "fuse")
+}
+
+// optionsInEffect compares the options that the kernel reports reliably. It adds, renames and negotiates the others.
+func optionsInEffect(a *collection.Mount, live *liveMount) bool {
+	flags := map[string]bool{}
+	if !a.HasOption("bind") && !slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {
+		flags["ro"] = false
+	}
+	for option := range strings.SplitSeq(a.Options, ",") {
+		switch option {
+		case "ro", "rw":
+			flags["ro"] = option == "ro"
+		case "nosuid", "nodev", "noexec", "noatime", "nodiratime":
+			flags[option] = true
+		case "suid", "dev", "exec":
+			flags["no"+option] = false
+		}
+	}
+	for flag, set := range flags {
+		if live.HasOption(flag) != set {
+			return false
+		}
+	}
+	wanted, found := sizeInPages(a.Options), sizeInPages(live.Options)
+	return live.FSType != "tmpfs" || wanted == 0 || found == 0 || wanted == found
+}
+
+// sizeInPages returns the option size of a tmpfs, or 0 if it is missing or a percentage.
+func sizeInPages(options string) uint64 {
+	text := strings.ToLower(assignments(strings.ReplaceAll(options, ",", "\n"))["size"])
+	digits := strings.TrimRight(text, "kmgt")
+	size, err := strconv.ParseUint(digits, 0, 64)
+	if err != nil {
+		return 0
+	}
+	size <<= 10 * (1 + strings.IndexAny("kmgt", text[len(digits):]))
+	page := uint64(os.Getpagesize())
+	return (size + page - 1) / page
+}
+
+// hidePasswords masks the passwords in options that somebody wrote by hand.
+func hidePasswords(options string) string {
+	return regexp.MustCompile(`\b(pass|password2?|secret)=(,,|[^,])*`).ReplaceAllString(options, "$1=***")
+}

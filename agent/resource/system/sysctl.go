@@ -1,0 +1,137 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type sysctl struct{ machine }
+
+func sysctlPath(key string) string {
+	return "/proc/sys" + path.Clean("/"+strings.NewReplacer(".", "/", "/", ".").Replace(key))
+}
+
+func sysctlTriggers(key string) []string { return []string{sysctlPath(key)} }
+
+// sysctlParts returns the key's lines in the agent's file, which sorts after the numbered ones, and in the file that sysctl(8) reads last.
+func sysctlParts(key string) (own, last textfile.Part) {
+	assigns := textfile.Where(func(line string) bool {
+		name, _, ok := strings.Cut(line, "=")
+		return ok && (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID("") == key
+	})
+	return textfile.Part{Path: "/etc/sysctl.d/zz-muster.conf", Select: assigns, Disposable: true}, textfile.Part{Path: "/etc/sysctl.conf", Select: assigns}
+}
+
+func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+// sameValue compares values as the kernel reads them: numbers have any base, and writing a few of several leaves the others.
+func sameValue(wanted, observed string) bool {
+	w, o := strings.Fields(wanted), strings.Fields(observed)
+	return slices.Equal(w, o) || len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
+		number, err := strconv.ParseInt(a, 0, 64)
+		return err == nil && strconv.FormatInt(number, 10) == b
+	})
+}
+
+func (k sysctl) Parts(_ context.Context, id string, _ *collection.Sysctl) ([]textfile.Part, error) {
+	own, last := sysctlParts(id)
+	return []textfile.Part{own, last}, nil
+}
+
+// Current returns the value with its line end, or "" if the kernel lacks the key.
+func (k sysctl) Current(_ context.Context, id string) (string, error) {
+	value, err := os.ReadFile(sysctlPath(id))
+	return string(value), ignoreMissing(err)
+}
+
+func (k sysctl) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
+	now, err := k.Current(ctx, id)
+	if err = cmp.Or(err, restoreFiles()); err != nil || now == "" || state == "" || now == state {
+		return err
+	}
+	err = os.WriteFile(sysctlPath(id), []byte(state), 0)
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EPERM) { // only a boot resets kernel.modules_disabled and the like
+		return nil
+	}
+	return err
+}
+
+func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
+	own, _ := sysctlParts(id)
+	lines, err := k.Lines(own)
+	if err != nil {
+		return nil, err
+	}
+	value, err := k.Current(ctx, id)
+	return resource.State{"present": len(lines) > 0, "value": singleSpaced(value)}, err
+}
+
+func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (d resource.Diff, apply func() error, err error) {
+	own, last := sysctlParts(id)
+	ownLines, ownErr := k.Lines(own)
+	lastLines, lastErr := k.Lines(last)
+	live, err := k.Current(ctx, id)
+	if err = cmp.Or(ownErr, lastErr, err); err != nil || a.Ensure == resource.Absent {
+		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error { return cmp.Or(k.Set(ctx, own), k.Set(ctx, last)) }, err
+	}
+	value, persist := strings.TrimSpace(*a.Value), trueByDefault(a.Persist)
+	compare(&d, "persist", persist, len(ownLines) > 0)
+	overridden := false
+	for i, line := range append(ownLines, lastLines...) {
+		if _, stored, _ := strings.Cut(line, "="); persist && !sameValue(value, stored) {
+			d.Add("value", *a.Value, textfile.Clip(singleSpaced(stored)))
+			overridden = i >= len(ownLines)
+		}
+	}
+	stale := trueByDefault(a.Apply) && (live == "" || !sameValue(value, live))
+	if stale && live == "" {
+		d = ineffective("the kernel has no such parameter")
+	} else if stale {
+		d.Add("value", *a.Value, singleSpaced(live))
+	}
+	return d, func() error {
+		if stale {
+			if err := k.setLive(ctx, id, value, live); err != nil {
+				return err
+			}
+		}
+		if !persist {
+			return k.Set(ctx, own)
+		}
+		if err := k.Set(ctx, own, id+" = "+value); err != nil || !overridden {
+			return err
+		}
+		return k.Set(ctx, last, id+" = "+value)
+	}, nil
+}
+
+// setLive puts the old value back unless the kernel takes the new one as it is: it may have taken a part.
+func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
+	if old == "" {
+		return fmt.Errorf("the kernel has no parameter %s: check its name, load its module, or set apply to false", id)
+	}
+	refused := os.WriteFile(sysctlPath(id), []byte(value+"\n"), 0)
+	now, err := k.Current(ctx, id)
+	switch {
+	case refused != nil:
+		err = fmt.Errorf("the kernel refuses the value: %w", refused)
+	case err == nil && !sameValue(value, now):
+		err = fmt.Errorf("the kernel turns the value into %q: state that if you mean it", singleSpaced(now))
+	}
+	if err != nil && now != old {
+		return errors.Join(err, os.WriteFile(sysctlPath(id), []byte(old), 0))
+	}
+	return err
+}

@@ -1,0 +1,131 @@
+// Package system has the collections for settings of the whole machine: sudoers, cron, timers, sysctl, mounts, hostname, timezone and
+// certificates.
+package system
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// New returns the collections. units watches units of systemd by their names.
+func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
+	m := machine{e}
+	return []resource.Collection{
+		textfile.New(e, sudoers{m}, textfile.Options{Name: "sudoers", WholeMachine: true, Triggers: sudoersTriggers}),
+		cronCollection{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
+		textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true}),
+		textfile.New(e, sysctl{m}, textfile.Options{Name: "sysctl", WholeMachine: true, Permanent: true, Triggers: sysctlTriggers}),
+		mountCollection{textfile.New(e, mounts{m}, textfile.Options{Name: "mounts", WholeMachine: true, Triggers: mountTriggers})},
+		textfile.New(e, hostname{m}, textfile.Options{Name: "hostname", WholeMachine: true, Permanent: true}),
+		textfile.New(e, timezone{m}, textfile.Options{Name: "timezone", WholeMachine: true, Permanent: true}),
+		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{Name: "certificates", WholeMachine: true, Triggers: bundles})},
+	}
+}
+
+// The collections that have further methods.
+type (
+	cronCollection struct {
+		*textfile.Collection[collection.CronEntry]
+	}
+	mountCollection struct {
+		*textfile.Collection[collection.Mount]
+	}
+	certificateCollection struct {
+		*textfile.Collection[collection.Certificate]
+	}
+)
+
+// machine is never confined, so that paths which only root controls can be read with package os.
+type machine struct{ *textfile.Editor }
+
+func (m machine) run(ctx context.Context, argv ...string) error {
+	_, err := m.Run(ctx, sys.Command{Argv: argv})
+	return err
+}
+
+func (m machine) checkUser(ctx context.Context, name string) error {
+	user, found, err := m.Machine.LookupUser(ctx, name)
+	if err == nil && (!found || user.Name != name || user.GID < 0) {
+		return fmt.Errorf("no user has the name %s: declare it", name)
+	}
+	return err
+}
+
+// systemdDir exists while systemd runs: see sd_booted(3).
+const systemdDir = "/run/systemd/system"
+
+// reloadSystemd makes systemd read its units and fstab, if it runs.
+func (m machine) reloadSystemd(ctx context.Context) error {
+	if booted, err := exists(systemdDir); !booted {
+		return err
+	}
+	return m.run(ctx, "systemctl", "daemon-reload")
+}
+
+func exists(name string) (bool, error) {
+	_, err := os.Stat(name)
+	return err == nil, ignoreMissing(err)
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// fileName returns a name that sudo, cron and systemd accept. One that had to be changed gets a digest, which keeps it unique.
+func fileName(name string) string {
+	safe := strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' {
+			return r
+		}
+		return '_'
+	}, name)
+	if safe == name && name != "" && len(name) <= 100 {
+		return name
+	}
+	return fmt.Sprintf("%.100s-%.4x", safe, sha256.Sum256([]byte(name)))
+}
+
+func trueByDefault(attribute *bool) bool { return attribute == nil || *attribute }
+
+// ineffective returns the difference of a resource that does not work as described, for a reason that no attribute expresses.
+func ineffective(reason string) resource.Diff {
+	d := textfile.Presence(resource.Present, false)
+	d.Context = resource.State{"reason": reason}
+	return d
+}
+
+// compareFile returns the difference between a file of root and the wanted one.
+func compareFile(p textfile.Part, found, wanted textfile.File) resource.Diff {
+	switch {
+	case string(found.Data) != string(wanted.Data):
+		return ineffective(p.Path + " was changed")
+	case found.Attr != sys.Attr{Perm: wanted.Attr.Perm}:
+		return ineffective(fmt.Sprintf("%s must belong to root and have the mode %o", p.Path, wanted.Attr.Perm))
+	}
+	return resource.Diff{}
+}
+
+// rootFile returns a file of the user and the group root.
+func rootFile(content string, perm uint32) textfile.File {
+	return textfile.File{Exists: true, Data: []byte(content), Attr: sys.Attr{Perm: perm}}
+}
+
+// compare adds an attribute to a difference unless it has the wanted value.
+func compare[T comparable](d *resource.Diff, attribute string, wanted, observed T) {
+	if wanted != observed {
+		d.Add(attribute, wanted, observed)
+	}
+}

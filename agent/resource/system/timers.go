@@ -1,0 +1,240 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+const (
+	unitDir = "/etc/systemd/system/"
+	// timerSettle is how long a timer may wait for its start at boot.
+	timerSettle = 5 * time.Minute
+)
+
+// The indexes of timerParts.
+const (
+	serviceFile = iota
+	timerFile
+	bootLink
+)
+
+type timers struct {
+	machine
+	units resource.Watcher
+}
+
+func timerUnit(id string) string { return "muster-" + fileName(id) + ".timer" }
+
+func timerParts(id string) []textfile.Part {
+	return []textfile.Part{
+		serviceFile: {Path: unitDir + "muster-timer-" + fileName(id) + ".service"}, // a timer "agent" must not replace muster-agent.service
+		timerFile:   {Path: unitDir + timerUnit(id)},
+		bootLink:    {Path: unitDir + "timers.target.wants/" + timerUnit(id)},
+	}
+}
+
+// quoteWord protects a word from splitting and from specifiers. systemd knows all escapes of Go.
+func quoteWord(word string) string { return strconv.Quote(strings.ReplaceAll(word, "%", "%%")) }
+
+// unquoteWords reverses quoteWord for each word of a text.
+func unquoteWords(text string) (words []string) {
+	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
+		word, rest, _ := strings.Cut(text, " ")
+		if quoted, err := strconv.QuotedPrefix(text); err == nil {
+			word, _ = strconv.Unquote(quoted) // it is valid
+			rest = text[len(quoted):]
+		}
+		words, text = append(words, strings.ReplaceAll(word, "%%", "%")), rest
+	}
+	return words
+}
+
+// timerFiles returns the contents of timerParts. The description of the timer has a digest, which shows the version that systemd has loaded.
+func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
+	var command, environment []string
+	for _, word := range a.Command {
+		command = append(command, quoteWord(strings.ReplaceAll(word, "$", "$$")))
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
+		environment = append(environment, quoteWord(name+"="+a.Environment[name]))
+	}
+	service := fmt.Sprintf("[Service]\nType=oneshot\nUser=%s\nEnvironment=%s\nExecStart=%s\n",
+		cmp.Or(a.User, "root"), strings.Join(environment, " "), strings.Join(command, " "))
+	timer := fmt.Sprintf("[Timer]\nUnit=%s\nOnCalendar=%s\nPersistent=%t\nAccuracySec=1s\n\n[Install]\nWantedBy=timers.target\n",
+		strings.TrimPrefix(timerParts(id)[serviceFile].Path, unitDir), a.Calendar, a.Persistent)
+	description = fmt.Sprintf("%s (version %.4x)", fileName(id), sha256.Sum256([]byte(service+timer)))
+	unit := header + "[Unit]\nDescription=" + description + "\n\n"
+	files = []textfile.File{serviceFile: rootFile(unit+service, 0o644), timerFile: rootFile(unit+timer, 0o644), bootLink: {}}
+	if trueByDefault(a.Enabled) {
+		files[bootLink] = textfile.Link(unitDir + timerUnit(id))
+	}
+	return files, description
+}
+
+// assignments returns the last value of each key in lines of the form key=value.
+func assignments(text string) map[string]string {
+	values := map[string]string{}
+	for line := range strings.SplitSeq(text, "\n") {
+		key, value, _ := strings.Cut(line, "=")
+		values[key] = textfile.Clip(value)
+	}
+	return values
+}
+
+// compareUnits returns the attributes that differ in the text of both units.
+func compareUnits(a *collection.Timer, text string) (d resource.Diff) {
+	values, environment := assignments(text), map[string]string{}
+	compare(&d, "calendar", a.Calendar, values["OnCalendar"])
+	compare(&d, "user", cmp.Or(a.User, "root"), cmp.Or(values["User"], "root"))
+	compare(&d, "persistent", a.Persistent, slices.Contains([]string{"true", "yes", "on", "1"}, values["Persistent"]))
+	if command := unquoteWords(strings.ReplaceAll(values["ExecStart"], "$$", "$")); !slices.Equal(command, a.Command) {
+		d.Add("command", a.Command, command)
+	}
+	for _, word := range unquoteWords(values["Environment"]) {
+		name, value, _ := strings.Cut(word, "=")
+		environment[name] = value
+	}
+	if !maps.Equal(environment, a.Environment) {
+		d.Add("environment", a.Environment, environment)
+	}
+	return d
+}
+
+func (k timers) Parts(_ context.Context, id string, _ *collection.Timer) ([]textfile.Part, error) {
+	return timerParts(id), nil
+}
+
+// status returns the description of a started timer or else "", and whether a job waits to change that.
+func (k timers) status(ctx context.Context, id string) (started string, changing bool, err error) {
+	if booted, err := exists(systemdDir); !booted {
+		return "", false, err
+	}
+	out, err := k.Run(ctx, sys.Command{Argv: []string{"systemctl", "show", "--property=ActiveState,Description,Job", "--", timerUnit(id)}})
+	values := assignments(out)
+	if values["ActiveState"] == "" {
+		return "", false, cmp.Or(err, errors.New("systemctl show printed no state"))
+	}
+	if values["ActiveState"] == "active" {
+		started = values["Description"]
+	}
+	return started, values["Job"] != "" && values["Job"] != "0", err
+}
+
+func (k timers) Current(ctx context.Context, id string) (string, error) {
+	started, _, err := k.status(ctx, id)
+	return started, err
+}
+
+// Revert stops the timer first, so that an interruption leaves a difference.
+func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() error) error {
+	now, err := k.Current(ctx, id)
+	if err == nil && now != "" {
+		err = k.run(ctx, "systemctl", "stop", "--", timerUnit(id))
+	}
+	if err != nil {
+		return err
+	}
+	if err := writeFiles(); err != nil {
+		return err
+	}
+	if err := k.reloadSystemd(ctx); err != nil || state == "" {
+		return err
+	}
+	return k.run(ctx, "systemctl", "start", "--", timerUnit(id))
+}
+
+func (k timers) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	byUnit := map[string]string{}
+	for _, id := range ids {
+		byUnit[timerUnit(id)] = id
+	}
+	return k.units.Watch(ctx, slices.Collect(maps.Keys(byUnit)), func(unit string) { changed(byUnit[unit]) })
+}
+
+func (k timers) Read(ctx context.Context, id string) (resource.State, error) {
+	f, fileErr := k.Get(timerParts(id)[timerFile])
+	started, err := k.Current(ctx, id)
+	return resource.State{"present": f.Exists, "enabled": started != "", "calendar": assignments(string(f.Data))["OnCalendar"]}, cmp.Or(fileErr, err)
+}
+
+func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
+	if a.Ensure == resource.Absent {
+		return nil
+	}
+	if booted, err := exists(systemdDir); !booted {
+		return cmp.Or(err, errors.New("timers need systemd, which does not run on this machine: use the collection cron"))
+	}
+	return k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
+}
+
+func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d resource.Diff, apply func() error, err error) {
+	parts := timerParts(id)
+	found := make([]textfile.File, len(parts))
+	for i, p := range parts {
+		if found[i], err = k.Get(p); err != nil {
+			return d, nil, err
+		}
+	}
+	started, changing, err := k.status(ctx, id)
+	wanted, description := timerFiles(id, a)
+	if a.Ensure == resource.Absent {
+		clear(wanted)
+		d = textfile.Presence(a.Ensure, started != "" || slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists }))
+	} else {
+		d = compareTimer(id, a, found, started)
+	}
+	if changing {
+		d.Settle = timerSettle
+	}
+	if !wanted[bootLink].Exists {
+		description = ""
+	}
+	return d, func() error {
+		if a.User != "" && a.Ensure != resource.Absent {
+			if err := k.checkUser(ctx, a.User); err != nil {
+				return err
+			}
+		}
+		return k.Revert(ctx, id, description, func() error {
+			for i, p := range parts {
+				if err := k.Put(ctx, p, wanted[i]); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}, err
+}
+
+func compareTimer(id string, a *collection.Timer, found []textfile.File, started string) (d resource.Diff) {
+	if len(found[serviceFile].Data) == 0 || len(found[timerFile].Data) == 0 { // missing or masked
+		return textfile.Presence(resource.Present, false)
+	}
+	wanted, description := timerFiles(id, a)
+	for i, p := range timerParts(id)[:bootLink] {
+		if whole := compareFile(p, found[i], wanted[i]); !whole.Empty() {
+			if d = compareUnits(a, string(found[serviceFile].Data)+"\n"+string(found[timerFile].Data)); d.Empty() {
+				return whole
+			}
+		}
+	}
+	compare(&d, "enabled", trueByDefault(a.Enabled), found[bootLink].Exists)
+	compare(&d, "enabled", trueByDefault(a.Enabled), started != "")
+	if d.Empty() && started != "" && started != description {
+		return ineffective("systemd has loaded another version of " + timerUnit(id))
+	}
+	return d
+}

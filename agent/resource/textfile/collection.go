@@ -1,0 +1,264 @@
+package textfile
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Kind is what distinguishes a collection. *A implements collection.Attributes.
+type Kind[A any] interface {
+	// Parts returns what a resource changes, always in the same order. The attributes are zero if only the id is known.
+	Parts(ctx context.Context, id string, a *A) ([]Part, error)
+	// Read implements resource.Collection.
+	Read(ctx context.Context, id string) (resource.State, error)
+	// Plan returns the difference, and a function that removes it. A missing tool or user is an error of that function only, since an
+	// earlier step may bring it.
+	Plan(ctx context.Context, id string, a *A) (resource.Diff, func() error, error)
+}
+
+// Live is a Kind with a state outside of its files.
+type Live interface {
+	// Current returns that state in any form.
+	Current(ctx context.Context, id string) (string, error)
+	// Revert returns to a result of Current, and calls restoreFiles at the right moment. For a purge, state is "".
+	Revert(ctx context.Context, id, state string, restoreFiles func() error) error
+}
+
+// Verifier is a Kind that can ask a tool about attributes without changing anything. Dry runs and Apply do; Check does not.
+type Verifier[A any] interface {
+	Verify(ctx context.Context, a *A) error
+}
+
+// Options describes a collection.
+type Options struct {
+	Name string
+	// WholeMachine says that the collection is not available below a root directory.
+	WholeMachine bool
+	// Permanent says that a resource cannot be absent, so that a purge restores it.
+	Permanent bool
+	// Triggers, unless it is nil, returns further paths to watch.
+	Triggers func(id string) []string
+}
+
+// Collection implements resource.Collection, Watcher, Previewer and Restorer for a Kind. If the Kind is a resource.Watcher, its events are
+// added to those of the files.
+type Collection[A any] struct {
+	editor  *Editor
+	kind    Kind[A]
+	options Options
+}
+
+// New returns the collection of a kind.
+func New[A any](e *Editor, kind Kind[A], o Options) *Collection[A] {
+	return &Collection[A]{e, kind, o}
+}
+
+// Presence returns the difference of a resource that exists although it should not, or the reverse.
+func Presence(ensure string, exists bool) (d resource.Diff) {
+	if wanted := ensure != resource.Absent; wanted != exists {
+		d.Add("present", wanted, exists)
+	}
+	return d
+}
+
+// Name implements resource.Collection.
+func (c *Collection[A]) Name() string { return c.options.Name }
+
+func (c *Collection[A]) available() error {
+	if c.options.WholeMachine && c.editor.Machine.Confined() {
+		return fmt.Errorf("%s: %w", c.Name(), resource.ErrUnavailable)
+	}
+	return nil
+}
+
+func (c *Collection[A]) decode(id string, want json.RawMessage) (*A, error) {
+	if err := c.available(); err != nil {
+		return nil, err
+	}
+	a := new(A)
+	return a, collection.Decode(id, want, any(a).(collection.Attributes))
+}
+
+// Read implements resource.Collection.
+func (c *Collection[A]) Read(ctx context.Context, id string) (resource.State, error) {
+	if err := c.available(); err != nil {
+		return nil, err
+	}
+	return c.kind.Read(ctx, id)
+}
+
+// Check implements resource.Collection.
+func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	a, err := c.decode(id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d, _, err := c.kind.Plan(ctx, id, a)
+	return d, err
+}
+
+func (c *Collection[A]) verify(ctx context.Context, a *A) error {
+	if v, ok := c.kind.(Verifier[A]); ok {
+		return v.Verify(ctx, a)
+	}
+	return nil
+}
+
+// Preview implements resource.Previewer.
+func (c *Collection[A]) Preview(ctx context.Context, id string, want json.RawMessage) error {
+	a, err := c.decode(id, want)
+	if err != nil {
+		return err
+	}
+	if err := c.verify(ctx, a); !errors.Is(err, fs.ErrNotExist) { // an earlier step may install the tool
+		return err
+	}
+	return nil
+}
+
+// Apply implements resource.Collection.
+func (c *Collection[A]) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	a, err := c.decode(id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d, apply, err := c.kind.Plan(ctx, id, a)
+	if err != nil || d.Empty() {
+		return resource.Diff{}, err
+	}
+	if err := c.verify(ctx, a); err != nil {
+		return resource.Diff{}, err
+	}
+	if err := apply(); err != nil {
+		return resource.Diff{}, err
+	}
+	return d, nil
+}
+
+// record is a resource as it was found. It is stored as a copy, which the agent renews until the resource's step begins.
+type record[A any] struct {
+	Want  A                 `json:"want"`
+	Parts map[int]savedPart `json:"parts"`
+	Live  string            `json:"live,omitempty"`
+}
+
+func (c *Collection[A]) current(ctx context.Context, id string) (string, error) {
+	if live, ok := c.kind.(Live); ok {
+		return live.Current(ctx, id)
+	}
+	return "", nil
+}
+
+// Record implements resource.Restorer.
+func (c *Collection[A]) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (o resource.Original, err error) {
+	a, err := c.decode(id, want)
+	if err != nil {
+		return o, err
+	}
+	parts, err := c.kind.Parts(ctx, id, a)
+	if err != nil {
+		return o, err
+	}
+	r := record[A]{Want: *a, Parts: map[int]savedPart{}}
+	for i, p := range parts {
+		f, err := c.editor.Get(p)
+		if err != nil {
+			return o, err
+		}
+		if r.Parts[i], err = p.save(f); err != nil {
+			return o, err
+		}
+		if o.Exists = o.Exists || p.existed(r.Parts[i]); i == 0 {
+			o.Dir = path.Dir(p.Path)
+		}
+	}
+	if r.Live, err = c.current(ctx, id); err != nil {
+		return o, err
+	}
+	data, err := json.Marshal(r)
+	if err == nil {
+		o.Copy, err = copies.Keep(bytes.NewReader(data))
+	}
+	return o, err
+}
+
+func (c *Collection[A]) load(release resource.Release) (r record[A], err error) {
+	if err := c.available(); err != nil || release.Copy == "" {
+		return r, err
+	}
+	data, err := release.Copies.Copy(release.Copy)
+	if err != nil {
+		return r, fmt.Errorf("read the original: %w", err)
+	}
+	err = json.Unmarshal(data, &r)
+	return r, err
+}
+
+// Restore implements resource.Restorer.
+func (c *Collection[A]) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
+	r, err := c.load(release)
+	if err != nil || release.Copy == "" && c.options.Permanent {
+		return resource.Unchanged(), err
+	}
+	parts, err := c.kind.Parts(ctx, id, &r.Want)
+	if err != nil {
+		return resource.Plan{}, err
+	}
+	purge := release.Purge && !c.options.Permanent
+	if purge {
+		r.Live = ""
+	}
+	now, err := c.current(ctx, id)
+	if err != nil {
+		return resource.Plan{}, err
+	}
+	differs, saved := now != r.Live, make([]savedPart, len(parts))
+	for i, p := range parts {
+		if saved[i] = r.Parts[i]; purge {
+			saved[i] = savedPart{File: File{Exists: p.Select != nil && saved[i].File.Exists}, Heading: saved[i].Heading}
+		}
+		f, err := c.editor.Get(p)
+		if err != nil {
+			return resource.Plan{}, err
+		}
+		restored, err := p.restore(f, saved[i])
+		if err != nil {
+			return resource.Plan{}, err
+		}
+		differs = differs || !restored.equal(f)
+	}
+	do := func(ctx context.Context) error {
+		if live, ok := c.kind.(Live); ok {
+			return live.Revert(ctx, id, r.Live, func() error { return c.editor.restore(ctx, parts, saved) })
+		}
+		return c.editor.restore(ctx, parts, saved)
+	}
+	switch existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent); {
+	case differs && existed:
+		return resource.Plan{Effect: resource.Restored, Detail: "as it was found", Do: do}, nil
+	case differs:
+		return resource.Plan{Effect: resource.Removed, Do: do}, nil
+	case existed:
+		return resource.Unchanged(), nil
+	}
+	return resource.Plan{Effect: resource.Missing}, nil
+}
+
+// restore does not validate: the program may be gone, and it need not have accepted the original.
+func (e *Editor) restore(ctx context.Context, parts []Part, saved []savedPart) error {
+	for i, p := range parts {
+		p.Validate = nil
+		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, saved[i]) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

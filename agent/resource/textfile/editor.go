@@ -1,0 +1,234 @@
+// Package textfile is the base of collections whose resources are lines in a shared file or small files of their own, and perhaps a live
+// value. An Editor changes such parts, and Collection adds dry runs, watching and restoring.
+package textfile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// Limits of a file, which is edited in memory.
+const (
+	maxSize  = 8 << 20
+	maxLines = 250_000
+)
+
+// Part is some lines of a file, or a whole file. Its functions get lines without their ends.
+type Part struct {
+	Path string
+	// Select returns the ascending indexes of the part's lines. If it is nil, the part is the whole file, and a link is not followed.
+	Select func(lines []string) []int
+	// Place returns where the first line is inserted, and a heading that must be inserted before it. Nil is the end of the file.
+	Place func(lines []string) (at int, heading string)
+	// Remainder returns what an edit leaves of a line that the part shares with others. It may be nil.
+	Remainder func(line string) string
+	// Validate, unless it is nil, must accept a file with the new content. candidate is its path for programs.
+	Validate func(ctx context.Context, candidate string) error
+	// Perm is the mode of a new file; 0 means 0644.
+	Perm uint32
+	// Owner, unless it is nil, gets a new file.
+	Owner *sys.User
+	// Disposable says that the file is deleted with its last line.
+	Disposable bool
+	// Private says that the file is a note of the agent, and Path is relative to their directory.
+	Private bool
+}
+
+// File is a file or link as it was read. The zero value does not exist.
+type File struct {
+	Exists bool     `json:"exists,omitempty"`
+	Data   []byte   `json:"data,omitempty"`
+	Link   string   `json:"link,omitempty"`
+	Attr   sys.Attr `json:"attr,omitzero"`
+}
+
+// Regular returns a file of the agent's user.
+func Regular(content string, perm uint32) File {
+	return File{Exists: true, Data: []byte(content), Attr: sys.Attr{Perm: perm, UID: -1, GID: -1}}
+}
+
+// Link returns a symbolic link of the agent's user.
+func Link(target string) File {
+	return File{Exists: true, Link: target, Attr: sys.Attr{UID: -1, GID: -1}}
+}
+
+func (f File) equal(other File) bool {
+	return f.Exists == other.Exists && string(f.Data) == string(other.Data) && f.Link == other.Link && f.Attr == other.Attr
+}
+
+// Editor changes parts of files, one at a time. All collections of an agent share one.
+type Editor struct {
+	Machine *sys.Machine
+	host    *sys.Machine // not confined, since the notes may be outside the root
+	notes   string
+	lock    chan struct{}
+}
+
+// NewEditor returns an editor that keeps its notes below the state directory of the agent.
+func NewEditor(m *sys.Machine, state string) (*Editor, error) {
+	notes, err := filepath.Abs(filepath.Join(state, "notes"))
+	if err != nil {
+		return nil, fmt.Errorf("the state directory: %w", err)
+	}
+	host, err := sys.New(sys.Options{})
+	return &Editor{Machine: m, host: host, notes: notes, lock: make(chan struct{}, 1)}, err
+}
+
+// location is a path on a machine.
+type location struct {
+	m    *sys.Machine
+	name string
+}
+
+// locate finds the file of a part, behind links if the part is some of its lines. info is nil if it is missing.
+func (e *Editor) locate(p Part) (at location, info *sys.Info, err error) {
+	at = location{e.Machine, p.Path}
+	if p.Private {
+		at = location{e.host, path.Join(e.notes, p.Path)}
+	}
+	if err := sys.CheckPath(at.name); err != nil {
+		return at, nil, err
+	}
+	found, err := at.m.Lstat(at.name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return at, nil, nil
+	}
+	if err != nil || found.Type != fs.ModeSymlink || p.Select == nil {
+		return at, &found, err
+	}
+	f, real, err := at.m.OpenContent(at.name)
+	if err != nil {
+		return at, nil, fmt.Errorf("follow the link: %w", err)
+	}
+	defer f.Close()
+	at.name = path.Join("/", strings.TrimPrefix(real, at.m.HostPath("/")))
+	found, err = at.m.Lstat(at.name)
+	return at, &found, err
+}
+
+func (e *Editor) read(p Part) (File, location, error) {
+	at, info, err := e.locate(p)
+	switch {
+	case err != nil || info == nil:
+		return File{}, at, err
+	case info.Type == fs.ModeSymlink && p.Select == nil:
+		target, _, err := at.m.Readlink(at.name)
+		return Link(target), at, err
+	case info.Type != 0:
+		return File{}, at, fmt.Errorf("%s %w", p.Path, sys.ErrNotRegular)
+	}
+	f, err := at.m.Open(at.name)
+	if err != nil {
+		return File{}, at, err
+	}
+	defer f.Close()
+	opened, err := sys.Stat(f) // the owner must be that of the content, even if the file was replaced meanwhile
+	if err != nil {
+		return File{}, at, err
+	}
+	var data []byte
+	if opened.Size <= maxSize {
+		data, err = io.ReadAll(io.LimitReader(f, maxSize+1))
+	}
+	if max(opened.Size, int64(len(data))) > maxSize {
+		err = fmt.Errorf("%s is larger than %d MiB, and is not edited", p.Path, maxSize>>20)
+	}
+	return File{Exists: true, Data: data, Attr: sys.Attr{Perm: opened.Perm, UID: int(opened.UID), GID: int(opened.GID)}}, at, err
+}
+
+// Get returns the whole file of a part.
+func (e *Editor) Get(p Part) (File, error) {
+	f, _, err := e.read(p)
+	return f, err
+}
+
+// Put replaces the whole file of a part. The zero File deletes it.
+func (e *Editor) Put(ctx context.Context, p Part, f File) error {
+	return e.update(ctx, p, func(File) (File, error) { return f, nil })
+}
+
+// update replaces a file by what change makes of it. It starts again if another program writes the file during the validation.
+func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, error)) error {
+	select {
+	case e.lock <- struct{}{}:
+		defer func() { <-e.lock }()
+	case <-ctx.Done():
+		return fmt.Errorf("wait for another edit: %w", context.Cause(ctx))
+	}
+	for range 3 {
+		old, at, err := e.read(p)
+		if err != nil {
+			return err
+		}
+		f, err := change(old)
+		switch {
+		case err != nil || f.equal(old):
+			return err
+		case !f.Exists:
+			return at.m.Remove(at.name)
+		case p.Validate == nil:
+			return at.write(f, !old.Exists)
+		}
+		if err := e.WithCandidate(ctx, at.name, f.Data, p.Validate); err != nil {
+			return fmt.Errorf("%s was not changed: %w", p.Path, err)
+		}
+		if now, err := e.Get(p); err != nil {
+			return err
+		} else if now.equal(old) {
+			return at.write(f, !old.Exists)
+		}
+	}
+	return fmt.Errorf("another program keeps changing %s", p.Path)
+}
+
+func (at location) write(f File, isNew bool) error {
+	if isNew {
+		if err := at.m.MkdirAll(path.Dir(at.name)); err != nil {
+			return err
+		}
+	}
+	if at.m.Unprivileged() {
+		f.Attr.UID, f.Attr.GID = -1, -1
+	}
+	if f.Link != "" {
+		return at.m.Symlink(f.Link, at.name, f.Attr)
+	}
+	return at.m.WriteFile(at.name, f.Data, f.Attr)
+}
+
+// WithCandidate calls use with a hidden file that has a content. The file is beside name, so that relative includes work, unless the
+// directory is missing or other users could replace the file there.
+func (e *Editor) WithCandidate(ctx context.Context, name string, content []byte, use func(ctx context.Context, candidate string) error) error {
+	dir, base := path.Dir(name), ".muster-check-"+path.Base(name)
+	at := location{e.Machine, path.Join(dir, base)}
+	_, err := e.Machine.Lstat(dir)
+	if err = cmp.Or(err, e.Machine.CheckProtected(dir)); errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
+		at = location{e.host, path.Join(e.notes, base)}
+	} else if err != nil {
+		return err
+	}
+	if err := at.write(Regular(string(content), 0o600), at.m == e.host); err != nil {
+		return err
+	}
+	return cmp.Or(use(ctx, at.m.HostPath(at.name)), at.m.Remove(at.name))
+}
+
+// Run runs a program and returns its standard output. A status other than 0 is a *resource.ExitError.
+func (e *Editor) Run(ctx context.Context, c sys.Command) (string, error) {
+	c.Limit = 8 << 10
+	r, err := e.Machine.Run(ctx, c)
+	if err == nil && r.ExitCode != 0 {
+		err = fmt.Errorf("%s %w", c.Argv[0], &resource.ExitError{Code: r.ExitCode, Stderr: cmp.Or(r.Stderr, r.Stdout)})
+	}
+	return r.Stdout, err
+}

@@ -1,0 +1,130 @@
+package textfile
+
+import (
+	"hash/crc32"
+	"slices"
+	"strings"
+)
+
+// savedPart is a part as it was found. Of other lines it has only checksums.
+type savedPart struct {
+	File         File        `json:"file"` // only Exists, unless the part is the whole file
+	Lines        []savedLine `json:"lines,omitempty"`
+	Heading      string      `json:"heading,omitempty"`      // it was missing
+	Unterminated uint32      `json:"unterminated,omitempty"` // checksum of a last line without an end
+}
+
+type savedLine struct {
+	Text  []byte `json:"text"`
+	End   string `json:"end"`
+	Index int    `json:"index"` // number of other lines above it
+	After uint32 `json:"after"` // checksum of the last of them
+}
+
+func checksum(line string) uint32 { return crc32.ChecksumIEEE([]byte(line + "\n")) }
+
+func (p Part) save(f File) (savedPart, error) {
+	if p.Select == nil {
+		return savedPart{File: f}, nil
+	}
+	s := savedPart{File: File{Exists: f.Exists}}
+	d, err := parse(p.Path, f.Data)
+	if err != nil {
+		return s, err
+	}
+	indexes := p.Select(d.lines)
+	others := d.without(indexes).lines
+	for n, i := range indexes {
+		line := savedLine{Text: []byte(d.lines[i]), End: d.ends[i], Index: i - n}
+		if line.Index > 0 {
+			line.After = checksum(others[line.Index-1])
+		}
+		s.Lines = append(s.Lines, line)
+	}
+	if p.Place != nil {
+		_, s.Heading = p.Place(d.lines)
+	}
+	if last := len(d.lines) - 1; last >= 0 && d.ends[last] == "" {
+		s.Unterminated = checksum(d.lines[last])
+	}
+	return s, nil
+}
+
+// existed reports whether there was anything of the part.
+func (p Part) existed(s savedPart) bool {
+	return !p.Private && (len(s.Lines) > 0 || p.Select == nil && s.File.Exists)
+}
+
+// restore returns a file with the part as it was saved. It does not bring back a shared file that somebody has deleted.
+func (p Part) restore(f File, s savedPart) (File, error) {
+	if p.Select == nil {
+		return s.File, nil
+	}
+	d, err := parse(p.Path, f.Data)
+	if err != nil || !f.Exists && !p.Disposable {
+		return f, err
+	}
+	var original []string
+	for _, line := range s.Lines {
+		original = append(original, string(line.Text))
+	}
+	indexes := p.Select(d.lines)
+	if slices.Equal(d.pick(indexes), original) {
+		return f, nil
+	}
+	indexes = p.withRemainders(d, indexes, original)
+	if placed := d.without(indexes); len(indexes) != len(original) && placed.putBack(s.Lines) && len(p.Select(placed.lines)) == len(original) {
+		d = placed
+	} else {
+		d.replace(p, indexes, original)
+	}
+	if i := slices.Index(d.lines, s.Heading); s.Heading != "" && i >= 0 && (i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[")) {
+		d = d.without([]int{i})
+	}
+	if last := len(d.lines) - 1; last >= 0 && checksum(d.lines[last]) == s.Unterminated {
+		d.ends[last] = ""
+	}
+	p.Disposable = p.Disposable || !s.File.Exists
+	return p.withContent(f, d.bytes()), nil
+}
+
+// withRemainders adds the indexes of what edits have left of the original lines.
+func (p Part) withRemainders(d *document, indexes []int, original []string) []int {
+	if p.Remainder == nil {
+		return indexes
+	}
+	for _, line := range original {
+		if rest := p.Remainder(line); rest != "" && slices.Contains(d.lines, rest) {
+			indexes = append(indexes, slices.Index(d.lines, rest))
+		}
+	}
+	slices.Sort(indexes)
+	return slices.Compact(indexes)
+}
+
+// putBack inserts lines after those that they followed, and reports whether all of these still exist.
+func (d *document) putBack(lines []savedLine) bool {
+	limit := len(d.lines)
+	for _, line := range slices.Backward(lines) {
+		if limit = line.position(d.lines[:limit]); limit < 0 {
+			return false
+		}
+		d.insert(limit, string(line.Text), line.End)
+	}
+	return true
+}
+
+// position returns the index after the line's predecessor that is closest to its old place, or -1.
+func (s savedLine) position(lines []string) int {
+	if s.Index == 0 {
+		return 0
+	}
+	for distance := range max(len(lines), s.Index) {
+		for _, at := range []int{s.Index + distance, s.Index - distance} {
+			if at > 0 && at <= len(lines) && checksum(lines[at-1]) == s.After {
+				return at
+			}
+		}
+	}
+	return -1
+}

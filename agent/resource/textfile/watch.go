@@ -1,0 +1,71 @@
+package textfile
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// Watch implements resource.Watcher.
+func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	if err := c.available(); err != nil {
+		return err
+	}
+	live, ok := c.kind.(resource.Watcher)
+	if !ok {
+		return c.watchFiles(ctx, ids, changed)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	result := make(chan error)
+	go func() { result <- live.Watch(ctx, ids, changed) }()
+	go func() { result <- c.watchFiles(ctx, ids, changed) }()
+	err := <-result
+	stop()
+	return errors.Join(err, <-result)
+}
+
+// watchFiles starts again whenever a resource has moved to another file, because a link or a home directory was changed.
+func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
+	for {
+		byPath := map[string][]string{}
+		for _, id := range ids {
+			for _, name := range c.paths(ctx, id) {
+				byPath[name] = append(byPath[name], id)
+			}
+		}
+		round, restart := context.WithCancel(ctx)
+		err := c.editor.Machine.Watch(round, slices.Collect(maps.Keys(byPath)), func(name string) {
+			for _, id := range byPath[name] {
+				changed(id)
+				if slices.ContainsFunc(c.paths(ctx, id), func(name string) bool { return !slices.Contains(byPath[name], id) }) {
+					restart()
+				}
+			}
+		})
+		restart()
+		if err != nil || ctx.Err() != nil {
+			return err
+		}
+		for _, id := range ids {
+			changed(id)
+		}
+	}
+}
+
+// paths returns the files of a resource and the targets of their links, as far as they can be found. Check reports the errors.
+func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
+	if c.options.Triggers != nil {
+		names = c.options.Triggers(id)
+	}
+	parts, _ := c.kind.Parts(ctx, id, new(A))
+	for _, p := range parts {
+		if !p.Private {
+			at, _, _ := c.editor.locate(p)
+			names = append(names, p.Path, at.name)
+		}
+	}
+	return slices.Compact(names)
+}
