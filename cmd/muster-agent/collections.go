@@ -1,11 +1,14 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/directories"
+	"github.com/muster-hq/muster/agent/resource/entries"
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/firewall"
@@ -14,6 +17,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/repos"
 	"github.com/muster-hq/muster/agent/resource/services"
+	"github.com/muster-hq/muster/agent/resource/system"
+	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/resource/users"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -25,16 +30,21 @@ func collections(root, state string, contents func(digest string) ([]byte, error
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
 	}
-	return []resource.Collection{
+	editor, err := textfile.NewEditor(m, state)
+	if err != nil {
+		return nil, nil, errors.Join(err, m.Close())
+	}
+	units := services.New(m, services.Options{})
+	return slices.Concat([]resource.Collection{
 		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
 		directories.New(m, directories.Options{}),
 		links.New(m),
 		firewall.New(m),
 		repos.New(m, repos.Options{}),
 		packages.New(m, packages.Options{}),
-		services.New(m, services.Options{}),
+		units,
 		users.New(m, users.Options{}),
 		groups.New(m, groups.Options{}),
 		executables.New(m, executables.Options{}),
-	}, func() { _ = m.Close() }, nil
+	}, entries.New(editor), system.New(editor, units)), func() { _ = m.Close() }, nil
 }
