@@ -56,6 +56,7 @@ func TestSuite(t *testing.T) {
 		},
 		BadIDs:   map[string]string{"srv": "absolute", "/srv/../x": "not clean", "/": "root itself"},
 		Snapshot: func(t *testing.T) string { return tree(t, dir) },
+		Stable:   resourcetest.Tree(dir),
 	})
 	if info, err := os.Stat(dir + "/srv/www"); err != nil || info.Mode().Perm() != 0o755 {
 		t.Errorf("the directory above: %v, %v", info, err)

@@ -69,6 +69,7 @@ func TestSuite(t *testing.T) {
 		},
 		BadIDs:   map[string]string{"etc/x": "absolute", "/etc/../x": "not clean", "/": "root itself", "": "absolute"},
 		Snapshot: func(t *testing.T) string { return tree(t, dir) },
+		Stable:   resourcetest.Tree(dir),
 	})
 }
 

@@ -189,6 +189,7 @@ func TestApt(t *testing.T) {
 	}
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID: "demo", Want: `{"version":"1.0"}`, Other: `{"version":"2.0"}`, Absent: `{"ensure":"absent"}`, Snapshot: snapshot,
+		Slow: true, KeepsChanges: true,
 		Invalid: map[string]string{`{"version":"1;2"}`: "version of a package"},
 		BadIDs:  map[string]string{"demo-": "name of a package", "-o": "name of a package"},
 	})

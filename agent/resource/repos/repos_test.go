@@ -65,7 +65,7 @@ func TestApt(t *testing.T) {
 	}
 	c := repos.New(m, repos.Options{LockWait: time.Minute})
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "Our repository", Want: want(signed), Other: want(trusted), Absent: `{"ensure":"absent"}`, Snapshot: snapshot,
+		ID: "Our repository", Want: want(signed), Other: want(trusted), Absent: `{"ensure":"absent"}`, Snapshot: snapshot, Slow: true,
 		Invalid: map[string]string{
 			want("file:/srv/flat\nTrusted: yes"):                 "write one line",
 			want("https://joe:hush@deb.example.com s main"):      "login or password",

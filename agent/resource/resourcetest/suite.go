@@ -24,15 +24,24 @@ type Case struct {
 	BadIDs map[string]string
 	// Snapshot returns everything that Check must not change, in any form.
 	Snapshot func(t *testing.T) string
+	// Stable is like Snapshot, without what differs each time that a state is reached, such as times and process ids. If it is nil,
+	// Snapshot is used.
+	Stable func(t *testing.T) string
+	// KeepsChanges says that a resource which existed before is not changed back when it is released, like the version of a package.
+	KeepsChanges bool
 	// Disturb makes the resource differ from Want as a person would, for the test of Watch. If it is nil, Other or Absent is applied.
 	Disturb func(t *testing.T)
 	// Slow says that a call takes more than about 50 ms. Only a sample of its system calls then fails, unless MUSTER_ALL_FAULTS is set.
 	Slow bool
 }
 
-// Run tests that a collection fulfils the contract of resource.Collection.
+// Run tests that a collection fulfils the contracts of resource.Collection, Watcher and Restorer. System calls are made to fail
+// with strace, on the goroutine that calls the collection.
 func Run(t *testing.T, col resource.Collection, c Case) {
 	t.Helper()
+	if c.Stable == nil {
+		c.Stable = c.Snapshot
+	}
 	s := suite{col: col, c: c}
 	t.Run("unknown attribute is refused", s.unknown)
 	t.Run("invalid wants are refused and change nothing", s.invalid)
@@ -41,7 +50,13 @@ func Run(t *testing.T, col resource.Collection, c Case) {
 	if c.Other != "" {
 		t.Run("drift is detected and repaired", s.drift)
 	}
+	t.Run("a change causes an event", s.watch)
+	t.Run("each system call fails once", s.faults)
+	if c.Other != "" && !c.KeepsChanges {
+		t.Run("what was changed is restored", func(t *testing.T) { s.restore(t, c.Other) })
+	}
 	if c.Absent != "" {
+		t.Run("what was added is removed", func(t *testing.T) { s.restore(t, c.Absent) })
 		t.Run("absent", s.absent)
 	}
 }

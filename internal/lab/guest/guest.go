@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -305,8 +306,8 @@ func (g *Guest) RunInside(t *testing.T) {
 	}
 	const name = "/usr/local/bin/inside.test"
 	g.Put(t, self, name, 0o755)
-	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", "5m")
-	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"))
+	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", flag.Lookup("test.timeout").Value.String())
+	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"), "MUSTER_ALL_FAULTS="+os.Getenv("MUSTER_ALL_FAULTS"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()

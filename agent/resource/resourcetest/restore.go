@@ -1,0 +1,87 @@
+package resourcetest
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// restore tests that a resource is put back into the state found after Want was applied. It ends with the resource as in Want.
+func (s suite) restore(t *testing.T, found string) {
+	restorer, ok := s.col.(resource.Restorer)
+	if !ok {
+		t.Fatal("the collection is no Restorer")
+	}
+	s.mustApply(t, found)
+	release := resource.Release{Copies: copies{}, Change: onlyRelease{s.col.Name(), s.c.ID}}
+	original, err := restorer.Record(t.Context(), s.c.ID, json.RawMessage(s.c.Want), release.Copies)
+	if err != nil {
+		t.Fatalf("Record: %v", err)
+	}
+	var stated map[string]any
+	if err := json.Unmarshal([]byte(s.c.Want), &stated); err != nil {
+		t.Fatal(err)
+	}
+	release.History = resource.History{Original: original, Added: !original.Exists, Stated: slices.Sorted(maps.Keys(stated))}
+	s.mustApply(t, s.c.Want)
+	for _, release.Stop = range []bool{s.col.Name() == "services", false} { // an interrupted release is planned again
+		before := s.c.Snapshot(t)
+		plan, err := restorer.Restore(t.Context(), s.c.ID, release)
+		if err != nil {
+			t.Fatalf("Restore: %v", err)
+		}
+		if after := s.c.Snapshot(t); after != before {
+			t.Errorf("planning changed something:\n%s\nbefore:\n%s", after, before)
+		}
+		if plan.Do != nil {
+			if err := plan.Do(t.Context()); err != nil {
+				t.Fatalf("the plan %q: %v", plan.Detail, err)
+			}
+		}
+	}
+	if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(found)); err != nil || !d.Empty() {
+		t.Errorf("Check(%s) after the release = %v, %v, want nothing", found, d, err)
+	}
+	s.mustApply(t, s.c.Want)
+}
+
+// copies implements resource.Copies in memory.
+type copies map[string][]byte
+
+func (c copies) Keep(content io.Reader) (string, error) {
+	data, err := io.ReadAll(content)
+	digest := fmt.Sprintf("%x", sha256.Sum256(data))
+	c[digest] = data
+	return digest, err
+}
+
+func (c copies) Copy(digest string) ([]byte, error) {
+	if data, ok := c[digest]; ok {
+		return data, nil
+	}
+	return nil, fs.ErrNotExist
+}
+
+// onlyRelease is a resource.Change that releases one resource and does nothing else.
+type onlyRelease struct{ collection, id string }
+
+func (onlyRelease) Effect(context.Context, string, string) resource.Effect  { return resource.Stays }
+func (onlyRelease) Removed(context.Context, string) []string                { return nil }
+func (onlyRelease) Wanted(string, string, string) string                    { return "" }
+func (onlyRelease) Once(_ string, compute func() (any, error)) (any, error) { return compute() }
+func (r onlyRelease) Recorded(collection string) []string                   { return r.Unwanted(collection) }
+
+func (r onlyRelease) Unwanted(collection string) []string {
+	if collection != r.collection {
+		return nil
+	}
+	return []string{r.id}
+}

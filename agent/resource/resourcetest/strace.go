@@ -1,0 +1,120 @@
+package resourcetest
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// tracedCalls are the system calls that can be made to fail: those on names, descriptors and sockets, and the start of a program. The Go
+// runtime does not survive failures of the others (memory, signals, waiting).
+const tracedCalls = "%file,%desc,%network,clone,?clone3,sethostname,uname"
+
+// call identifies a system call of a function that is run again.
+type call struct {
+	name string
+	path string // if set, only the calls on this file are counted
+	nth  int    // from 1
+}
+
+// parseCalls returns the calls in the output of strace that a test can make fail.
+func parseCalls(trace string) []call {
+	var calls []call
+	seen := map[call]int{}
+	for _, m := range regexp.MustCompile(`(?m)^(\w+)\((?:\d+<(/[^>]*)>)?.*$`).FindAllStringSubmatch(trace, -1) {
+		c := call{name: m[1]}
+		switch {
+		case strings.HasPrefix(c.name, "epoll"), strings.HasPrefix(c.name, "pidfd"), slices.Contains([]string{"mmap", "fcntl", "eventfd2"}, c.name):
+			continue // of the runtime
+		case c.name == "close":
+			continue // strace skips a call that it fails, but Linux always closes
+		case c.name == "read" || c.name == "write":
+			if c.path = m[2]; c.path == "" {
+				continue // cannot be told from the runtime's own
+			}
+		}
+		seen[c]++
+		c.nth = seen[c]
+		calls = append(calls, c)
+	}
+	return calls
+}
+
+// failDuring runs do while one of its system calls fails with EIO. It returns that call as strace prints it, or "" if do did not make it.
+func failDuring(t *testing.T, c call, do func()) string {
+	t.Helper()
+	args := []string{"--trace=" + c.name, fmt.Sprintf("--inject=%s:error=EIO:when=%d", c.name, c.nth)}
+	if c.path != "" {
+		args = append(args, "--trace-path="+c.path)
+	}
+	for line := range strings.Lines(strace(t, do, args...)) {
+		if strings.Contains(line, "(INJECTED)") {
+			return strings.TrimSpace(line)
+		}
+	}
+	return ""
+}
+
+// listCalls runs do and returns its system calls.
+func listCalls(t *testing.T, do func()) []call {
+	t.Helper()
+	return parseCalls(strace(t, do, "--trace="+tracedCalls))
+}
+
+// strace runs do on a thread to which strace is attached, and returns the trace. Other threads and child processes are not traced.
+func strace(t *testing.T, do func(), args ...string) string {
+	t.Helper()
+	thread, work, done := make(chan int), make(chan func()), make(chan struct{})
+	defer close(work) // other goroutines may use the thread only when strace has left
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		thread <- unix.Gettid()
+		for f := range work {
+			f()
+			close(done)
+		}
+	}()
+	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // fails without Yama, which then needs no permission
+	cmd := exec.Command("strace", append(args, "--decode-fds=path", "--signal=none", "--attach="+strconv.Itoa(<-thread))...)
+	pipe, err := cmd.StderrPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Skipf("needs the package strace: %v", err)
+	}
+	defer func() { _ = cmd.Wait() }() // it ends by our signal
+	out := bufio.NewReader(pipe)
+	for printed := ""; !strings.HasSuffix(printed, " attached\n"); {
+		line, err := out.ReadString('\n')
+		if printed += line; err != nil {
+			t.Skipf("strace cannot attach to this process: %s", printed)
+		}
+	}
+	work <- do
+	go func() {
+		<-done
+		// strace overlooks a signal that arrives just before it waits for the thread.
+		for again := time.Tick(20 * time.Millisecond); cmd.Process.Signal(unix.SIGTERM) == nil; {
+			<-again
+		}
+	}()
+	trace, err := io.ReadAll(out)
+	<-done
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(trace)
+}
