@@ -164,7 +164,7 @@ func TestShadowTools(t *testing.T) {
 		ID:     "alice",
 		Want:   `{"uid":4321,"group":"staff2","groups":["extra","games"],"home":"/srv/alice","shell":"/bin/sh","gecos":"Alice A.","passwordHash":"` + hash1 + `"}`,
 		Other:  `{"uid":4322,"group":"extra","groups":["games"],"home":"/srv/al","shell":"/bin/bash","gecos":"Al","passwordHash":"` + hash2 + `"}`,
-		Absent: `{"ensure":"absent"}`, Snapshot: snapshot,
+		Absent: `{"ensure":"absent"}`, Snapshot: snapshot, Slow: true,
 	})
 	if _, err := os.Stat("/srv/alice"); err != nil {
 		t.Errorf("the home is gone with the account: %v", err)
