@@ -178,7 +178,7 @@ func within(s map[string]any, path string) error {
 func unique(list []any) []any {
 	var out []any
 	for _, v := range list {
-		if !slices.Contains(out, v) {
+		if _, isName := v.(string); !isName || !slices.Contains(out, v) { // objects cannot be compared
 			out = append(out, v)
 		}
 	}
