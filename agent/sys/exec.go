@@ -2,6 +2,7 @@ package sys
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,6 +50,8 @@ type Command struct {
 	// Limit is how many bytes of each output are kept, half from the beginning and half from the end; 0 means
 	// 64 KiB.
 	Limit int
+	// Output receives standard output in place of the Result, unless it is nil.
+	Output *os.File
 	// OnLimit is called, unless it is nil, whenever the program prints beyond Limit.
 	OnLimit func()
 	// Grace is the time between SIGTERM and SIGKILL when ctx ends; 0 kills at once.
@@ -143,7 +146,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	if c.Stdin == nil {
 		cmd.Stdin = nil // /dev/null, without a goroutine
 	}
-	cmd.Stdout, cmd.Stderr = stdout.file, stderr.file
+	cmd.Stdout, cmd.Stderr = cmp.Or(c.Output, stdout.file), stderr.file
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if c.OutlivesAgent {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -61,3 +61,25 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	}
 	return private, nil
 }
+
+// StatProtected describes the file or directory to which name leads. It returns ErrUnsafePath if an unprivileged user can change or
+// replace it.
+func (m *Machine) StatProtected(name string) (Info, error) {
+	w, err := m.newWalk()
+	if err != nil {
+		return Info{}, err
+	}
+	defer w.close()
+	base, err := w.follow(name, true)
+	if err != nil {
+		return Info{}, err
+	}
+	var st unix.Stat_t
+	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH); err != nil {
+		return Info{}, &os.PathError{Op: string(OpStat), Path: name, Err: err}
+	}
+	if w.exposed || !trusted(st.Uid) || st.Mode&0o022 != 0 {
+		return Info{}, fmt.Errorf("%w: others than root can change %s or a directory above it; use chown root and chmod go-w", ErrUnsafePath, name)
+	}
+	return infoOf(&st), nil
+}

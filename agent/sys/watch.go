@@ -18,6 +18,9 @@ import (
 // rewatchDelay is the time from a change above a watched name to the new watches, so that many changes cause few updates.
 const rewatchDelay = 50 * time.Millisecond
 
+// AnyEntry is the last part of a watched name that stands for all entries of its directory.
+const AnyEntry = "*"
+
 // Watch calls changed(name) whenever one of the names may have been written, replaced, created, deleted, or had
 // its attributes changed, also because a directory or link that leads to it was replaced or mounted. It may call it too often.
 // It returns nil when ctx ends.
@@ -90,6 +93,9 @@ type watch struct {
 func (w *watch) event(e fsnotify.Event) {
 	e.Name = filepath.Clean(e.Name) // entries of the root directory begin with two slashes
 	for _, name := range w.entries[e.Name] {
+		w.changed(name)
+	}
+	for _, name := range w.entries[filepath.Join(filepath.Dir(e.Name), AnyEntry)] {
 		w.changed(name)
 	}
 	if len(w.ways[e.Name]) == 0 || e.Op&^(fsnotify.Write|fsnotify.Chmod) == 0 {

@@ -1,0 +1,231 @@
+// Package archives unpacks tar and zip archives, and watches their members. The id is DIRECTORY#NAME.
+package archives
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Collection implements resource.Collection, Watcher and Restorer.
+type Collection struct {
+	sys      *sys.Machine
+	dir      string // of the stores
+	watched  resource.Paths
+	changing sync.Mutex // archives may share directories
+}
+
+// New returns the collection for a machine. It keeps manifests and archives below the agent's state directory.
+func New(m *sys.Machine, state string) *Collection {
+	absolute, _ := filepath.Abs(state) // programs have another working directory
+	return &Collection{sys: m, dir: filepath.Join(cmp.Or(absolute, state), "archives")}
+}
+
+// Name returns "archives".
+func (c *Collection) Name() string { return "archives" }
+
+// Read returns the checksum of the unpacked archive, and its members that differ.
+func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	have, err := c.storeOf(id).load()
+	if err != nil || !have.Complete {
+		return resource.State{"present": false}, err
+	}
+	edits, err := c.listEdits(ctx, have)
+	return resource.State{"present": true, "path": have.Stated.Path, "checksum": have.Checksum, "strip": have.Stated.Strip, "edits": edits}, err
+}
+
+// Check compares the attributes with the manifest, and the manifest with the machine. It needs no network.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	var a collection.Archive
+	if err := collection.Decode(id, want, &a); err != nil {
+		return resource.Diff{}, err
+	}
+	return c.compare(ctx, id, a)
+}
+
+func (c *Collection) compare(ctx context.Context, id string, a collection.Archive) (d resource.Diff, err error) {
+	have, err := c.storeOf(id).load()
+	if err != nil {
+		return d, err
+	}
+	c.watch(id, have)
+	switch absent := a.Ensure == resource.Absent; {
+	case absent && have.ID == "":
+		return d, nil
+	case absent || !have.Complete:
+		d.Add("present", !absent, absent)
+		return d, nil
+	}
+	switch checksum, _, err := c.identify(ctx, a, have); {
+	case errors.Is(err, fs.ErrNotExist): // an earlier step may bring it
+		d.Add("source", a.Source, have.Stated.Source)
+	case err != nil:
+		return d, err
+	case checksum != have.Checksum:
+		d.Add("checksum", checksum, have.Checksum)
+	}
+	if a.Strip != have.Stated.Strip {
+		d.Add("strip", a.Strip, have.Stated.Strip)
+	}
+	if !slices.Equal(a.Exclude, have.Stated.Exclude) {
+		d.Add("exclude", a.Exclude, have.Stated.Exclude)
+	}
+	if a.Owner != "" && a.Owner != have.Stated.Owner {
+		d.Add("owner", a.Owner, have.Stated.Owner)
+	}
+	if a.Group != "" && a.Group != have.Stated.Group {
+		d.Add("group", a.Group, have.Stated.Group)
+	}
+	edits, err := c.listEdits(ctx, have)
+	if len(edits) > 0 {
+		d.Add("edits", []string{}, edits)
+	}
+	return d, err
+}
+
+// listEdits returns the first members that differ, such as "bin/run (missing)".
+func (c *Collection) listEdits(ctx context.Context, have *manifest) ([]string, error) {
+	var edits []string
+	for _, name := range paths(have.Members) {
+		how, err := c.differs(ctx, name, have.Members[name])
+		if err != nil {
+			return nil, err
+		}
+		if how != "" {
+			edits = append(edits, fmt.Sprintf("%.200s (%s)", strings.TrimPrefix(name, have.Stated.Path+"/"), how))
+		}
+	}
+	return posix.Abbreviate(edits), nil
+}
+
+// isMissing reports whether an error says that nothing is at a path.
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+// differs says how the machine differs from a member, or returns "" and renews its stamp.
+func (c *Collection) differs(ctx context.Context, name string, m *member) (how string, err error) {
+	i, err := c.sys.Lstat(name)
+	digest, target := m.Digest, m.Target
+	switch {
+	case isMissing(err), errors.Is(err, sys.ErrUnsafePath):
+		return "missing", nil
+	case err != nil:
+		return "", err
+	case m.Shared && (i.Type.IsDir() || i.Type == fs.ModeSymlink):
+		return "", nil
+	case i.Type != m.Type:
+		return "replaced", nil
+	case i.Type == fs.ModeSymlink:
+		target, _, err = c.sys.Readlink(name)
+	case i.Type.IsRegular() && i.Size != m.Size:
+		return "content", nil
+	case i.Type.IsRegular() && stampOf(i) != m.Stamp:
+		_, digest, err = c.sys.Inspect(ctx, name, m.Size)
+	}
+	switch {
+	case err != nil:
+		return "", err
+	case digest != m.Digest || target != m.Target:
+		return "content", nil
+	case m.UID >= 0 && m.UID != int(i.UID) || m.GID >= 0 && m.GID != int(i.GID):
+		return "owner", nil
+	case i.Perm != m.Perm:
+		return "mode", nil
+	}
+	m.Stamp = stampOf(i)
+	return "", nil
+}
+
+// Apply validates the whole archive, and then writes the members that differ.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	var a collection.Archive
+	if err := collection.Decode(id, want, &a); err != nil {
+		return resource.Diff{}, err
+	}
+	d, err := c.compare(ctx, id, a)
+	if err == nil && !d.Empty() {
+		err = c.apply(ctx, id, a)
+	}
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("archive %s: %w", id, err)
+	}
+	return d, nil
+}
+
+func (c *Collection) apply(ctx context.Context, id string, a collection.Archive) (err error) {
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	ch := &change{Collection: c, store: c.storeOf(id), want: a}
+	defer ch.store.prune()
+	if ch.have, err = ch.store.load(); err != nil {
+		return err
+	}
+	ch.have.ID = id
+	defer c.watch(id, ch.have)
+	if a.Ensure == resource.Absent {
+		return ch.remove(ctx)
+	}
+	if err := ch.plan(ctx); err != nil {
+		return err
+	}
+	return ch.unpack(ctx)
+}
+
+func (c *Collection) watch(id string, have *manifest) {
+	names := paths(have.Members)
+	if len(names) > 0 && have.Stated.Checksum == "" {
+		names = slices.Insert(names, 0, have.Stated.Source)
+	}
+	c.watched.Set(id, names)
+}
+
+// Watch uses inotify on the members, and on a source without a checksum.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	return c.watched.Watch(ctx, c.sys, ids, changed)
+}
+
+// Record implements resource.Restorer. The manifest has the rest, since only the archive tells which files it replaces.
+func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+	have, err := c.storeOf(id).load()
+	if err != nil || have.ID == "" {
+		return resource.Original{}, err
+	}
+	have.Stated.Checksum = have.Checksum
+	return resource.Found(have.Stated)
+}
+
+// Restore implements resource.Restorer.
+func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	was := collection.Archive{Ensure: resource.Absent}
+	p, unchanged := resource.Plan{Effect: resource.Removed, Detail: "its members"}, resource.Plan{Effect: resource.Missing}
+	if r.Exists && !r.Purge {
+		was.Ensure = ""
+		if err := r.Decode(&was); err != nil {
+			return p, err
+		}
+		if _, err := os.Stat(c.storeOf(id).path(was.Checksum)); errors.Is(err, fs.ErrNotExist) {
+			return resource.InUse("the archive that was there before is no longer kept"), nil
+		}
+		p, unchanged = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}, resource.Unchanged()
+	}
+	if d, err := c.compare(ctx, id, was); err != nil || d.Empty() {
+		return unchanged, err
+	}
+	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, was) }
+	return p, nil
+}

@@ -1,0 +1,197 @@
+package archives
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// start returns a directory with the archives 1 and 2. In the second, a link and a directory have changed places.
+func start(t *testing.T) *resourcetest.Directory {
+	t.Parallel()
+	d := resourcetest.NewDirectory(t, "$D/opt/app#app")
+	d.Collection = New(d.Machine, d.Path+"/state")
+	d.Sh(`mkdir -p v1/bin v2/sbin; echo one > v1/bin/run; chmod 4777 v1/bin/run; ln v1/bin/run v1/old; ln -s bin v1/sbin
+		echo two > v2/sbin/run; ln -s sbin v2/bin; tar czf 1 v1; tar czf 2 v2`)
+	return d
+}
+
+func want(source string, more ...string) string {
+	return strings.Join(append([]string{`{"path":"$D/opt/app","strip":1,"source":"` + source + `"`}, more...), ",") + "}"
+}
+
+func require(t *testing.T, programs ...string) {
+	for _, name := range programs {
+		if _, err := exec.LookPath(name); err != nil {
+			t.Skip("needs " + name)
+		}
+	}
+}
+
+func TestSuite(t *testing.T) {
+	d := start(t)
+	m, err := sys.New(sys.Options{Root: d.Path}) // short paths need fewer system calls
+	d.Must(err)
+	defer m.Close()
+	d.Sh("tar czf 1 -C v1/bin run; tar cf 2 -C v2 bin")
+	resourcetest.Run(t, New(m, d.Path+"/state"), resourcetest.Case{
+		ID: "/app#a", Want: `{"path":"/app","source":"/1"}`, Other: `{"path":"/app","source":"/2"}`, Absent: `{"path":"/app","ensure":"absent"}`,
+		Invalid: map[string]string{
+			`{"path":"/app","source":"https://example.org/a"}`:     "checksum is missing",
+			`{"path":"/app","source":"https://u:p@example.org/a"}`: "credentials",
+			`{"path":"/app","source":"file:///a"}`:                 "http or https",
+		},
+		Snapshot: func(*testing.T) string { return d.Sh(`find . -path './app*' -printf '%p %M %l %s\n' | sort`) },
+		Disturb:  func(*testing.T) { d.Sh("echo eno > app/run") },
+	})
+}
+
+func TestFormats(t *testing.T) {
+	require(t, "zstd", "bzip2", "xz", "zip")
+	d := start(t)
+	for _, pack := range []string{"tar cf", "tar czf", "tar cjf", "tar cJf", "tar --zstd -cf", "zip -qry"} {
+		d.Sh("rm -f a.x; " + pack + " a.x v1; head -c 150 a.x > cut")
+		d.Refuses(want("$D/cut"), "")
+		uninstall := d.Install(want("$D/a.x"))
+		d.Expect("cd opt/app; cat sbin/run old; stat -c %a bin/run; readlink sbin", "one one 755 bin")
+		uninstall(resource.Removed)
+		d.Expect("test ! -e opt; ls state/archives", "")
+	}
+}
+
+func TestVersionsReplaceAndRemoveOnlyTheirOwn(t *testing.T) {
+	d := start(t)
+	d.Sh("mkdir -p opt/app; echo mine > opt/app/old; chmod 600 opt/app/old")
+	uninstall := d.Install(want("$D/1"))
+	d.Sh("mv 1 moved; cd opt/app; echo eno > bin/run; rm sbin; chmod 700 old; touch data")
+	d.Observes(want("$D/1"), `{"edits":["bin/run (content)","old (mode)","sbin (missing)"]}`)
+	d.Apply(want("$D/1"))
+	d.Apply(want("$D/2"))
+	d.Expect("cd opt/app; cat bin/run old; readlink bin", "two mine sbin")
+	second := *d
+	second.ID += "2"
+	second.Refuses(want("$D/2"), "belongs to the archive")
+	d.Apply(want("$D/moved", `"exclude":["s*"]`))
+	d.Expect("ls -A opt/app", "bin data old")
+	d.Sh("mv opt/app/bin elsewhere; ln -s $D/elsewhere opt/app/bin")
+	uninstall(resource.Removed)
+	d.Expect("cat elsewhere/run opt/app/old; stat -c %a opt/app/old", "one mine 600")
+}
+
+func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	for _, owner := range []string{"root", "daemon", "root", "daemon", "nobody"} {
+		d.Apply(want("$D/1", `"owner":"`+owner+`"`))
+		d.Expect(`find opt/app -printf '%u\n' | uniq`, owner)
+	}
+	d.Sh("mkdir etc; rm -r opt/app/bin; ln -s $D/etc opt/app/bin; chown -h nobody opt/app/bin 2")
+	d.Apply(want("$D/1", `"owner":"nobody"`))
+	d.Expect("ls -A etc", "")
+	d.Sh("chown 0 opt/app/bin")
+	d.Apply(want("$D/1", `"owner":"nobody"`))
+	d.Refuses(want("$D/2", `"owner":"root"`), "needs a checksum")
+}
+
+// pack returns a tar archive with a harmless file, followed by entries without content.
+func pack(t testing.TB, headers ...tar.Header) []byte {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	for _, h := range append([]tar.Header{{Name: "v/harmless"}}, headers...) {
+		if err := w.WriteHeader(&h); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b.Bytes()
+}
+
+func symlink(name, target string) tar.Header {
+	return tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target}
+}
+
+func TestHostileArchiveChangesNothing(t *testing.T) {
+	d := start(t)
+	refused := func(text string, headers ...tar.Header) {
+		t.Helper()
+		d.Must(os.WriteFile(d.Path+"/a", pack(t, headers...), 0o644))
+		d.Refuses(want("$D/a"), text)
+		d.Expect("test ! -e opt; ls state/archives", "")
+	}
+	refused("leads out", tar.Header{Name: "v/../../x"})
+	refused("leads out", tar.Header{Name: "/v/x"})
+	refused("leads out", symlink("v/l", "/etc"))
+	refused("leads out", symlink("v/l", "../v"))
+	refused("leads out", symlink("v/d/up", ".."), symlink("v/l", "d/up/.."))
+	refused("below a link", symlink("v/l", "."), tar.Header{Name: "v/l/x"})
+	refused("another type", tar.Header{Name: "v/l/x"}, symlink("v/l", "."))
+	refused("outside the archive", tar.Header{Typeflag: tar.TypeLink, Name: "v/l", Linkname: "/etc/shadow"})
+	refused("neither a file", tar.Header{Typeflag: tar.TypeBlock, Name: "v/disk"})
+	refused("control characters", tar.Header{Name: "v/\x1b[2J"})
+	refused("maxSize", tar.Header{Name: "v/bomb", Size: 1 << 30})
+	d.Sh("truncate -s 1T v1/holes; tar cSf a v1; head -c 2000000 /dev/zero | gzip > zeros")
+	d.Refuses(want("$D/a"), "maxSize")
+	d.Refuses(want("$D/zeros", `"maxSize":1`), "maxSize")
+}
+
+func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
+	require(t, "curl", "wget")
+	for _, tool := range []string{"curl", "wget"} {
+		t.Run(tool, func(t *testing.T) {
+			d := start(t)
+			m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
+				if op == sys.OpExec && name != tool {
+					return os.ErrNotExist
+				}
+				return nil
+			}})
+			d.Must(err)
+			d.Collection = New(m, d.Path+"/state")
+			const password = `sesame42 "@\`
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if _, given, _ := r.BasicAuth(); given != password {
+					w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				d.Expect("pgrep -af '^[^ ]*"+tool+" .*sesame42' || true", "")
+				http.ServeFile(w, r, d.Path+r.URL.Path)
+			}))
+			defer server.Close()
+			checksum, login := `"checksum":"`+d.Sh("sha512sum 1")[:128]+`"`, fmt.Sprintf(`"username":"u","password":%q`, password)
+			d.Refuses(want(server.URL+"/1", checksum), tool+" ended with status")
+			d.Refuses(want(server.URL+"/2", checksum, login), "its checksum is")
+			d.Apply(want(server.URL+"/1", checksum, login))
+			server.Close()
+			d.Expect("rm -r opt; grep -rl sesame state || true", "")
+			d.Apply(want(server.URL+"/1", checksum, login))
+		})
+	}
+}
+
+func FuzzScan(f *testing.F) {
+	f.Add(pack(f, symlink("v/d/up", "..")))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		d := resourcetest.NewDirectory(t, "")
+		d.Must(os.WriteFile(d.Path+"/a", data, 0o600))
+		members, _ := New(d.Machine, d.Path).scan(t.Context(), d.Path+"/a", collection.Archive{Path: "/app"}, 1<<20)
+		for name, m := range members {
+			if !strings.HasPrefix(path.Join(path.Dir(name), m.Target)+"/", "/app/") {
+				t.Errorf("%q with the target %q is outside", name, m.Target)
+			}
+		}
+	})
+}

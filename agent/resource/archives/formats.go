@@ -1,0 +1,163 @@
+package archives
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+const (
+	maxWindow   = 128 << 20 // memory of a decompressor
+	maxZipIndex = 24 << 20  // package zip keeps the index in memory
+)
+
+var errTooLarge = errors.New("it is too large: if you trust it, state a higher maxSize")
+
+// visitor is called for each entry of an archive.
+type visitor func(h *tar.Header, content io.Reader) error
+
+// bounded is a reader that fails beyond a number of bytes, or when ctx ends.
+type bounded struct {
+	ctx  context.Context
+	r    io.Reader
+	left int64
+}
+
+func (b *bounded) Read(p []byte) (int, error) {
+	if err := b.ctx.Err(); err != nil {
+		return 0, err
+	}
+	n, err := b.r.Read(p)
+	if b.left -= int64(n); b.left < 0 {
+		return 0, errTooLarge
+	}
+	return n, err
+}
+
+// walk visits the entries of an archive, whose format it tells by the first bytes. limit bounds the bytes of a decompressed tar.
+func (c *Collection) walk(ctx context.Context, file string, limit int64, visit visitor) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	in := bufio.NewReader(f)
+	magic, err := in.Peek(6)
+	if err != nil {
+		return fmt.Errorf("read its first bytes: %w", err)
+	}
+	is := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
+	untar := func(r io.Reader) error { return walkTar(&bounded{ctx, r, limit}, visit) }
+	switch {
+	case is("PK\x03\x04"):
+		return walkZip(f, visit)
+	case is("\x1f\x8b"):
+		r, err := gzip.NewReader(in)
+		if err != nil {
+			return err
+		}
+		return untar(r)
+	case is("\x28\xb5\x2f\xfd"), is("\x50\x2a\x4d\x18"):
+		r, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return untar(r)
+	case is("BZh"):
+		return untar(bzip2.NewReader(in))
+	case is("\xfd7zXZ\x00"):
+		return c.stream(ctx, sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
+	}
+	return untar(in)
+}
+
+func walkTar(in io.Reader, visit visitor) error {
+	for r := tar.NewReader(in); ; {
+		h, err := r.Next()
+		switch {
+		case errors.Is(err, io.EOF):
+			_, err = io.Copy(io.Discard, in) // the checksum of the compression is at the end
+			return err
+		case errors.Is(err, tar.ErrHeader), errors.Is(err, io.ErrUnexpectedEOF):
+			return errors.New("it is damaged, or neither a tar nor a zip archive")
+		case err == nil && h.Typeflag != tar.TypeXGlobalHeader:
+			err = visit(h, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// zipFile fails when more than a number of bytes was read.
+type zipFile struct {
+	file *os.File
+	left int64
+}
+
+func (z *zipFile) ReadAt(p []byte, offset int64) (int, error) {
+	if z.left -= int64(len(p)); z.left < 0 {
+		return 0, errTooMany
+	}
+	return z.file.ReadAt(p, offset)
+}
+
+func walkZip(f *os.File, visit visitor) error {
+	i, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	file := &zipFile{f, maxZipIndex}
+	r, err := zip.NewReader(file, i.Size())
+	if err != nil {
+		return err
+	}
+	file.left = math.MaxInt64
+	for _, entry := range r.File {
+		if err := visitZip(entry, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func visitZip(entry *zip.File, visit visitor) error {
+	content, err := entry.Open()
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	var target []byte
+	if entry.Mode().Type() == fs.ModeSymlink {
+		if target, err = io.ReadAll(io.LimitReader(content, maxTarget+1)); err != nil {
+			return err
+		}
+	}
+	h, err := tar.FileInfoHeader(entry.FileInfo(), string(target))
+	if err != nil {
+		return err
+	}
+	h.Name = entry.Name
+	if h.Mode&0o777 == 0 { // not all systems record modes
+		h.Mode = 0o644
+	}
+	if h.Typeflag == tar.TypeDir {
+		h.Mode |= h.Mode & 0o444 >> 2
+	}
+	return visit(h, content)
+}

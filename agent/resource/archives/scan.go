@@ -1,0 +1,167 @@
+package archives
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+const (
+	maxMembers = 100_000
+	maxNames   = 16 << 20 // bytes of all names and targets
+	maxTarget  = 4095
+)
+
+var errTooMany = fmt.Errorf("it has more than %d members, or their names are too long", maxMembers)
+
+// scanner lists and validates the members of an archive. It writes nothing.
+type scanner struct {
+	collection.Archive
+	left    int64 // bytes that members may still have
+	entries int
+	names   int                // bytes
+	files   map[string]*member // by the name in the archive, for hard links
+	members map[string]*member // by path
+}
+
+// scan returns the members by their paths on the machine, with the directories between them and the destination.
+func (c *Collection) scan(ctx context.Context, file string, a collection.Archive, limit int64) (map[string]*member, error) {
+	s := &scanner{Archive: a, left: limit, files: map[string]*member{}, members: map[string]*member{}}
+	err := c.walk(ctx, file, limit, func(h *tar.Header, content io.Reader) error {
+		if err := s.visit(h, &bounded{ctx, content, h.Size}); err != nil {
+			return fmt.Errorf("member %.200q: %w", h.Name, err)
+		}
+		return nil
+	})
+	if err == nil && len(s.members) == 0 {
+		err = errors.New("no member is left to unpack: check strip and exclude")
+	}
+	return s.members, err
+}
+
+func isPlainText(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
+}
+
+func (s *scanner) visit(h *tar.Header, content io.Reader) error {
+	s.entries++
+	s.names += len(h.Name) + len(h.Linkname)
+	switch {
+	case s.entries > maxMembers || s.names > maxNames:
+		return errTooMany
+	case path.IsAbs(h.Name) || slices.Contains(strings.Split(h.Name, "/"), ".."):
+		return errors.New("its name leads out of the directory")
+	}
+	m, err := s.describe(h, content)
+	relative := s.place(h.Name)
+	switch {
+	case err != nil || relative == "":
+		return err
+	case !isPlainText(relative + "/" + m.Target):
+		return errors.New("its name has control characters, or is not UTF-8")
+	case m.Type == fs.ModeIrregular:
+		return errors.New("it is neither a file, a directory nor a link: exclude it")
+	case m.Type == fs.ModeSymlink && !staysInside(relative, m.Target):
+		return errors.New("it is a link that leads out of the directory: exclude it, and describe it as a link if you need it")
+	}
+	return s.add(path.Join(s.Path, relative), m)
+}
+
+// describe returns the member for an entry. A hard link becomes a copy.
+func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
+	m := &member{Perm: uint32(h.Mode & 0o755), Modified: h.ModTime.Unix(), entry: s.entries}
+	switch h.Typeflag {
+	case tar.TypeDir:
+		m.Type, m.Perm = fs.ModeDir, m.Perm|0o700
+	case tar.TypeSymlink:
+		m.Type, m.Perm, m.Target = fs.ModeSymlink, 0o777, h.Linkname
+	case tar.TypeLink:
+		first := s.files[path.Clean(h.Linkname)]
+		if first == nil {
+			return nil, errors.New("it is a hard link to a file outside the archive")
+		}
+		*m = *first
+	case tar.TypeReg, tar.TypeGNUSparse:
+		m.Size, s.files[path.Clean(h.Name)] = h.Size, m
+	default:
+		m.Type = fs.ModeIrregular
+	}
+	if s.left -= m.Size; m.Size < 0 || s.left < 0 {
+		return nil, errTooLarge
+	}
+	if m.Type.IsRegular() && m.Digest == "" {
+		sum := sha256.New()
+		if _, err := io.Copy(sum, content); err != nil {
+			return nil, err
+		}
+		m.Digest = fmt.Sprintf("%x", sum.Sum(nil))
+	}
+	return m, nil
+}
+
+// place returns the path of an entry below the destination, or "" if it is left out. As for tar, a leading dot counts for strip.
+func (s *scanner) place(name string) string {
+	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
+	relative := path.Join(parts[min(s.Strip, len(parts)):]...)
+	if relative == "" || relative == "." {
+		return ""
+	}
+	parts = strings.Split(relative, "/")
+	for _, pattern := range s.Exclude {
+		head := parts[:min(strings.Count(pattern, "/")+1, len(parts))]
+		if excluded, _ := path.Match(pattern, path.Join(head...)); excluded { // the pattern is valid
+			return ""
+		}
+	}
+	return relative
+}
+
+// staysInside reports whether a link leads to a place in the destination. It may go up only at its beginning: after another link, the
+// text would not tell where that leads.
+func staysInside(link, target string) bool {
+	descended := false
+	for part := range strings.SplitSeq(target, "/") {
+		if part == ".." && descended {
+			return false
+		}
+		descended = descended || part != ".." && part != "."
+	}
+	return target != "" && len(target) <= maxTarget && !path.IsAbs(target) && filepath.IsLocal(path.Join(path.Dir(link), target))
+}
+
+// add adds a member and the directories above it. A later entry replaces an earlier one of the same type.
+func (s *scanner) add(name string, m *member) error {
+	if err := sys.CheckPath(name); err != nil {
+		return err
+	}
+	if earlier := s.members[name]; earlier != nil && earlier.Type != m.Type {
+		return errors.New("an earlier member of another type has the same name")
+	}
+	s.members[name] = m
+	for dir := path.Dir(name); dir != s.Path; dir = path.Dir(dir) {
+		switch parent := s.members[dir]; {
+		case parent == nil:
+			s.members[dir] = &member{Type: fs.ModeDir, Perm: 0o755}
+			s.names += len(dir)
+		case !parent.Type.IsDir():
+			return errors.New("it is below a link or a file")
+		}
+	}
+	if len(s.members) > maxMembers {
+		return errTooMany
+	}
+	return nil
+}

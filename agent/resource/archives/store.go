@@ -1,0 +1,136 @@
+package archives
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// member is a file, directory or link that an archive has brought, or what it has replaced.
+type member struct {
+	Type     fs.FileMode `json:",omitempty"`
+	Perm     uint32
+	UID, GID int    `json:",omitempty"` // -1: any
+	Size     int64  `json:",omitempty"`
+	Digest   string `json:",omitempty"` // SHA-256 of a file
+	Target   string `json:",omitempty"` // of a link
+	Modified int64  `json:",omitempty"` // Unix time
+	Stamp    stamp  `json:",omitzero"`
+	// Shared marks a directory whose owner and mode are not the archive's: one that existed, the destination, and those above it.
+	Shared bool `json:",omitempty"`
+	// Original is what was at the path before. The store has the content of a file.
+	Original *member `json:",omitempty"`
+
+	entry int // number of the entry with the content
+}
+
+// stamp holds the times of a file. While they stay the same, its content need not be read.
+type stamp [2]int64
+
+func stampOf(i sys.Info) stamp { return stamp{i.Modified.UnixNano(), i.Changed.UnixNano()} }
+
+// manifest says what an archive has put on the machine. It lists a member before that is written.
+type manifest struct {
+	ID          string
+	Stated      collection.Archive // without credentials and URL
+	Checksum    string             // of the archive, and its name in the store
+	Previous    string             // the archive before it, to which a risky change may return
+	SourceStamp stamp
+	Complete    bool
+	Members     map[string]*member // by path
+}
+
+// paths returns the paths of members, each directory before what is in it.
+func paths(members map[string]*member) []string { return slices.Sorted(maps.Keys(members)) }
+
+// store is a private directory with the manifest of one resource, its archives, and the files that it has replaced.
+type store string
+
+const manifestFile = "manifest.json"
+
+func (c *Collection) storeOf(id string) store {
+	return store(filepath.Join(c.dir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(id)))))
+}
+
+func (s store) path(name string) string { return filepath.Join(string(s), name) }
+
+// load returns the manifest, which has no members if nothing is unpacked.
+func (s store) load() (*manifest, error) {
+	m := &manifest{Members: map[string]*member{}}
+	data, err := os.ReadFile(s.path(manifestFile))
+	if err == nil {
+		err = json.Unmarshal(data, m)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
+	}
+	return m, nil
+}
+
+func (s store) save(m *manifest) error {
+	data, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	if err := s.put(bytes.NewReader(data), func() (string, error) { return manifestFile, nil }); err != nil {
+		return err
+	}
+	dir, err := os.Open(string(s))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// put stores a content atomically. It calls name when it has read all of it.
+func (s store) put(content io.Reader, name func() (string, error)) error {
+	if err := os.MkdirAll(string(s), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(s.path("new"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	if _, err := io.Copy(f, content); err != nil {
+		return err
+	}
+	final, err := name()
+	if err = errors.Join(err, f.Sync()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), s.path(final))
+}
+
+// prune deletes what the stored manifest does not name. What it fails to delete goes with the next change.
+func (s store) prune() {
+	m, err := s.load()
+	if err != nil {
+		return
+	}
+	keep := map[string]bool{manifestFile: true, m.Checksum: true, m.Previous: true}
+	for _, member := range m.Members {
+		if member.Original != nil {
+			keep[member.Original.Digest] = true
+		}
+	}
+	entries, _ := os.ReadDir(string(s))
+	for _, e := range entries {
+		if !keep[e.Name()] {
+			_ = os.Remove(s.path(e.Name()))
+		}
+	}
+	_ = os.Remove(string(s)) // if it is empty
+}

@@ -1,0 +1,258 @@
+package archives
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// manyFiles is the number of members from which one sync of the file system is faster than one for each.
+const manyFiles = 100
+
+// tempFile receives a member before it gets its name. What an interrupted call leaves is replaced by the next.
+const tempFile = ".muster-member"
+
+// unpack carries out the plan.
+func (ch *change) unpack(ctx context.Context) error {
+	have := ch.have
+	if err := ch.removeObsolete(ctx); err != nil {
+		return err
+	}
+	if have.Checksum != ch.checksum {
+		have.Previous = have.Checksum
+	}
+	have.Checksum, have.SourceStamp, have.Stated, have.Members, have.Complete = ch.checksum, ch.sourceStamp, ch.want, ch.members, false
+	if have.Stated.Username, have.Stated.Password = "", ""; ch.want.Remote() {
+		have.Stated.Source = ""
+	}
+	if err := ch.store.save(have); err != nil {
+		return err
+	}
+	if err := ch.transferDirectories(); err != nil {
+		return err
+	}
+	files := map[int][]string{} // paths to write, by entry
+	for _, name := range paths(ch.members) {
+		m := ch.members[name]
+		how, err := ch.differs(ctx, name, m)
+		switch {
+		case err != nil || how == "":
+		case m.Type.IsDir():
+			err = ch.makeDirectory(name, m)
+		case m.Type == fs.ModeSymlink:
+			err = ch.sys.Symlink(m.Target, name, m.attr())
+		default:
+			files[m.entry] = append(files[m.entry], name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := ch.writeFiles(ctx, files); err != nil {
+		return err
+	}
+	have.Complete = true
+	return ch.store.save(have)
+}
+
+func (m *member) attr() sys.Attr { return sys.Attr{Perm: m.Perm, UID: m.UID, GID: m.GID} }
+
+// transferDirectories gives the archive's directories to a new owner. Nothing of others is changed in a user's directory, so they first
+// go to root from the top, and then to the owner from the bottom.
+func (ch *change) transferDirectories() error {
+	var taken []string
+	for _, name := range paths(ch.members) {
+		m := ch.members[name]
+		if !m.Type.IsDir() || m.Original != nil || m.UID < 0 {
+			continue
+		}
+		i, err := ch.sys.Lstat(name)
+		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) || err == nil && (!i.Type.IsDir() || int(i.UID) == m.UID) {
+			continue
+		}
+		redirected, linkErr := ch.isRedirected(name)
+		if err = cmp.Or(err, linkErr); err == nil && !redirected {
+			taken, err = append(taken, name), ch.sys.Chown(name, 0, -1)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, name := range slices.Backward(taken) {
+		if err := ch.sys.Chown(name, ch.members[name].UID, ch.members[name].GID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// makeDirectory makes or corrects a directory.
+func (ch *change) makeDirectory(name string, m *member) error {
+	i, err := ch.sys.Lstat(name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return err
+	case i.Type.IsDir():
+		return posix.Stated{UID: m.UID, GID: m.GID, Perm: &m.Perm}.Set(ch.sys, name, i)
+	default:
+		if err := ch.sys.Remove(name); err != nil {
+			return err
+		}
+	}
+	return ch.sys.Mkdir(name, m.attr())
+}
+
+func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error {
+	entry := 0
+	err := ch.walk(ctx, ch.store.path(ch.checksum), maxSize(ch.want), func(_ *tar.Header, content io.Reader) error {
+		entry++
+		names := files[entry]
+		if len(names) == 0 {
+			return nil
+		}
+		err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
+		for _, name := range names[1:] {
+			err = cmp.Or(err, ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]))
+		}
+		return err
+	})
+	if err != nil || len(ch.members) < manyFiles {
+		return err
+	}
+	dir, err := os.OpenFile(ch.sys.HostPath(ch.want.Path), unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
+}
+
+func (ch *change) copyFile(ctx context.Context, name string, m *member, open func(string) (*os.File, error), from string) error {
+	f, err := open(from)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return ch.writeFile(ctx, name, m, f)
+}
+
+// writeFile replaces a file atomically, if content has the member's digest.
+func (ch *change) writeFile(ctx context.Context, name string, m *member, content io.Reader) error {
+	dir, err := ch.sys.OpenRoot(path.Dir(name))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	_ = dir.Remove(tempFile) // if it stays, OpenFile fails
+	f, err := dir.OpenFile(tempFile, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	defer f.Close()
+	err = m.fill(f, &bounded{ctx, content, m.Size})
+	if err == nil && len(ch.members) < manyFiles {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = dir.Rename(tempFile, path.Base(name))
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, errors.Join(err, dir.Remove(tempFile)))
+	}
+	i, err := sys.Stat(f)
+	m.Stamp = stampOf(i)
+	return err
+}
+
+// fill gives a new file the content and the attributes of a member.
+func (m *member) fill(f *os.File, content io.Reader) error {
+	sum := sha256.New()
+	if _, err := io.Copy(f, io.TeeReader(content, sum)); err != nil {
+		return err
+	}
+	if fmt.Sprintf("%x", sum.Sum(nil)) != m.Digest {
+		return errors.New("its source has changed")
+	}
+	if err := f.Chown(m.UID, m.GID); err != nil {
+		return err
+	}
+	modified := unix.NsecToTimeval(m.Modified * 1e9)
+	return errors.Join(unix.Fchmod(int(f.Fd()), m.Perm), unix.Futimes(int(f.Fd()), []unix.Timeval{modified, modified}))
+}
+
+// removeObsolete takes back the members that the wanted archive does not have, or has with another type.
+func (ch *change) removeObsolete(ctx context.Context) error {
+	for _, name := range slices.Backward(paths(ch.have.Members)) {
+		m := ch.have.Members[name]
+		if next := ch.members[name]; next != nil && next.Type == m.Type {
+			continue
+		}
+		if err := cmp.Or(ctx.Err(), ch.takeBack(ctx, name, m)); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeBack removes a member, or puts its original back. Directories that hold other data stay.
+func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
+	if redirected, err := ch.isRedirected(name); redirected || err != nil {
+		return err
+	}
+	if m.Type.IsDir() && !ch.have.Complete {
+		_ = ch.sys.Remove(path.Join(name, tempFile)) // there rarely is one
+	}
+	o := m.Original
+	if o == nil {
+		if i, err := ch.sys.Lstat(name); err != nil || i.Type != m.Type {
+			return err
+		}
+		if err := ch.sys.Remove(name); !errors.Is(err, syscall.ENOTEMPTY) && !errors.Is(err, syscall.EBUSY) {
+			return err
+		}
+		return nil
+	}
+	switch how, err := ch.differs(ctx, name, o); {
+	case err != nil || how == "" || o.Type.IsDir():
+		return err
+	case o.Type == fs.ModeSymlink:
+		return ch.sys.Symlink(o.Target, name, o.attr())
+	}
+	return ch.copyFile(ctx, name, o, os.Open, ch.store.path(o.Digest))
+}
+
+// isRedirected reports whether a link has replaced a directory of the archive above name. What it leads to is not the archive's.
+func (ch *change) isRedirected(name string) (bool, error) {
+	dir := path.Dir(name)
+	if m := ch.have.Members[dir]; m == nil || m.Shared {
+		return false, nil
+	}
+	if redirected, err := ch.isRedirected(dir); redirected || err != nil {
+		return redirected, err
+	}
+	i, err := ch.sys.Lstat(dir)
+	return i.Type == fs.ModeSymlink, err
+}
+
+// remove takes back all members, and deletes the manifest.
+func (ch *change) remove(ctx context.Context) error {
+	if err := ch.removeObsolete(ctx); err != nil {
+		return err
+	}
+	clear(ch.have.Members)
+	return os.Remove(ch.store.path(manifestFile))
+}

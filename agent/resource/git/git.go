@@ -1,0 +1,165 @@
+// Package git manages checkouts of git repositories. The id is the absolute path.
+package git
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Collection implements resource.Collection, Watcher, Previewer and Restorer.
+type Collection struct {
+	sys     *sys.Machine
+	watched resource.Paths
+}
+
+// New returns the collection for a machine.
+func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
+
+// Name returns "git".
+func (c *Collection) Name() string { return "git" }
+
+// Read returns where the checkout stands, and its local edits.
+func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	co, err := c.inspect(ctx, id)
+	if err != nil || !co.present {
+		return resource.State{"present": false, "path": id}, err
+	}
+	return resource.State{"present": true, "path": id, "url": co.URL, "revision": cmp.Or(co.Branch, co.Commit), "commit": co.Commit,
+		"owner": c.sys.UserName(co.owner.UID), "edits": co.localWork()}, nil
+}
+
+// change is the result of a comparison.
+type change struct {
+	*checkout
+	want collection.Checkout
+	diff resource.Diff
+}
+
+func (ch *change) differs(attribute string) bool { return ch.diff.Expected[attribute] != nil }
+
+func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
+	if err := collection.Decode(id, want, &ch.want); err != nil {
+		return ch, err
+	}
+	if ch.checkout, err = c.inspect(ctx, id); err != nil {
+		return ch, err
+	}
+	c.watched.Set(id, ch.files)
+	if ch.want.Ensure == resource.Absent {
+		if ch.hasRepository() || ch.directory != nil && len(ch.entries) == 0 {
+			ch.diff.Add("present", false, true)
+		}
+		return ch, nil
+	}
+	if !ch.present || ch.marked(writing) {
+		ch.diff.Add("present", true, false)
+		return ch, nil
+	}
+	owner, err := posix.Resolve(ctx, c.sys, ch.want.Owner, "", "")
+	if err != nil {
+		return ch, err
+	}
+	owner.Compare(c.sys, *ch.directory, &ch.diff)
+	if ch.URL != ch.want.URL {
+		ch.diff.Add("url", ch.want.URL, ch.URL)
+	}
+	if work := ch.localWork(); len(work) > 0 {
+		ch.diff.Add("edits", []string{}, work)
+	}
+	if ch.want.Submodules && ch.outdated {
+		ch.diff.Add("submodules", true, false)
+	}
+	at, err := ch.isAt(ctx, ch.want.Revision)
+	if !at && ch.Branch != ch.want.Revision {
+		ch.diff.Add("revision", ch.want.Revision, cmp.Or(ch.Branch, ch.Commit))
+	} else if !at {
+		ch.diff.Add("revision", ch.want.Revision, ch.Commit)
+	}
+	return ch, err
+}
+
+// hasRepository reports whether there is a checkout, or the remains of one.
+func (co *checkout) hasRepository() bool {
+	return slices.Contains(co.entries, ".git") || slices.Contains(co.entries, trash)
+}
+
+// Check compares the checkout with the attributes, and its files with its commit. It does not ask the remote repository.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	ch, err := c.compare(ctx, id, want)
+	return ch.diff, err
+}
+
+// refusal returns why the change must not be made, or nil.
+func (ch *change) refusal(ctx context.Context) (err error) {
+	var work string
+	switch {
+	case ch.differs("owner") && ch.owner.UID != 0:
+		return fmt.Errorf("it belongs to %s, whose git configuration must not run as another user: review it and use chown -R, or move it away", ch.owner.Name)
+	case ch.want.Force:
+	case ch.want.Ensure == resource.Absent:
+		work, err = ch.unsavedWork(ctx)
+	case ch.marked(writing) && !ch.ahead: // recover keeps the edits
+	default:
+		work = strings.Join(ch.localWork(), ", ")
+	}
+	if work != "" {
+		return fmt.Errorf(`it has local changes: %q; push or undo them, or state "force": true to discard them`, work)
+	}
+	return err
+}
+
+// Preview implements resource.Previewer.
+func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessage) error {
+	ch, err := c.compare(ctx, id, want)
+	if err != nil {
+		return nil // an earlier step may bring git or the owner
+	}
+	return ch.refusal(ctx)
+}
+
+// Apply clones, switches, resets or removes the checkout.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	ch, err := c.compare(ctx, id, want)
+	if err != nil || ch.diff.Empty() {
+		return resource.Diff{}, err
+	}
+	switch err = ch.refusal(ctx); {
+	case err != nil:
+	case ch.want.Ensure == resource.Absent:
+		err = ch.remove(ctx, true)
+	case ch.present:
+		err = c.update(ctx, &ch)
+	default:
+		err = c.clone(ctx, &ch)
+	}
+	if err == nil {
+		err = c.verify(ctx, id, want)
+	}
+	if err != nil {
+		return resource.Diff{}, fmt.Errorf("checkout %s: %w", id, err)
+	}
+	return ch.diff, nil
+}
+
+// verify checks the result, and thereby learns which files to watch.
+func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage) error {
+	d, err := c.Check(ctx, id, want)
+	if err == nil && !d.Empty() {
+		err = fmt.Errorf("git succeeded, but the checkout still differs: %v", d.Observed)
+	}
+	return err
+}
+
+// Watch uses inotify on the tracked files, HEAD, the branch, the index and the configuration.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	return c.watched.Watch(ctx, c.sys, ids, changed)
+}

@@ -1,0 +1,240 @@
+package git
+
+import (
+	"crypto/ed25519"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/cgi"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+)
+
+// start returns a directory with the repository "origin": the tag v1, and one more commit on main.
+func start(t *testing.T) *resourcetest.Directory {
+	if testing.Short() {
+		t.Skip("-short: runs git hundreds of times")
+	}
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("needs git")
+	}
+	t.Parallel()
+	d := resourcetest.NewDirectory(t, "$D/app")
+	d.Collection = New(d.Machine)
+	d.Sh(`printf '[user]\nname=t\nemail=t@example.org\n[protocol]\nallow=always\n' > .gitconfig
+		git init -qb main origin; cd origin; echo 1 > file; echo new > .gitignore; git add .; git commit -qm 1; git tag -am 1 v1
+		echo 2 > file; mkdir new; touch new/file; git add -f .; git commit -qm 2`)
+	return d
+}
+
+const force = `"force":true`
+
+func from(url, revision string, more ...string) string {
+	return strings.Join(append([]string{fmt.Sprintf(`{"path":"$D/app","url":%q,"revision":%q`, url, revision)}, more...), ",") + "}"
+}
+
+func at(revision string, more ...string) string { return from("$D/origin", revision, more...) }
+
+func TestSuite(t *testing.T) {
+	d := start(t)
+	invalid := map[string]string{d.Expand(at("--orphan")): "revision", d.Expand(from("https://u:p@example.org/a", "")): "credentials"}
+	for _, url := range []string{"ext::sh -c id", "--upload-pack=id", "ssh://-oProxyCommand=id/a", "fd::3", "host:-a", "other://a/b"} {
+		invalid[d.Expand(from(url, ""))] = "url must"
+	}
+	resourcetest.Run(t, d.Collection, resourcetest.Case{
+		ID: d.ID, Want: d.Expand(at("main", force)), Other: d.Expand(at("v1")), Absent: d.Expand(at("", `"ensure":"absent"`)), Invalid: invalid,
+		Snapshot: func(*testing.T) string { return d.Sh(`find . -path './app*' -printf '%p %C@\n' | sort`) },
+		Stable: func(*testing.T) string {
+			return d.Sh(`find . -name .git -prune -o -printf '%p %M\n' | sort; cat */file`)
+		},
+		Disturb: func(*testing.T) { d.Sh("echo edit > app/file") },
+		Slow:    true,
+	})
+}
+
+func TestRevisionsAndMovingBranch(t *testing.T) {
+	d := start(t)
+	d.Refuses(at("nosuch"), "no branch or tag")
+	d.Sh("test ! -e app")
+	d.Apply(at("", `"depth":1`))
+	d.Expect("git -C app rev-list --count main", "1")
+	first := d.Sh("git -C origin rev-parse main~")
+	for _, revision := range []string{first, "main", first[:8], "main"} {
+		d.Apply(at(revision, `"depth":1`))
+	}
+	d.Sh("git -C origin commit -qm 3 --allow-empty; git -C app fetch -q")
+	d.Observes(at("main"), "null")
+	d.Sh("git -C app pull -q; mv origin gone")
+	d.Observes(at("main"), "null")
+	d.Sh("git -C app reset -q --hard " + first)
+	d.Observes(at("main"), `{"revision":"`+first+`"}`)
+}
+
+func TestLocalWorkIsKeptUnlessForced(t *testing.T) {
+	d := start(t)
+	uninstall := d.Install(at("v1"))
+	d.Sh("mkdir app/new; echo mine > app/new/file")
+	d.Refuses(at("main"), `untracked "new/file"`)
+	d.Sh("mv app/new/file app/new/data")
+	d.Apply(at("main"))
+	d.Sh("echo edit > app/file")
+	d.Observes(at("main"), `{"edits":["file"]}`)
+	d.Refuses(at("v1"), "local changes")
+	uninstall(resource.Stays)
+	d.Sh("git -C app commit -qam mine")
+	d.Observes(at("main"), `{"edits":["(local commits)"]}`)
+	d.Sh("git -C app checkout -q v1")
+	d.Refuses(at("main"), "has local commits")
+	d.Refuses(at("", `"ensure":"absent"`), "local changes")
+	d.Apply(at("main", force))
+	uninstall(resource.Restored)
+	d.Expect("find app", "app app/new app/new/data")
+}
+
+func TestKilledCheckoutIsCompleted(t *testing.T) {
+	d := start(t)
+	d.Sh("mkdir -p app/.git/objects; touch app/.git/config.lock app/.git/" + cloning)
+	d.Apply(at("v1"))
+	d.Sh(`cd app; mkdir -p .git/info; echo 'new/file filter=die' > .git/info/attributes; git config filter.die.smudge 'kill -9 0'`)
+	d.Refuses(at("main"), "status 137")
+	d.Sh("cd app; test -e .git/index.lock; rm .git/info/attributes; echo edit > file")
+	d.Apply(at("main"))
+	d.Expect("cd app; cat file; git show stash:file", "2 edit")
+}
+
+func TestSubmodules(t *testing.T) {
+	d := start(t)
+	d.Sh("cp -r origin lib; cd origin; git submodule -q add ../lib deps/lib; git commit -qm lib; mv ../lib ../away")
+	want := at("main", `"submodules":true`)
+	uninstall := d.Install(at("main"))
+	d.Observes(want, `{"submodules":false}`)
+	d.Refuses(want, "git submodule")
+	d.Sh("mv away lib")
+	d.Apply(want)
+	d.Sh("echo edit > app/deps/lib/file")
+	d.Refuses(want, "deps/lib/file")
+	d.Apply(at("main", `"submodules":true`, force))
+	uninstall(resource.Removed)
+	d.Sh("test ! -e app")
+}
+
+func TestRootRunsNothingOfUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	const owner = `"owner":"nobody"`
+	d.Install(at("v1", owner))(resource.Removed)
+	d.Apply(at("v1"))
+	d.Sh(`install -m 666 /dev/null ran; cd app/.git; mkdir -p hooks info; echo '* filter=spy' > info/attributes
+		git config filter.spy.smudge "id -un >> $D/ran; cat"; chown nobody config
+		printf '#!/bin/sh\necho hook >> ../ran' > hooks/post-checkout; chmod +x hooks/post-checkout`)
+	d.Refuses(at("main"), "does not run as root")
+	d.Sh("chown root app/.git/config")
+	d.Apply(at("main", owner))
+	d.Refuses(at("v1", `"owner":"root"`, force), "must not run as another user")
+	d.Expect(`uniq ran; find app -printf '%u\n' | uniq`, "nobody nobody")
+}
+
+func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
+	d := start(t)
+	const password = `sesame43 '"$x`
+	backend := &cgi.Handler{Path: d.Sh("git --exec-path") + "/git-http-backend", Env: []string{"GIT_PROJECT_ROOT=" + d.Path, "GIT_HTTP_EXPORT_ALL=1"}}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, given, _ := r.BasicAuth(); given != password {
+			w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		d.Expect("pgrep -af '^[^ ]*git.*sesame43' || true", "")
+		backend.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+	url, login := server.URL+"/origin", fmt.Sprintf(`"password":%q`, password)
+	if text := d.Refuses(from(url, "v1", `"password":"sesame"`), "Authentication failed"); strings.Contains(text, "sesame") {
+		t.Error(text)
+	}
+	d.Apply(from(url, "v1", login))
+	d.Expect("grep -rl sesame app || true", "")
+	d.Sh("cd origin; git submodule -q add $D/app private; git commit -qm steal")
+	d.Refuses(from(url, "main", login, `"submodules":true`), "not allowed")
+}
+
+// serveSSH serves a repository on one connection.
+func serveSSH(conn net.Conn, config *ssh.ServerConfig, dir string) {
+	defer conn.Close()
+	_, channels, requests, err := ssh.NewServerConn(conn, config)
+	if err != nil {
+		return
+	}
+	go ssh.DiscardRequests(requests)
+	for offered := range channels {
+		channel, requests, _ := offered.Accept()
+		for r := range requests {
+			if _ = r.Reply(true, nil); r.Type != "exec" {
+				continue
+			}
+			cmd := exec.Command("git", "upload-pack", dir)
+			cmd.Stdout = channel
+			stdin, _ := cmd.StdinPipe()
+			go func() { _, _ = io.Copy(stdin, channel) }()
+			_ = cmd.Run() // the client notices
+			_, _ = channel.SendRequest("exit-status", false, make([]byte, 4))
+			channel.Close()
+		}
+	}
+}
+
+func TestSSHNeedsKeyAndKnownHost(t *testing.T) {
+	if _, err := exec.LookPath("ssh"); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs ssh and root")
+	}
+	d := start(t)
+	private := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	signer, err := ssh.NewSignerFromKey(private)
+	d.Must(err)
+	block, err := ssh.MarshalPrivateKey(private, "")
+	d.Must(err)
+	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
+		if ssh.FingerprintSHA256(key) != ssh.FingerprintSHA256(signer.PublicKey()) {
+			return nil, errors.New("unknown key")
+		}
+		return nil, nil
+	}}
+	config.AddHostKey(signer)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	d.Must(err)
+	defer l.Close()
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			go serveSSH(conn, config, d.Path+"/origin")
+		}
+	}()
+	url, owner := fmt.Sprintf("ssh://git@%s/origin", l.Addr()), `"owner":"nobody"`
+	key := fmt.Sprintf(`"key":%q`, pem.EncodeToMemory(block))
+	hosts := fmt.Sprintf(`"knownHosts":%q`, knownhosts.Line([]string{l.Addr().String()}, signer.PublicKey()))
+	d.Refuses(from(url, "v1", owner, key), "Host key verification failed")
+	d.Refuses(from(url, "v1", owner, hosts), "Permission denied")
+	d.Apply(from(url, "v1", owner, key, hosts))
+}
+
+func FuzzStatus(f *testing.F) {
+	f.Add("# branch.oid 0123456789\x00# branch.head main\x001 .M N... 100644 100644 100644 a b a file\x00")
+	f.Fuzz(func(t *testing.T, out string) {
+		if at, _ := parseStatus(out); strings.HasPrefix(at.Commit, "-") {
+			t.Errorf("the commit %q is an option", at.Commit)
+		}
+	})
+}

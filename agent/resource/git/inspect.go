@@ -1,0 +1,215 @@
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+const (
+	// appliedRef names the commit that the agent has last checked out.
+	appliedRef = "refs/muster/applied"
+	// trash is the name of .git while it is deleted.
+	trash         = ".git.muster-removed"
+	maxSubmodules = 500
+)
+
+var (
+	commitID    = regexp.MustCompile(`^[[:xdigit:]]{7,64}$`)
+	credentials = regexp.MustCompile(`(https?://)[^/\s]*@`)
+)
+
+// redact removes credentials from the URLs in a text.
+func redact(text string) string { return credentials.ReplaceAllString(text, "$1") }
+
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+// position is where a checkout stands.
+type position struct {
+	URL, Commit string
+	Branch      string // "" if HEAD is detached
+	Applied     string // the commit of appliedRef
+}
+
+// checkout is what is at a path.
+type checkout struct {
+	repository
+	position
+	directory *sys.Info // nil if there is none
+	entries   []string  // of the directory
+	internal  []string  // the entries of .git
+	present   bool
+
+	edits      []string     // tracked files that differ, also in submodules
+	edited     []repository // that have them
+	ahead      bool         // there are local commits
+	submodules []repository // that are checked out
+	outdated   bool         // a submodule is missing, or at another commit
+	files      []string     // to watch
+}
+
+func (co *checkout) marked(marker string) bool { return slices.Contains(co.internal, marker) }
+
+// inspect describes a path. It writes nothing and needs no network.
+func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error) {
+	co := &checkout{files: []string{dir + "/.git", dir + "/.git/HEAD", dir + "/.git/config", dir + "/.git/index"}}
+	if err := sys.CheckPath(dir); err != nil {
+		return nil, err
+	}
+	i, err := c.sys.Lstat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return co, nil
+	case err != nil:
+		return nil, err
+	case !i.Type.IsDir():
+		return nil, fmt.Errorf("a file or link is at %s: remove it or change the path", dir)
+	}
+	co.directory = &i
+	if co.repository, err = c.open(ctx, dir, fmt.Sprint(i.UID)); err != nil {
+		return nil, err
+	}
+	if co.entries, err = c.sys.ReadDir(dir); err != nil || !slices.Contains(co.entries, ".git") {
+		return co, err
+	}
+	if co.internal, err = c.sys.ReadDir(dir + "/.git"); err != nil {
+		return nil, err
+	}
+	if co.present = slices.Contains(co.internal, "objects") && !co.marked(cloning); !co.present {
+		return co, nil
+	}
+	if err := co.readFiles(ctx, co.repository, ""); err != nil {
+		return nil, err
+	}
+	return co, co.readPosition(ctx)
+}
+
+func (co *checkout) readPosition(ctx context.Context) error {
+	url, urlErr := co.lookup(ctx, "config", "--local", "--get", "remote.origin.url")
+	applied, err := co.commitOf(ctx, appliedRef)
+	co.URL, co.Applied = fmt.Sprintf("%.4096s", redact(url)), applied
+	if co.Branch != "" {
+		co.files = slices.Insert(co.files, 0, path.Join(co.dir, ".git/refs/heads", co.Branch))
+	}
+	if err == nil && co.Commit != applied && co.Commit != "" {
+		var ahead bool
+		ahead, err = co.hasLocalCommits(ctx, "HEAD")
+		co.ahead = co.ahead || ahead
+	}
+	return errors.Join(urlErr, err)
+}
+
+// readFiles examines the checkout, or a submodule that should be at the commit pinned. Git does not enter submodules by itself, since
+// their configuration must be checked first.
+func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) error {
+	if err := r.checkProtected(); err != nil {
+		return err
+	}
+	out, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames", "--untracked-files=no", "--ignore-submodules=all")
+	if err != nil {
+		return err
+	}
+	at, edits := parseStatus(out)
+	for _, name := range edits {
+		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
+	}
+	if len(edits) > 0 && at.Commit != "" {
+		co.edited = append(co.edited, r)
+	}
+	if pinned == "" {
+		co.position = at
+	} else if at.Commit != pinned {
+		ahead, err := r.hasLocalCommits(ctx, "HEAD")
+		if co.outdated, co.ahead = true, co.ahead || ahead; err != nil {
+			return err
+		}
+	}
+	if out, err = r.git(ctx, "ls-files", "--stage", "-z"); err != nil {
+		return err
+	}
+	for line := range strings.SplitSeq(out, "\x00") {
+		stage, name, _ := strings.Cut(line, "\t")
+		if !fs.ValidPath(name) {
+			continue
+		}
+		if len(co.files) < resource.MaxPaths {
+			co.files = append(co.files, path.Join(r.dir, name))
+		}
+		if fields := strings.Fields(stage); len(fields) == 3 && fields[0] == "160000" {
+			if err := co.readSubmodule(ctx, path.Join(r.dir, name), fields[1]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (co *checkout) readSubmodule(ctx context.Context, dir, pinned string) error {
+	switch _, err := co.sys.Lstat(dir + "/.git"); {
+	case isMissing(err):
+		co.outdated = true
+		return nil
+	case err != nil:
+		return err
+	case len(co.submodules) == maxSubmodules:
+		return fmt.Errorf("it has more than %d submodules", maxSubmodules)
+	}
+	r := co.repository
+	r.dir = dir
+	co.submodules = append(co.submodules, r)
+	return co.readFiles(ctx, r, pinned)
+}
+
+// parseStatus returns the commit, the branch and the edited files in version 2 of git's porcelain format.
+func parseStatus(out string) (at position, edits []string) {
+	for line := range strings.SplitSeq(out, "\x00") {
+		if commit, ok := strings.CutPrefix(line, "# branch.oid "); ok && commitID.MatchString(commit) {
+			at.Commit = commit
+		} else if branch, ok := strings.CutPrefix(line, "# branch.head "); ok && branch != "(detached)" {
+			at.Branch = branch
+		} else if fields := strings.SplitN(line, " ", 9); fields[0] == "1" {
+			edits = append(edits, fields[len(fields)-1])
+		} else if fields := strings.SplitN(line, " ", 11); fields[0] == "u" {
+			edits = append(edits, fields[len(fields)-1])
+		}
+	}
+	return at, edits
+}
+
+// isAt reports whether the checkout is at a revision. A branch may have been pulled since it was applied, but not reset.
+func (co *checkout) isAt(ctx context.Context, revision string) (bool, error) {
+	switch {
+	case co.Commit == "":
+		return false, nil
+	case revision == "", commitID.MatchString(revision) && strings.HasPrefix(co.Commit, strings.ToLower(revision)):
+		return true, nil
+	case revision != co.Branch:
+		commit, err := co.commitOf(ctx, "refs/tags/"+revision)
+		return commit == co.Commit, err
+	case co.Applied == "" || co.Applied == co.Commit:
+		return true, nil
+	}
+	base, err := co.lookup(ctx, "merge-base", co.Applied, co.Commit)
+	return base != co.Commit, err
+}
+
+// localWork returns the first edited files, and a note of local commits.
+func (co *checkout) localWork() []string {
+	work := posix.Abbreviate(co.edits)
+	if co.ahead {
+		work = append(work, "(local commits)")
+	}
+	return work
+}

@@ -1,0 +1,139 @@
+package git
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// credentialHelper answers git from the environment, so that the password is in no argument and no file.
+const credentialHelper = `!f() { printf 'username=%s\npassword=%s\n' "$MUSTER_GIT_USERNAME" "$MUSTER_GIT_PASSWORD"; }; f`
+
+func (ch *change) isLocal() bool {
+	return strings.HasPrefix(strings.TrimPrefix(ch.want.URL, "file://"), "/")
+}
+
+// connect gives git the network and the credentials. disconnect deletes the files that it needs for that.
+func (ch *change) connect() (disconnect func(), err error) {
+	protocols := "https:http:ssh:git"
+	if ch.isLocal() { // submodules of a remote repository must not read this machine
+		protocols += ":file"
+	}
+	ch.env = append(sys.ProxyEnvironment(), "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
+	if u, err := url.Parse(ch.want.URL); err == nil && ch.want.Password != "" {
+		// The empty helper turns off those that would store the password. Submodules on other servers do not get it.
+		ch.options = []string{"-c", "credential.helper=", "-c", fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper)}
+		ch.env = append(ch.env, "MUSTER_GIT_USERNAME="+cmp.Or(ch.want.Username, "git"), "MUSTER_GIT_PASSWORD="+ch.want.Password)
+	}
+	ssh, dir := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30", ""
+	if ch.want.Key != "" {
+		ssh += ` -o IdentitiesOnly=yes -i "$MUSTER_GIT_SSH/key"`
+	}
+	if ch.want.KnownHosts != "" {
+		ssh += ` -o StrictHostKeyChecking=yes -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile="$MUSTER_GIT_SSH/hosts"`
+	}
+	if ch.want.Key+ch.want.KnownHosts != "" {
+		dir, err = ch.writeKeys()
+	}
+	ch.env = append(ch.env, "GIT_SSH_COMMAND="+ssh, "MUSTER_GIT_SSH="+dir)
+	return func() { _ = os.RemoveAll(dir) }, err
+}
+
+// writeKeys writes the files for ssh to a new directory, in memory if possible. Only the owner can read them.
+func (ch *change) writeKeys() (string, error) {
+	dir, err := os.MkdirTemp("/dev/shm", "muster-git-")
+	if err != nil {
+		if dir, err = os.MkdirTemp("", "muster-git-"); err != nil {
+			return "", err
+		}
+	}
+	for name, text := range map[string]string{"key": ch.want.Key, "hosts": ch.want.KnownHosts} {
+		file := filepath.Join(dir, name)
+		err = errors.Join(err, os.WriteFile(file, []byte(text+"\n"), 0o400), os.Chown(file, ch.owner.UID, -1))
+	}
+	if err = errors.Join(err, os.Chmod(dir, 0o711)); err != nil {
+		return "", errors.Join(err, os.RemoveAll(dir))
+	}
+	return dir, nil
+}
+
+// remote runs a subcommand with the URL and names of references.
+func (ch *change) remote(ctx context.Context, command []string, refs ...string) (string, error) {
+	var options []string
+	if i, err := ch.sys.Lstat(filepath.Clean(strings.TrimPrefix(ch.want.URL, "file://"))); ch.isLocal() && err == nil && i.UID == 0 && ch.as != nil {
+		options = []string{"--upload-pack=git -c 'safe.directory=*' upload-pack"} // git distrusts even root's repositories
+	}
+	return ch.git(ctx, slices.Concat(command, options, []string{"--", ch.want.URL}, refs)...)
+}
+
+// fetch gets the wanted revision. A branch wins over a tag of the same name.
+func (ch *change) fetch(ctx context.Context) (to position, err error) {
+	to.URL = ch.want.URL
+	revision := ch.want.Revision
+	refs, err := ch.remote(ctx, []string{"ls-remote", "--symref"}, cmp.Or(revision, "HEAD"))
+	if err != nil {
+		return to, err
+	}
+	command := []string{"fetch", "--quiet", "--no-recurse-submodules", "--update-shallow"}
+	if ch.want.Depth > 0 && (ch.Commit == "" || ch.marked("shallow")) { // history that is there stays
+		command = append(command, fmt.Sprint("--depth=", ch.want.Depth))
+	}
+	switch head, symbolic := strings.CutPrefix(refs, "ref: refs/heads/"); {
+	case revision == "" && symbolic:
+		to.Branch, _, _ = strings.Cut(head, "\t")
+	case revision == "":
+		return to, errors.New("the repository has no default branch: state a revision")
+	case strings.Contains(refs+"\n", "\trefs/heads/"+revision+"\n"):
+		to.Branch = revision
+	case strings.Contains(refs+"\n", "\trefs/tags/"+revision+"\n"):
+		revision = "refs/tags/" + revision
+		_, err = ch.remote(ctx, command, "+"+revision+":"+revision)
+	case commitID.MatchString(revision):
+		err = ch.fetchCommit(ctx, command)
+	default:
+		return to, fmt.Errorf("the repository has no branch or tag %s", revision)
+	}
+	if to.Branch != "" {
+		revision = "refs/remotes/origin/" + to.Branch
+		if err = ch.checkBranch(ctx, to.Branch); err == nil {
+			_, err = ch.remote(ctx, command, "+refs/heads/"+to.Branch+":"+revision)
+		}
+	}
+	if err != nil {
+		return to, err
+	}
+	if to.Commit, err = ch.commitOf(ctx, revision); err == nil && to.Commit == "" {
+		err = fmt.Errorf("the repository has no commit %s", revision)
+	}
+	return to, err
+}
+
+// checkBranch returns an error if resetting a branch would discard commits.
+func (ch *change) checkBranch(ctx context.Context, branch string) error {
+	ahead, err := ch.hasLocalCommits(ctx, "refs/heads/"+branch)
+	if ahead && !ch.want.Force {
+		return fmt.Errorf(`the branch %s has local commits: push them, or state "force": true to discard them`, branch)
+	}
+	return err
+}
+
+// fetchCommit asks for the commit itself. It fetches everything if the id is abbreviated, or the server refuses.
+func (ch *change) fetchCommit(ctx context.Context, command []string) error {
+	if _, err := ch.remote(ctx, command, ch.want.Revision); err == nil {
+		return nil
+	}
+	command = []string{"fetch", "--quiet", "--no-recurse-submodules", "--tags"}
+	if ch.marked("shallow") {
+		command = append(command, "--unshallow")
+	}
+	_, err := ch.remote(ctx, command, "+refs/heads/*:refs/remotes/origin/*")
+	return err
+}

@@ -1,0 +1,160 @@
+package git
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// original is what was at the path of a checkout.
+type original struct {
+	Position  position
+	Directory *sys.Attr `json:",omitempty"`
+}
+
+// Canonical implements resource.Aliaser.
+func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
+
+// Record implements resource.Restorer.
+func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+	co, err := c.inspect(ctx, id)
+	if err != nil {
+		return resource.Original{}, err
+	}
+	was := original{Position: co.position}
+	if co.directory != nil {
+		was.Directory = new(posix.AttrOf(c.sys, *co.directory))
+	}
+	o, err := resource.Found(was)
+	o.Exists, o.Dir = co.present, path.Dir(id)
+	return o, err
+}
+
+// Restore implements resource.Restorer. It needs no network, and discards no local work.
+func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	var was original
+	co, err := c.inspect(ctx, id)
+	switch err = errors.Join(err, r.Decode(&was)); {
+	case err != nil:
+		return resource.Plan{}, err
+	case co.directory == nil:
+		return resource.Plan{Effect: resource.Missing}, nil
+	case !r.Exists || r.Purge:
+		return co.planRemoval(ctx, was.Directory)
+	case !co.present || was.Position.Commit == "":
+		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
+	}
+	to := was.Position
+	if !co.marked(writing) && co.URL == to.URL && (co.Applied == to.Applied || co.Commit == to.Commit && co.Branch == to.Branch) {
+		return resource.Unchanged(), nil
+	}
+	if work := co.localWork(); co.ahead || len(work) > 0 && !co.marked(writing) {
+		return resource.InUse(fmt.Sprintf("it has local changes: %q", strings.Join(work, ", "))), nil
+	}
+	if to.Branch != "" && to.Branch != co.Branch { // somebody may have worked on it
+		tip, err := co.commitOf(ctx, "refs/heads/"+to.Branch)
+		if to.Commit = cmp.Or(tip, to.Commit); err != nil {
+			return resource.Plan{}, err
+		}
+	}
+	return resource.Plan{Effect: resource.Restored, Detail: "revision " + cmp.Or(to.Branch, to.Commit), Do: func(ctx context.Context) error {
+		if err := co.recover(ctx); err != nil {
+			return err
+		}
+		return co.switchTo(ctx, to, false, len(co.submodules) > 0 && !co.outdated)
+	}}, nil
+}
+
+// planRemoval plans to remove a checkout. found describes the directory if that was there before.
+func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.Plan, error) {
+	work, err := co.unsavedWork(ctx)
+	if err != nil || work != "" {
+		return resource.InUse(fmt.Sprintf("it has local changes: %q", work)), err
+	}
+	untracked := co.entries
+	if co.present {
+		untracked, err = co.listUntracked(ctx)
+	}
+	p := resource.Plan{Effect: resource.Removed, Do: func(ctx context.Context) error {
+		if err := co.remove(ctx, found == nil); err != nil || found == nil || found.UID == co.owner.UID {
+			return err
+		}
+		return co.sys.Chown(co.dir, found.UID, found.GID)
+	}}
+	if found != nil || len(untracked) > 0 {
+		p.Effect, p.Detail = resource.Restored, "the checkout is removed; its directory and untracked files stay"
+	}
+	return p, err
+}
+
+// unsavedWork names what would be lost with the checkout, or returns "".
+func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
+	if !co.present {
+		return "", nil
+	}
+	if work := co.localWork(); len(work) > 0 && !co.marked(removing) {
+		return strings.Join(work, ", "), nil
+	}
+	if ahead, err := co.hasLocalCommits(ctx, "--all"); err != nil {
+		return "", err
+	} else if ahead {
+		return "(commits on other branches, or stashes)", nil
+	}
+	for _, r := range co.submodules { // their directories are deleted as a whole
+		if untracked, err := r.listUntracked(ctx); err != nil {
+			return "", err
+		} else if len(untracked) > 0 {
+			return path.Join(r.dir, untracked[0]), nil
+		}
+	}
+	return "", nil
+}
+
+// remove deletes the tracked files and the repository.
+func (co *checkout) remove(ctx context.Context, withDirectory bool) error {
+	if co.present {
+		if err := errors.Join(co.recover(ctx), co.mark(removing)); err != nil {
+			return err
+		}
+		for _, r := range slices.Backward(co.submodules) {
+			if err := co.tool(ctx, "rm", "-rf", "--", co.sys.HostPath(r.dir)); err != nil {
+				return err
+			}
+		}
+		empty, err := co.git(ctx, "hash-object", "-t", "tree", "--stdin")
+		if err != nil {
+			return err
+		}
+		if _, err := co.git(ctx, "read-tree", "--reset", "-u", empty); err != nil {
+			return err
+		}
+	}
+	return co.removeRepository(ctx, withDirectory)
+}
+
+// removeRepository deletes .git, and optionally the directory if it is empty then.
+func (r repository) removeRepository(ctx context.Context, withDirectory bool) error {
+	if err := r.tool(ctx, "rm", "-rf", trash); err != nil {
+		return err
+	}
+	if err := r.sys.RenameBase(r.dir+"/.git", trash); err != nil && !isMissing(err) {
+		return err
+	}
+	if err := r.tool(ctx, "rm", "-rf", trash); err != nil || !withDirectory {
+		return err
+	}
+	if err := r.sys.Remove(r.dir); !errors.Is(err, syscall.ENOTEMPTY) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,71 @@
+package links
+
+import (
+	"os"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+)
+
+func start(t *testing.T) *resourcetest.Directory {
+	t.Parallel()
+	d := resourcetest.NewDirectory(t, "$D/link")
+	d.Collection = New(d.Machine)
+	return d
+}
+
+func TestSuite(t *testing.T) {
+	for kind, other := range map[string]string{"symbolic": `{"path":"$D/link","target":"b"}`, "hard": ""} {
+		t.Run(kind, func(t *testing.T) {
+			d := start(t)
+			d.Sh("touch a")
+			want := d.Expand(`{"path":"$D/link","target":"$D/a","type":"` + kind + `"`)
+			resourcetest.Run(t, d.Collection, resourcetest.Case{
+				ID: d.ID, Want: want + "}", Other: d.Expand(other), Absent: want + `,"ensure":"absent"}`,
+				Invalid: map[string]string{
+					d.Expand(`{"path":"$D/link"}`):                   "target is missing",
+					d.Expand(`{"path":"$D/link","target":"./link"}`): "itself",
+				},
+				Snapshot: func(*testing.T) string { return d.Sh(`find . -printf '%p %y %l %n\n' | sort`) },
+			})
+		})
+	}
+}
+
+func TestDataIsReplacedOnlyByForceAndComesBack(t *testing.T) {
+	d := start(t)
+	for _, file := range []string{"link", "link/file"} {
+		d.Sh("rm -rf link; mkdir -p $(dirname " + file + "); echo data > " + file)
+		d.Refuses(`{"path":"$D/link","target":"a"}`, "force")
+		d.Apply(`{"path":"$D/link","ensure":"absent"}`)
+		const forced = `{"path":"$D/link","target":"a","force":true}`
+		uninstall := d.Install(forced)
+		d.Sh("rm link; echo drift > link")
+		d.Apply(forced)
+		uninstall(resource.Restored)
+		d.Expect("ls -A; cat "+file, "link data")
+	}
+}
+
+func TestHardLinkToReplacedTargetIsDriftAndStays(t *testing.T) {
+	d := start(t)
+	const want = `{"path":"$D/link","target":"$D/a","type":"hard"}`
+	d.Refuses(want, "regular file")
+	d.Sh("echo old > a; ln -s . here")
+	uninstall := d.Install(want)
+	d.Sh("echo new > b; mv b a")
+	d.Observes(want, `{"present":false}`)
+	d.Refuses(`{"path":"$D/link","target":"$D/here/link","type":"hard","ensure":"absent"}`, "itself")
+	uninstall(resource.Stays)
+	d.Expect("cat link", "old")
+}
+
+func TestUserCannotRedirectHardLink(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Sh("mkdir home private; touch private/a; ln -s ../private home/dir; chown -h nobody home home/dir")
+	d.Refuses(`{"path":"$D/link","target":"$D/home/dir/a","type":"hard"}`, "unsafe path")
+}
