@@ -75,7 +75,8 @@ func rules() []rule {
 		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"}, "a driver knows machines, and neither state nor bus"},
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"}, "a simulated machine is an agent"},
 		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/schema", "internal/freemarker", "internal/heap", "internal/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
-		{[]string{"agent"}, []string{"agent/agenttest", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
+		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "fsm/schema"}, "plugins have schemas like those of settings"},
+		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "internal/ordered"}, "client commands start no server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal"}, "a server needs no client commands"},
 	}

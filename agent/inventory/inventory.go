@@ -34,6 +34,12 @@ type Machine interface {
 	Execute(ctx context.Context, argv []string) (sys.Result, error)
 }
 
+// FactsStamper is a Machine that knows when some of its facts have changed.
+type FactsStamper interface {
+	// FactsStamp cheaply returns a number that changes with them.
+	FactsStamp() int
+}
+
 const (
 	pollInterval  = 5 * time.Second // of the plugin folder and the packages' stamp
 	factsInterval = time.Minute
@@ -178,9 +184,12 @@ func (v *Inventory) watch(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var factsRead time.Time
-	stamp, packagesRead := "", false
+	stamp, factsStamp, packagesRead := "", 0, false
 	for {
 		due := time.Since(factsRead) >= factsInterval
+		if m, ok := v.machine.(FactsStamper); ok && m.FactsStamp() != factsStamp {
+			factsStamp, due = m.FactsStamp(), true
+		}
 		if due {
 			factsRead = time.Now()
 			announce(wire.CommandFacts)

@@ -6,12 +6,15 @@ import (
 	"os"
 	"slices"
 
+	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/archives"
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/entries"
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/firewall"
+	"github.com/muster-hq/muster/agent/resource/git"
 	"github.com/muster-hq/muster/agent/resource/groups"
 	"github.com/muster-hq/muster/agent/resource/links"
 	"github.com/muster-hq/muster/agent/resource/packages"
@@ -40,6 +43,9 @@ func collections(root, state string, contents func(digest string) ([]byte, error
 		directories.New(m, directories.Options{}),
 		links.New(m),
 		firewall.New(m),
+		archives.New(m, state),
+		git.New(m),
+		plugin.New(m),
 		repos.New(m, repos.Options{}),
 		packages.New(m, packages.Options{}),
 		units,

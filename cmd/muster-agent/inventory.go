@@ -13,6 +13,9 @@ import (
 	"text/tabwriter"
 
 	"github.com/muster-hq/muster/agent/inventory"
+	"github.com/muster-hq/muster/agent/plugin"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 // defaultPluginDir is the plugin folder of an installed agent.
@@ -43,7 +46,16 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if name == "" {
 		return listCommands(inventory.Load(f.machine().Plugins()), stdout)
 	}
-	d := inventory.New(f.machine(), slog.New(slog.DiscardHandler)).Collect(ctx, name)
+	m, err := sys.New(sys.Options{Root: f.root})
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	machine := plugin.NewFacts(f.machine(), m, "", newLog(stderr, slog.LevelWarn))
+	if name == wire.CommandFacts {
+		machine.Update(ctx)
+	}
+	d := inventory.New(machine, slog.New(slog.DiscardHandler)).Collect(ctx, name)
 	if d.Value != nil {
 		out := json.NewEncoder(stdout)
 		out.SetIndent("", "  ")

@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/plugin"
 )
 
 // version is set by the build: -ldflags "-X main.version=1.2.3".
@@ -39,6 +40,8 @@ Usage:
       Apply an application to this machine once, without an orchestrator.
   muster-agent check FILE|DIR [--set KEY=VALUE] [--diff]
       Show how this machine differs from an application. It changes nothing.
+  muster-agent plugin list | test NAME|FILE [--set KEY=VALUE] [--apply]
+      List the plugins that add collections and facts, or test one.
   muster-agent inventory [COMMAND] [--plugin-dir DIR]
       List the inventory commands of this machine and the mistakes in their files, or
       execute one and print its document. Nothing is sent.
@@ -87,10 +90,14 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = inventoryCommand(ctx, args[1:], stdout, stderr)
 	case "apply", "check":
 		err = applyCommand(ctx, args[0], args[1:], stdout, stderr)
+	case "plugin":
+		err = pluginCommand(ctx, args[1:], stdout, stderr)
+	case plugin.SupervisorCommand:
+		err = plugin.Supervise(ctx, os.Stdin, stdout)
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, inventory, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, inventory, plugin, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -183,11 +183,16 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	if err != nil {
 		return err
 	}
+	machine, stopFacts, err := f.withPluginFacts(ctx, f.machine(), log)
+	if err != nil {
+		return err
+	}
+	defer stopFacts()
 	id := *state.Identity
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: f.machine(),
+		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine,
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

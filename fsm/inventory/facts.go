@@ -56,7 +56,7 @@ func FactName(name string) (canonical string, known bool) {
 			return p.canonical + device, true
 		}
 	}
-	return name, slices.Contains(FactNames(), name)
+	return name, slices.Contains(FactNames(), name) || strings.HasPrefix(name, "plugin.")
 }
 
 // Facts is the decoded document of facts.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -110,15 +111,20 @@ func (r *rig) must(err error) {
 	}
 }
 
-// tryMuster runs the command muster as the administrator. It returns standard output and standard error.
-func (r *rig) tryMuster(args ...string) (string, error) {
-	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(limit.Seconds()), filepath.Join(r.bin, "muster")}, args...)...)
+// asAdministrator returns a command in whose environment muster works as the administrator.
+func (r *rig) asAdministrator(args ...string) *exec.Cmd {
+	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(limit.Seconds())}, args...)...)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + r.dir, "MUSTER_API=" + r.site.Nodes[0].API(), "MUSTER_USER=admin",
+		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir, "MUSTER_API=" + r.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org, "MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
-	out, err := cmd.CombinedOutput()
+	return cmd
+}
+
+// tryMuster runs the command muster as the administrator. It returns standard output and standard error.
+func (r *rig) tryMuster(args ...string) (string, error) {
+	out, err := r.asAdministrator(append([]string{"muster"}, args...)...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("muster %s: %w\n%s", strings.Join(args, " "), err, out)
 	}

@@ -1,0 +1,173 @@
+package plugin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Collection implements resource.Collection, Watcher and Restorer with a plugin. The id is the name of the resource.
+type Collection struct {
+	program  *Program
+	paths    resource.Paths
+	applying sync.Mutex // resources of a plugin often share a file
+
+	mu     sync.Mutex
+	stated map[string]resource.State // the attributes of the last check, by id
+	hung   hang
+}
+
+func newCollection(p *Program) *Collection {
+	return &Collection{program: p, stated: map[string]resource.State{}}
+}
+
+// Name returns "plugin.NAME".
+func (c *Collection) Name() string { return collection.PluginPrefix + c.program.Name() }
+
+// prepare returns the description and the validated request.
+func (c *Collection) prepare(ctx context.Context, id string, want json.RawMessage) (*Description, request, error) {
+	d, err := c.program.Describe(ctx)
+	if err != nil {
+		return nil, request{}, err
+	}
+	r, err := d.parseRequest(id, want)
+	if err != nil {
+		return nil, r, fmt.Errorf("plugin %s: %s", c.program.Name(), oneLine(err.Error()))
+	}
+	return d, r, nil
+}
+
+// remember keeps what Read, Restore and Watch need to know, since they get only the id.
+func (c *Collection) remember(d *Description, r request) {
+	c.paths.Set(r.Name, append(d.watched(r), c.program.Path))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stated[r.Name] = r.Attributes
+}
+
+// lastRequest returns a request with the attributes that were last stated, or else with fallback.
+func (c *Collection) lastRequest(d *Description, id string, fallback resource.State) request {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	stated, ok := c.stated[id]
+	if !ok {
+		stated = fallback
+	}
+	r := request{Name: id, Ensure: resource.Present, Attributes: resource.State{}}
+	for name, value := range stated {
+		if d.properties[name] != nil { // the plugin may have changed
+			r.Attributes[name] = value
+		}
+	}
+	return r
+}
+
+// read returns the validated state, with its secrets.
+func (c *Collection) read(ctx context.Context, d *Description, r request) (resource.State, error) {
+	answer, err := c.program.call(ctx, d, "read", r)
+	if err != nil {
+		return nil, err
+	}
+	state, err := d.parseState(answer)
+	if err != nil {
+		return nil, c.program.wrongAnswer("read", err)
+	}
+	return state, nil
+}
+
+func (d *Description) parseState(answer []byte) (resource.State, error) {
+	state, err := parseObject(answer, maxState, maxDepth)
+	if err != nil {
+		return nil, err
+	}
+	present, ok := state["present"].(bool)
+	if !ok {
+		return nil, errors.New(`it needs "present": true or "present": false`)
+	}
+	delete(state, "present")
+	err = d.checkValues(state)
+	state["present"] = present
+	return state, err
+}
+
+// Read returns the state without its secrets.
+func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
+	d, err := c.program.Describe(ctx)
+	if err = errors.Join(err, checkName(id)); err != nil {
+		return nil, err
+	}
+	state, err := c.read(ctx, d, c.lastRequest(d, id, nil))
+	for name, value := range state {
+		state[name] = d.shown(name, value)
+	}
+	return state, err
+}
+
+func (c *Collection) compare(ctx context.Context, d *Description, r request) (resource.Diff, error) {
+	state, err := c.read(ctx, d, r)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	return d.compare(r, state), nil
+}
+
+// Check compares the stated attributes with what the plugin reads. Other values count only if two reads in a row agree on them: a state
+// that always changes is one error, not a new report each time.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	d, r, err := c.prepare(ctx, id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	c.remember(d, r)
+	var last resource.Diff
+	for range 3 {
+		diff, err := c.compare(ctx, d, r)
+		if err != nil || diff.Empty() || diff.Expected["present"] != nil || reflect.DeepEqual(diff, last) {
+			return diff, err
+		}
+		last = diff
+	}
+	return resource.Diff{}, c.program.wrongAnswer("read", fmt.Errorf("%s changes each time", keys(last)))
+}
+
+// Apply calls the plugin if something differs, and then checks that nothing does.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	d, r, err := c.prepare(ctx, id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	c.remember(d, r)
+	diff, err := c.compare(ctx, d, r)
+	if err != nil || diff.Empty() {
+		return diff, err
+	}
+	if err := c.apply(ctx, d, r); err != nil {
+		return resource.Diff{}, err
+	}
+	return diff, nil
+}
+
+func (c *Collection) apply(ctx context.Context, d *Description, r request) error {
+	c.applying.Lock()
+	defer c.applying.Unlock()
+	if _, err := c.program.call(ctx, d, "apply", r); err != nil {
+		return err
+	}
+	left, err := c.compare(ctx, d, r)
+	if err == nil && !left.Empty() {
+		err = fmt.Errorf("plugin %s reported success, but read still differs in: %s", c.program.Name(), keys(left))
+	}
+	return err
+}
+
+// keys names the attributes that differ.
+func keys(d resource.Diff) string { return strings.Join(slices.Sorted(maps.Keys(d.Expected)), ", ") }

@@ -1,0 +1,219 @@
+package plugin
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/fsm/schema"
+)
+
+const (
+	maxDescription = 64 << 10
+	maxState       = 16 << 10 // bytes of a state, and of the attributes of a resource
+	maxDepth       = 10
+	maxWatched     = 32
+	minInterval    = 5 // seconds
+	maxInterval    = 24 * 60 * 60
+)
+
+// Limits bounds one call of a plugin.
+type Limits struct {
+	ReadSeconds  int `json:"readSeconds"`
+	ApplySeconds int `json:"applySeconds"`
+	MemoryMiB    int `json:"memoryMiB"`
+}
+
+func defaultLimits() Limits { return Limits{ReadSeconds: 15, ApplySeconds: 60, MemoryMiB: 256} }
+
+// validate checks the ceilings. That of a read leaves room in the minute that the agent gives a check.
+func (l Limits) validate() error {
+	return cmp.Or(
+		checkRange("limits.readSeconds", l.ReadSeconds, 1, 45),
+		checkRange("limits.applySeconds", l.ApplySeconds, 1, 900),
+		checkRange("limits.memoryMiB", l.MemoryMiB, 1, 1024),
+	)
+}
+
+func checkRange(name string, n, lowest, highest int) error {
+	if n < lowest || n > highest {
+		return fmt.Errorf("%s must be from %d to %d", name, lowest, highest)
+	}
+	return nil
+}
+
+// Description is the answer of a plugin to "describe". It is immutable.
+type Description struct {
+	Summary  string                     `json:"description"`
+	Schema   map[string]json.RawMessage `json:"schema"`
+	Watch    []string                   `json:"watch"`
+	Interval int                        `json:"interval"` // seconds
+	Limits   Limits                     `json:"limits"`
+
+	compiled   *schema.Schema
+	properties map[string]*property
+}
+
+// property is the schema of one attribute or fact.
+type property struct {
+	Type                        any
+	Secret, ReadOnly, WriteOnly bool
+	compiled                    *schema.Schema
+}
+
+var propertyName = regexp.MustCompile(`^[A-Za-z]\w{0,62}$`)
+
+func parseDescription(answer []byte) (*Description, error) {
+	if _, err := parseObject(answer, maxDescription, 3*maxDepth); err != nil {
+		return nil, err
+	}
+	d := &Description{Limits: defaultLimits()}
+	if err := resource.Decode(answer, d); err != nil {
+		return nil, err
+	}
+	d.Summary = oneLine(d.Summary)
+	if err := cmp.Or(
+		d.Limits.validate(),
+		checkRange("interval", cmp.Or(d.Interval, minInterval), minInterval, maxInterval),
+		checkRange("the number of paths in watch", len(d.Watch), 0, maxWatched),
+	); err != nil {
+		return nil, err
+	}
+	for _, name := range d.Watch {
+		if err := sys.CheckPath(name); err != nil && !strings.HasPrefix(name, "{") {
+			return nil, fmt.Errorf("watch: %w", err)
+		}
+	}
+	if err := d.compile(); err != nil {
+		return nil, fmt.Errorf("schema: %w", err)
+	}
+	return d, nil
+}
+
+func (d *Description) compile() (err error) {
+	var properties map[string]json.RawMessage
+	if json.Unmarshal(d.Schema["properties"], &properties) != nil {
+		return errors.New(`it needs properties, as in {"schema": {"properties": {"size": {"type": "integer"}}}}`)
+	}
+	delete(d.Schema, "$schema")
+	delete(d.Schema, "$id")
+	if d.compiled, err = schema.Compile(encode(d.Schema)); err != nil {
+		return err
+	}
+	d.properties = map[string]*property{}
+	for _, name := range slices.Sorted(maps.Keys(properties)) {
+		if !propertyName.MatchString(name) || slices.Contains([]string{"ensure", "present", "error"}, name) {
+			return fmt.Errorf("rename the property %.70q: use letters, digits and _, and not ensure, present or error", name)
+		}
+		p := &property{}
+		if json.Unmarshal(properties[name], p) != nil {
+			return fmt.Errorf("the property %s must be an object", name)
+		}
+		// Within allOf, a text does not pass for a number.
+		if p.compiled, err = schema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])); err != nil {
+			return err
+		}
+		d.properties[name] = p
+	}
+	return nil
+}
+
+// Names returns the sorted names of the attributes or facts.
+func (d *Description) Names() []string { return slices.Sorted(maps.Keys(d.properties)) }
+
+// checkValues validates each value against the schema of its property.
+func (d *Description) checkValues(values resource.State) error {
+	var checker schema.Checker
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		p := d.properties[name]
+		if p == nil {
+			return fmt.Errorf("unknown attribute %.70q; the schema has %s", name, strings.Join(d.Names(), ", "))
+		}
+		if err := checker.Check(p.compiled, encode(values[name])); err != nil {
+			return fmt.Errorf("%s does not match the schema: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// shown returns a value as it may leave the machine.
+func (d *Description) shown(name string, value any) any {
+	if p := d.properties[name]; p != nil && p.Secret {
+		return "***"
+	}
+	return value
+}
+
+// parseObject decodes one JSON object, without its members that are null. Equal numbers get the same spelling. Errors quote nothing of
+// the input, which may be secret.
+func parseObject(data []byte, maxBytes, depth int) (object resource.State, err error) {
+	value := jsontext.Value(bytes.Clone(bytes.TrimSpace(data)))
+	switch {
+	case len(value) == 0:
+		return nil, errors.New("it is empty: print one JSON object on standard output")
+	case len(value) > maxBytes:
+		return nil, fmt.Errorf("it is larger than %d KiB", maxBytes>>10)
+	}
+	var syntax *jsontext.SyntacticError
+	if errors.As(value.Canonicalize(jsontext.CanonicalizeRawInts(false)), &syntax) {
+		return nil, fmt.Errorf("it is not valid JSON at byte %d: print one object, and messages on standard error", syntax.ByteOffset+1)
+	}
+	decoder := json.NewDecoder(bytes.NewReader(value))
+	decoder.UseNumber()
+	if decoder.Decode(&object) != nil || object == nil {
+		return nil, errors.New("it is not a JSON object")
+	}
+	maps.DeleteFunc(object, func(_ string, v any) bool { return v == nil })
+	return object, checkTokens(value, depth)
+}
+
+// checkTokens refuses deep nesting, and control characters other than tabs and line ends.
+func checkTokens(value []byte, depth int) error {
+	forbidden := func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) }
+	decoder := jsontext.NewDecoder(bytes.NewReader(value))
+	for more := true; more; more = decoder.StackDepth() > 0 {
+		switch token, err := decoder.ReadToken(); {
+		case err != nil:
+			return err
+		case decoder.StackDepth() > depth:
+			return fmt.Errorf("it is nested more than %d levels deep", depth)
+		case strings.ContainsFunc(token.String(), forbidden):
+			return errors.New("it contains a control character")
+		}
+	}
+	return nil
+}
+
+// encode encodes a value that was decoded from JSON.
+func encode(value any) []byte {
+	data, _ := json.Marshal(value) // such values cannot fail
+	return data
+}
+
+// text returns a text as it is, and other values as JSON.
+func text(value any) string {
+	if s, ok := value.(string); ok {
+		return s
+	}
+	return string(encode(value))
+}
+
+// oneLine makes a plugin's text fit for a log or a terminal. Of a long one it keeps both ends.
+func oneLine(s string) string {
+	const half = 400
+	if len(s) > 2*half {
+		s = strings.ToValidUTF8(s[:half]+" ... "+s[len(s)-half:], "")
+	}
+	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
+}

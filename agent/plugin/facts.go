@@ -1,0 +1,210 @@
+package plugin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/muster-hq/muster/agent/inventory"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/fsm/schema"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// The orchestrator refuses a document of facts as a whole, so these limits keep within its own.
+const (
+	maxFactPlugins = 24
+	maxFacts       = 64      // of one plugin
+	maxFactBytes   = 4 << 10 // of one plugin
+	maxFactText    = 1000
+)
+
+const (
+	factScanInterval    = 5 * time.Second // of the directory
+	minFactInterval     = time.Minute
+	defaultFactInterval = 10 * time.Minute
+)
+
+// readFacts returns the facts of a plugin by their full names, and the time until they should be read again.
+func (p *Program) readFacts(ctx context.Context) (resource.State, time.Duration, error) {
+	d, err := p.Describe(ctx)
+	if err != nil {
+		return nil, defaultFactInterval, err
+	}
+	interval := max(minFactInterval, cmp.Or(time.Duration(d.Interval)*time.Second, defaultFactInterval))
+	answer, err := p.call(ctx, d, "read", request{})
+	if err != nil {
+		return nil, interval, err
+	}
+	facts, err := d.parseFacts(p.factPrefix(), answer)
+	if err != nil {
+		return nil, interval, p.wrongAnswer("read", err)
+	}
+	return facts, interval, nil
+}
+
+func (p *Program) factPrefix() string { return collection.PluginPrefix + p.Name() + "." }
+
+func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, error) {
+	values, err := parseObject(answer, maxState, maxDepth)
+	if err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(d.checkValues(values), new(schema.Checker).Check(d.compiled, encode(values))); err != nil {
+		return nil, err
+	}
+	facts := resource.State{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value := d.shown(name, values[name])
+		switch value.(type) {
+		case string, json.Number:
+		case bool:
+			value = text(value)
+		default:
+			return nil, fmt.Errorf("%s must be a text, a number or a boolean", name)
+		}
+		if spelled := text(value); len(spelled) > maxFactText || strings.ContainsFunc(spelled, unicode.IsControl) {
+			return nil, fmt.Errorf("%s must be one line of at most %d bytes", name, maxFactText)
+		}
+		facts[prefix+name] = value
+	}
+	if len(facts) > maxFacts || len(encode(facts)) > maxFactBytes {
+		return nil, fmt.Errorf("it has more than %d facts or %d KiB: use an inventory command for large documents", maxFacts, maxFactBytes>>10)
+	}
+	return facts, nil
+}
+
+// Facts adds the facts of plugins to those of a machine. Plugins run in the background, so that none delays other facts.
+type Facts struct {
+	inventory.Machine
+	sys  *sys.Machine
+	log  *slog.Logger
+	file string
+
+	mu      sync.Mutex
+	values  map[string]resource.State // by plugin
+	sources map[string]*factSource
+	stamp   int
+}
+
+// factSource is the schedule of one plugin.
+type factSource struct {
+	*Program
+	read    sys.Info // the version that was last run
+	due     time.Time
+	running bool
+	failure string // that was logged
+}
+
+// NewFacts returns facts that are kept in file, unless it is "": a host must not drop out of selectors while its agent starts.
+func NewFacts(base inventory.Machine, m *sys.Machine, file string, log *slog.Logger) *Facts {
+	f := &Facts{Machine: base, sys: m, log: log, file: file, sources: map[string]*factSource{}}
+	if data, err := os.ReadFile(file); err != nil || json.Unmarshal(data, &f.values) != nil || f.values == nil {
+		f.values = map[string]resource.State{}
+	}
+	return f
+}
+
+// Facts implements inventory.Machine.
+func (f *Facts) Facts() map[string]any {
+	all := f.Machine.Facts()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, facts := range f.values {
+		maps.Copy(all, facts)
+	}
+	return all
+}
+
+// FactsStamp implements inventory.FactsStamper.
+func (f *Facts) FactsStamp() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stamp
+}
+
+// Run keeps the facts current until ctx ends.
+func (f *Facts) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for more := true; more; more = sleep(ctx, factScanInterval) {
+		wg.Go(func() { f.Update(ctx) })
+	}
+}
+
+// Update runs the plugins that are new, changed or due, all at once, and waits for them.
+func (f *Facts) Update(ctx context.Context) {
+	programs, err := List(f.sys, FactDir)
+	if err != nil {
+		f.log.Debug("the fact plugins cannot be listed", "error", err)
+		return
+	}
+	programs = slices.DeleteFunc(programs, func(p *Program) bool { return !pluginName.MatchString(p.Name()) })
+	programs = programs[:min(len(programs), maxFactPlugins)]
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name := range f.values {
+		if !slices.ContainsFunc(programs, func(p *Program) bool { return p.Name() == name }) {
+			delete(f.values, name)
+			delete(f.sources, name)
+			f.save()
+		}
+	}
+	for _, p := range programs {
+		s := cmp.Or(f.sources[p.Name()], &factSource{Program: p})
+		f.sources[p.Name()] = s
+		version, _ := p.version() // readFacts returns the error
+		if !s.running && (version != s.read || time.Now().After(s.due)) {
+			s.running, s.read = true, version
+			wg.Go(func() { f.read(ctx, s) })
+		}
+	}
+}
+
+// read runs one plugin. If it fails, its last facts stay. The reason is only logged, since facts are shown to all who see the host.
+func (f *Facts) read(ctx context.Context, s *factSource) {
+	facts, interval, err := s.readFacts(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	failure := ""
+	if err != nil {
+		if failure = err.Error(); failure != s.failure {
+			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "error", err)
+		}
+		if s.failure == "" { // what it asks may still be starting
+			interval = minFactInterval
+		}
+		facts = resource.State{s.factPrefix() + "error": "failed: see muster-agent plugin test " + s.Name()}
+		maps.Copy(facts, f.values[s.Name()])
+	}
+	s.running, s.due, s.failure = false, time.Now().Add(interval), failure
+	if !maps.Equal(facts, f.values[s.Name()]) {
+		f.values[s.Name()] = facts
+		f.save()
+	}
+}
+
+// save notes a change. A torn file does no harm: NewFacts ignores it.
+func (f *Facts) save() {
+	if f.stamp++; f.file == "" {
+		return
+	}
+	if err := os.WriteFile(f.file, encode(f.values), 0o600); err != nil {
+		f.log.Warn("the facts of plugins could not be saved", "error", err)
+	}
+}

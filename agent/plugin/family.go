@@ -1,0 +1,60 @@
+package plugin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"path"
+	"sync"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// maxMembers bounds the collections that are remembered: a query may name any.
+const maxMembers = 4096
+
+var errNoMember = errors.New("name the plugin, as in plugin.NAME")
+
+// Family implements resource.Family for the collections plugin.NAME. It has no resources of its own.
+type Family struct {
+	machine *sys.Machine
+	mu      sync.Mutex
+	members map[string]*Collection
+}
+
+// New returns the collections of a machine's plugins.
+func New(m *sys.Machine) *Family { return &Family{machine: m, members: map[string]*Collection{}} }
+
+// Name returns "plugin".
+func (f *Family) Name() string { return "plugin" }
+
+// Member implements resource.Family.
+func (f *Family) Member(name string) resource.Collection {
+	if !pluginName.MatchString(name) {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	c := f.members[name]
+	if c == nil {
+		c = newCollection(&Program{Machine: f.machine, Path: path.Join(CollectionDir, name)})
+	}
+	if len(f.members) < maxMembers {
+		f.members[name] = c
+	}
+	return c
+}
+
+// Read returns an error.
+func (f *Family) Read(context.Context, string) (resource.State, error) { return nil, errNoMember }
+
+// Check returns an error.
+func (f *Family) Check(context.Context, string, json.RawMessage) (resource.Diff, error) {
+	return resource.Diff{}, errNoMember
+}
+
+// Apply returns an error.
+func (f *Family) Apply(context.Context, string, json.RawMessage) (resource.Diff, error) {
+	return resource.Diff{}, errNoMember
+}

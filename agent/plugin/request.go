@@ -1,0 +1,119 @@
+package plugin
+
+import (
+	"encoding/json"
+	"fmt"
+	"path"
+	"reflect"
+	"strings"
+	"unicode"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/fsm/schema"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// request is the standard input of a plugin. It is empty for "describe" and for facts.
+type request struct {
+	Name       string         `json:"name,omitzero"`
+	Ensure     string         `json:"ensure,omitzero"`
+	Attributes resource.State `json:"attributes,omitzero"`
+}
+
+// checkName refuses names that are unsafe in a path or as an argument, so that plugins need not.
+func checkName(name string) error {
+	if name == "" || strings.ContainsAny(name[:1], "-.") || strings.Contains(name, "/") || strings.ContainsFunc(name, unicode.IsControl) {
+		return fmt.Errorf("rename the resource %.70q: a plugin gets no name that begins with - or a dot, or contains /", name)
+	}
+	return nil
+}
+
+// parseRequest validates the wanted attributes of a resource.
+func (d *Description) parseRequest(name string, want json.RawMessage) (r request, err error) {
+	r = request{Name: name, Ensure: resource.Present}
+	if err := checkName(name); err != nil {
+		return r, err
+	}
+	if r.Attributes, err = parseObject(want, maxState, maxDepth); err != nil {
+		return r, fmt.Errorf("the object of attributes: %w", err)
+	}
+	if ensure, ok := r.Attributes["ensure"]; ok {
+		if r.Ensure, err = resource.Ensure(text(ensure), resource.Present, resource.Absent); err != nil {
+			return r, err
+		}
+		delete(r.Attributes, "ensure")
+	}
+	for _, key := range d.Names() {
+		if value, ok := r.Attributes[key]; ok && d.properties[key].ReadOnly {
+			return r, fmt.Errorf("%s is readOnly: do not state it", key)
+		} else if ok {
+			r.Attributes[key] = d.properties[key].convert(value)
+		}
+	}
+	if err := d.checkValues(r.Attributes); err != nil || r.Ensure == resource.Absent {
+		return r, err
+	}
+	if err := new(schema.Checker).Check(d.compiled, encode(r.Attributes)); err != nil {
+		return r, fmt.Errorf("the resource does not match the schema: %w", err)
+	}
+	return r, nil
+}
+
+// convert reads a text as JSON if the property cannot be a text: templates yield only texts.
+func (p *property) convert(value any) any {
+	if s, ok := value.(string); ok && p.Type != nil && !strings.Contains(text(p.Type), "string") && json.Valid([]byte(s)) {
+		if object, err := parseObject([]byte(`{"v":`+s+`}`), maxState, maxDepth); err == nil && len(object) == 1 {
+			return object["v"]
+		}
+	}
+	return value
+}
+
+// environment repeats the request as variables, for languages without JSON.
+func (r request) environment() []string {
+	env := []string{"MUSTER_NAME=" + r.Name, "MUSTER_ENSURE=" + r.Ensure}
+	for name, value := range r.Attributes {
+		env = append(env, "MUSTER_ATTR_"+name+"="+text(value))
+	}
+	return env
+}
+
+// compare returns how a state differs from a request.
+func (d *Description) compare(r request, state resource.State) (diff resource.Diff) {
+	if wanted := r.Ensure == resource.Present; state["present"] != wanted {
+		diff.Add("present", wanted, !wanted)
+	} else if wanted {
+		for name, value := range r.Attributes {
+			if !d.properties[name].WriteOnly && !reflect.DeepEqual(value, state[name]) {
+				diff.Add(name, d.shown(name, value), d.shown(name, state[name]))
+			}
+		}
+	}
+	return diff
+}
+
+// watched returns the paths to watch for a resource. Each may be a directory.
+func (d *Description) watched(r request) (names []string) {
+	pairs := []string{"{name}", r.Name}
+	for name, value := range r.Attributes {
+		pairs = append(pairs, "{"+name+"}", text(value))
+	}
+	for _, pattern := range d.Watch {
+		if name := strings.NewReplacer(pairs...).Replace(pattern); sys.CheckPath(name) == nil {
+			names = append(names, name, path.Join(name, sys.AnyEntry))
+		}
+	}
+	return names
+}
+
+// mask removes the secret attributes of a request from a message of the plugin.
+func (d *Description) mask(r request, message string) string {
+	var secrets collection.Secrets
+	for name, value := range r.Attributes {
+		if p := d.properties[name]; p != nil && p.Secret {
+			secrets.Texts = append(secrets.Texts, text(value))
+		}
+	}
+	return secrets.MaskText(message)
+}
