@@ -60,6 +60,8 @@ type Options struct {
 	Guard *risky.Guard
 	// Inventory answers inventory commands. If it is nil, the agent ignores them.
 	Inventory inventory.Machine
+
+	boot func() (string, time.Duration) // replaces the clock of the kernel, which ignores the virtual time of tests
 }
 
 // Agent manages one machine. Open creates it, Run works on orders, Deliver accepts messages from the bus, and
@@ -83,6 +85,7 @@ type Agent struct {
 	clock        *clock
 	locks        *locks
 	outbox       *outbox
+	enforcer     *enforcer
 	problems     problems
 	queries      *queries
 	inventory    *inventory.Inventory // may be nil
@@ -90,7 +93,7 @@ type Agent struct {
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
 	watches      *watches
-	wake         chan struct{} // an order was accepted
+	wake         chan struct{} // an order was accepted, or drift may have to be corrected
 
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
@@ -148,7 +151,11 @@ func Open(o Options) (*Agent, error) {
 	if a.contents, err = openContents(filepath.Join(o.State, contentsDir), boot != a.journal.Seen().Boot); err != nil {
 		return nil, errors.Join(err, a.journal.Close())
 	}
-	a.clock = newClock(a.journal.Seen(), func() (string, time.Duration) { return boot, sys.SinceBoot() })
+	if o.boot == nil {
+		o.boot = func() (string, time.Duration) { return boot, sys.SinceBoot() }
+	}
+	a.clock = newClock(a.journal.Seen(), o.boot)
+	a.enforcer = openEnforcer(a)
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
 		if a.box, err = wire.NewBox(o.Identity.Agent, o.Key, o.Identity.Key); err != nil {
@@ -189,6 +196,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	<-holding // an order that was cut off is not drift
 	a.watches.run(ctx)
 	wg.Wait()
+	a.enforcer.close()
 	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) || errors.Is(err, ErrUpgrade) {
 		return err
 	}
@@ -287,6 +295,9 @@ func (a *Agent) deliver(envelope []byte) error {
 			return nil
 		}
 		a.handleQuery(q)
+		return nil
+	case wire.KindPolicy:
+		a.handlePolicy(envelope)
 		return nil
 	case wire.KindCollect:
 		a.handleCollect(envelope)

@@ -43,10 +43,8 @@ func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 			continue
 		}
 		holding()
-		select {
-		case <-ctx.Done():
+		if !a.enforce(ctx) {
 			return nil
-		case <-a.wake:
 		}
 	}
 }
@@ -446,6 +444,9 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 	w := a.watches.get(s.Collection)
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
 		return nil
+	}
+	if status == wire.StatusOK && s.Monitor != nil {
+		a.enforcer.rearm(journal.Key(s.Collection, s.Resource))
 	}
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
 	case forget || s.Monitor != nil && !*s.Monitor:

@@ -330,6 +330,7 @@ type testAgent struct {
 	cancel    func()     // begins to stop the agent
 	stop      func()     // also waits until it has stopped
 	ended     chan error // what Run returned
+	boot      func() (string, time.Duration)
 }
 
 func newTestAgent(t *testing.T) *testAgent {
@@ -360,7 +361,7 @@ func (s *testAgent) start() {
 func (s *testAgent) tryStart() error {
 	a, err := Open(Options{
 		State: s.dir, Identity: s.id, Key: s.key, Collections: []resource.Collection{s.files, s.services},
-		Version: "test", Disk: s.disk, CheckInterval: s.interval,
+		Version: "test", Disk: s.disk, CheckInterval: s.interval, boot: s.boot,
 	})
 	if err != nil {
 		return err

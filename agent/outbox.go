@@ -32,6 +32,7 @@ type outbox struct {
 
 	mu       sync.Mutex
 	attempts map[uint64]attempt
+	withheld bool              // an alert waits for the receipt of an earlier one
 	resend   []wire.Result     // confirmed results whose order was delivered again
 	progress *wire.Result      // of the running order, not sent yet
 	request  *wire.Fetch       // not sent yet
@@ -56,6 +57,9 @@ func (o *outbox) confirm(sequences []uint64) error {
 	defer o.mu.Unlock()
 	for _, s := range sequences {
 		delete(o.attempts, s)
+	}
+	if o.withheld {
+		wakeUp(o.wake)
 	}
 	return nil
 }
@@ -121,11 +125,21 @@ func (o *outbox) takeResync() *wire.SyncRequest {
 
 // takeDue returns the messages that are due, ordered by sequence, and when the next one will be.
 func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) {
-	open := o.agent.journal.Outstanding()
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	open := o.agent.journal.Outstanding()
 	kept := make(map[uint64]attempt, len(open))
+	alerted := map[string]bool{}
+	o.withheld = false
 	for _, m := range open {
+		if m.Alert != nil { // one at a time, since the orchestrator ignores an alert that a later one has overtaken
+			key := journal.Key(m.Alert.Collection, m.Alert.Resource)
+			if alerted[key] {
+				o.withheld = true
+				continue
+			}
+			alerted[key] = true
+		}
 		at := o.attempts[m.Sequence()]
 		if !at.next.After(now) {
 			due = append(due, m)
@@ -255,6 +269,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	timer := time.NewTimer(rand.N(a.heartbeat))
 	defer timer.Stop()
 	connected := time.Now()
+	a.enforcer.awaitPolicy(connected)
 	if err := a.sendPresence(ctx, l, connected, false); err != nil {
 		return err
 	}
@@ -269,6 +284,8 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 				_ = a.sendPresence(context.WithoutCancel(ctx), l, connected, true)
 			}
 			return ctx.Err()
+		case <-a.enforcer.pauseChanged:
+			timer.Reset(min(time.Second, a.heartbeat)) // not at once, since the rate of heartbeats is limited
 		case <-timer.C:
 			timer.Reset(a.heartbeat)
 			if err := a.sendPresence(ctx, l, connected, false); err != nil {
@@ -281,7 +298,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
 		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
-		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(),
+		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(), Policy: a.enforcer.status(),
 	}
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()

@@ -2,12 +2,8 @@ package agent
 
 import (
 	"maps"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
-
-	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 // problemLifetime is longer than the delay before any failed write is repeated.
@@ -37,9 +33,8 @@ func (p *problems) record(purpose string, err error) error {
 		return nil
 	}
 	if len(p.failed) == 0 {
-		words := strings.FieldsFunc(err.Error(), func(c rune) bool { return !unicode.IsPrint(c) })
-		text := "make room in its state directory, or repair that file system (" + strings.Join(words, " ") + ")"
-		p.failed, p.text = map[string]time.Time{}, strings.ToValidUTF8(text[:min(len(text), wire.MaxProblem)], "")
+		p.failed = map[string]time.Time{}
+		p.text = heartbeatText("make room in its state directory, or repair that file system (" + err.Error() + ")")
 	}
 	p.failed[purpose] = time.Now()
 	return err

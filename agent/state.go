@@ -26,6 +26,10 @@ const (
 	expectedFile = "expected.json"
 	contentsDir  = "contents"
 	originalsDir = "originals" // describes the machine, so it outlives an enrolment
+
+	policyFile      = "policy.json"
+	correctionsFile = "corrections.json"
+	pauseFile       = "pause.json" // written by another process
 )
 
 // ErrInUse is returned by OpenState if another agent uses the directory.
@@ -121,7 +125,7 @@ func clearFormerIdentity(dir string) error {
 	if _, err := os.Lstat(journalFile); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	for _, name := range []string{keysFile, caFile, expectedFile, contentsDir, journal.FileName} {
+	for _, name := range []string{keysFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("delete the files of an earlier enrolment: %w", err)
 		}

@@ -179,6 +179,8 @@ func (w *watch) check(ctx context.Context, id string) {
 		return
 	}
 	defer unlock()
+	found := foundNothing
+	defer func() { w.a.enforcer.found(journal.Key(w.c.Name(), id), found) }()
 	x, ok := w.a.store.get(w.c.Name(), id)
 	if !ok {
 		w.forget(id)
@@ -200,14 +202,18 @@ func (w *watch) check(ctx context.Context, id string) {
 		d.Add("error", "", err.Error())
 	}
 	if w.waitsToSettle(id, d) {
+		found = foundTransition
 		return
+	}
+	if err == nil && !d.Empty() {
+		found = foundDrift
 	}
 	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
-		next = min(jitter(2*checkRetry), w.a.interval)
+		next, found = min(jitter(2*checkRetry), w.a.interval), foundNothing
 	}
 	w.scheduleCheck(id, next)
 }
@@ -267,6 +273,7 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 		Agent: w.a.identity.Agent, Collection: x.Collection, Resource: x.Resource, Origin: x.Origin,
 		Compliant: d.Empty(), At: time.Now().UTC(),
 	}
+	w.a.enforcer.annotate(&alert)
 	digest := ""
 	if d.Empty() {
 		if reported == "" {
@@ -283,7 +290,7 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 		if alert.Observed, err = json.Marshal(observed); err != nil {
 			return fmt.Errorf("encode the observed state: %w", err)
 		}
-		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed))
+		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
 		if digest = hex.EncodeToString(sum[:16]); digest == reported {
 			return nil
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
 	"github.com/muster-hq/muster/fsm/rollout"
@@ -35,6 +36,9 @@ func actionEndpoints() map[string]endpoint {
 			h, _ := state.Get[model.HostRow](tx, at.host.ID)
 			return h.Pause, nil
 		})),
+		"host.enforcement.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
+		}),
 		"hosts.resume": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return done{true}, orchestrate.ResumeHost(tx, at.org.ID, at.host.ID)
 		}),

@@ -129,7 +129,7 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 		doc.Environments = notNil(visible)
 	}
 	if !role.May(auth.Read) {
-		doc.Settings, doc.Description = []model.Setting{}, ""
+		doc.Settings, doc.Description, doc.DriftRule = []model.Setting{}, "", model.DriftRule{}
 	}
 	return doc
 }
@@ -177,7 +177,7 @@ func environmentDoc(c *call, r state.Reader, at scope, row *model.EnvironmentRow
 		doc.Hosts = notNil(visible)
 	}
 	if !role.May(auth.Read) {
-		doc.Settings, doc.Description = []model.Setting{}, ""
+		doc.Settings, doc.Description, doc.DriftRule = []model.Setting{}, "", model.DriftRule{}
 	}
 	return doc
 }

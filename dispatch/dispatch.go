@@ -81,6 +81,7 @@ type Dispatcher struct {
 	cfg      Config
 	log      *slog.Logger
 	presence *presence
+	policies *policies
 	brokers  brokerHealth
 	work     *workQueues // handles the messages of each agent in order
 
@@ -106,6 +107,7 @@ func New(cfg Config) *Dispatcher {
 		cfg:            cfg,
 		log:            cfg.Log,
 		presence:       newPresence(cfg.Heartbeat, time.Now()),
+		policies:       newPolicies(cfg.Heartbeat),
 		brokers:        brokerHealth{known: map[string]brokerFault{}},
 		work:           newWorkQueues(workers, cfg.Limits.FetchedMessages),
 		messages:       limits.NewRates(cfg.Limits.MessagesPerSecond, int(burst*cfg.Limits.MessagesPerSecond)),
@@ -148,6 +150,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("hubs", d.runLinks)
 	start("outbox", d.runOutbox)
 	start("presence", d.runPresence)
+	start("policies", d.runPolicies)
 	start("runs", d.runRuns)
 	start("answers", d.runAnswers)
 	start("inventory cleanup", d.runInventoryCleanup)

@@ -153,7 +153,7 @@ func outputText(raw json.RawMessage) string {
 // observation converts an alert for package agents.
 func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
-		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant,
+		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant, Correction: model.Correction(a.Correction),
 		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, Cause: a.Cause, At: a.At,
 	}
 }

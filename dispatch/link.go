@@ -286,13 +286,15 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if err != nil {
 		return false, err
 	}
-	for _, text := range []string{p.Version, p.Journal} {
+	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
 		if len(text) > maxPresenceText || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
-			return false, fmt.Errorf("heartbeat of agent %s: invalid version or journal %.40q", a.ID, text)
+			return false, fmt.Errorf("heartbeat of agent %s: invalid version, journal or policy %.40q", a.ID, text)
 		}
 	}
-	if len(p.Problem) > wire.MaxProblem || strings.ContainsFunc(p.Problem, func(c rune) bool { return !unicode.IsPrint(c) }) {
-		return false, fmt.Errorf("heartbeat of agent %s: invalid problem %.40q", a.ID, p.Problem)
+	for _, text := range []string{p.Problem, p.Policy.LocalPause} {
+		if len(text) > wire.MaxProblem || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
+			return false, fmt.Errorf("heartbeat of agent %s: invalid problem or pause %.40q", a.ID, text)
+		}
 	}
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
@@ -300,6 +302,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
+	d.policies.hear(a.ID, p)
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)

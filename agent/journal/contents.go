@@ -251,7 +251,7 @@ func (c *contents) applyAlert(r record) error {
 		return fmt.Errorf("an alert record without contents")
 	}
 	k := Key(r.Alert.Collection, r.Alert.Resource)
-	c.dropAlerts(k)
+	c.replaceAlerts(k)
 	if r.Alert.Compliant || r.Digest == "" { // an empty digest: Resync has reset the alert
 		delete(c.alerts, k)
 	} else {
@@ -260,6 +260,30 @@ func (c *contents) applyAlert(r record) error {
 	c.sequence = max(c.sequence, r.Alert.Sequence)
 	c.outstanding[r.Alert.Sequence] = Message{Alert: r.Alert}
 	return nil
+}
+
+// Limits of the unconfirmed alerts that are kept as the history of enforced resources.
+const (
+	keptAlerts   = 200  // of one resource
+	keptMessages = 4000 // in all
+)
+
+// replaceAlerts removes the unconfirmed alerts that a new one of the resource replaces. Of an enforced resource, it removes only the
+// oldest one, if there are too many.
+func (c *contents) replaceAlerts(key string) {
+	var kept []uint64
+	for s, m := range c.outstanding {
+		switch {
+		case m.Alert == nil || Key(m.Alert.Collection, m.Alert.Resource) != key:
+		case m.Alert.Enforced:
+			kept = append(kept, s)
+		default:
+			delete(c.outstanding, s)
+		}
+	}
+	if len(kept) >= keptAlerts || len(kept) > 1 && len(c.outstanding) >= keptMessages {
+		delete(c.outstanding, slices.Min(kept))
+	}
 }
 
 func (c *contents) dropAlerts(key string) {

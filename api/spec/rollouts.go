@@ -13,6 +13,7 @@ func rollouts() []Section {
 		{PUT, "{O}/plans/{plan}/_revert", "plans.revert", 200, waves, "empty", "Rollout: the new one"},
 		{POST, "{O}/hosts/_run", "hosts.run", 200, waves, "ActionRequest", "Rollout"},
 		{PUT, "{H}/_pause", "hosts.pause", 200, "", "HostAction with for and reason", "Pause"},
+		{GET, "{H}/enforcement", "host.enforcement.show", 200, "resources", "", "Enforcement"},
 		{PUT, "{H}/_resume", "hosts.resume", 200, "", "empty", "non-empty JSON"},
 		{PUT, "{H}/compliance/_fix", "host.compliance.fix", 200, "resource", "empty", "the change, or non-empty JSON if nothing has drifted"},
 		{PUT, "{H}/compliance/applications/{app}/{type}/{file}/_fix", "host.compliance.resource.fix", 200, "", "empty", "Change"},

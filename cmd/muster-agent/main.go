@@ -36,6 +36,10 @@ Usage:
   muster-agent doctor [-o table|json]
       Test name, TCP, proxy, TLS, login and permission of the bus in turn, and say what to
       do. It works before the enrolment and beside a running agent, and fails if a check does.
+  muster-agent pause [--for 2h] [--reason TEXT]
+      Correct no drift for a time, while you work on this machine. It needs no connection.
+  muster-agent resume
+      End that pause.
   muster-agent apply FILE|DIR [--set KEY=VALUE] [--dry-run] [--diff]
       Apply an application to this machine once, without an orchestrator.
   muster-agent check FILE|DIR [--set KEY=VALUE] [--diff]
@@ -86,6 +90,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stdout, "muster-agent", versionText())
 	case "guard":
 		err = guardCommand(ctx, args[1:], stderr)
+	case "pause", "resume":
+		err = pauseCommand(args[0], args[1:], stdout, stderr)
 	case "inventory":
 		err = inventoryCommand(ctx, args[1:], stdout, stderr)
 	case "apply", "check":
@@ -97,7 +103,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, inventory, plugin, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, resume, inventory, plugin, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -70,10 +70,14 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
 	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled (default: token beside the configuration file)")
-	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
+	f.defineState(fs)
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
 	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
 	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for the bus, like http://HOST:3128 or socks5://HOST:1080, or none; one with a password belongs in the configuration file (default: HTTPS_PROXY and NO_PROXY)")
+}
+
+func (f *runFlags) defineState(fs *flag.FlagSet) {
+	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
 }
 
 // define defines the flags of the run command, which are also the keys of the configuration file.

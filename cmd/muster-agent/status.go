@@ -31,6 +31,7 @@ type status struct {
 	Journal  journal.Counts  `json:"journal"`
 	Checks   []bus.Check     `json:"checks"`
 	Risky    string          `json:"risky,omitempty"` // what became of the last risky change
+	Pause    string          `json:"pause,omitempty"` // begun on this machine
 }
 
 // statusCommand runs status or doctor. Both test the connection; status also describes the agent, and doctor fails
@@ -63,6 +64,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	if trial, err := risky.ReadRecord(f.state); err == nil {
 		s.Risky = trial.String()
 	}
+	s.Pause = agent.LocalPause(f.state)
 	err = s.print(stdout, name, *form, f.state)
 	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed }); i >= 0 && name == "doctor" {
 		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
@@ -142,6 +144,9 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 	fmt.Fprintf(w, "environment\t%s\n", s.Identity.Environment)
 	fmt.Fprintf(w, "host\t%s\n", s.Identity.Host)
 	fmt.Fprintf(w, "version\t%s\n", s.Version)
+	if s.Pause != "" {
+		fmt.Fprintf(w, "corrections\t%s\n", s.Pause)
+	}
 	fmt.Fprintf(w, "unfinished orders\t%d\n", s.Journal.Orders)
 	fmt.Fprintf(w, "unconfirmed results\t%d\n", s.Journal.Results)
 	fmt.Fprintf(w, "unconfirmed alerts\t%d\n", s.Journal.Alerts)

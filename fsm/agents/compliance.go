@@ -89,6 +89,9 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 			return err
 		}
 	}
+	if err := addCorrection(tx, o, row, old); err != nil {
+		return err
+	}
 	omitLargeStates(tx, row, limits.Bytes)
 	return state.Put(tx, row)
 }
@@ -166,15 +169,15 @@ func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.Complianc
 
 // ClearCompliance deletes a compliance error of a host, if there is one, and logs that.
 func ClearCompliance(tx *state.Tx, hostID string, o model.Origin) error {
-	return clearCompliance(tx, hostID, o, &model.AlertMark{})
+	return clearCompliance(tx, hostID, Observation{Origin: o}, &model.AlertMark{})
 }
 
-func clearCompliance(tx *state.Tx, hostID string, o model.Origin, by *model.AlertMark) error {
+func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil
 	}
-	row := complianceRow(tx, h, o)
+	row := complianceRow(tx, h, o.Origin)
 	row.Resource = by.Resource
 	if q := openQuestion(tx, row); q != nil {
 		if err := CloseQuestion(tx, *q, model.AnswerNone); err != nil {
@@ -185,7 +188,7 @@ func clearCompliance(tx *state.Tx, hostID string, o model.Origin, by *model.Aler
 		return nil
 	}
 	state.Delete[model.ComplianceRow](tx, row.Key())
-	return notify.Compliant(tx, hostID, o)
+	return reportCompliant(tx, hostID, o)
 }
 
 // ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may contain secrets that
@@ -209,7 +212,7 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
 	doc := model.ComplianceError{
 		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
-		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause,
+		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause, Correction: c.Correction,
 	}
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {

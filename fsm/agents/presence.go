@@ -11,10 +11,11 @@ type Transition struct {
 	AgentID string
 	Up      bool
 	Version string
-	Journal string // id of its journal; "": unknown
-	Problem string // why it cannot work; known if Version is
-	Copied  bool   // two machines run it with the same identity
-	Single  bool   // one machine runs it; if both are false, that is not known
+	Journal string           // id of its journal; "": unknown
+	Problem string           // why it cannot work; known if Version is
+	Copied  bool             // two machines run it with the same identity
+	Single  bool             // one machine runs it; if both are false, that is not known
+	Pause   model.AgentPause // known if Version is
 }
 
 // IsNew reports whether the transition differs from the stored presence.
@@ -23,7 +24,7 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return true
 	}
 	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem)
+	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause)
 }
 
 // Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one of the
@@ -83,6 +84,9 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
 				return err
 			}
+		}
+		if err := recordPause(tx, p, t); err != nil {
+			return err
 		}
 		p.Up = t.Up
 		if t.Version != "" {

@@ -164,6 +164,7 @@ type Observation struct {
 	Observed   json.RawMessage
 	Cause      string // the likely one, or ""
 	At         time.Time
+	Correction model.Correction
 }
 
 // mark returns the row that records an alert.
@@ -214,7 +215,7 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return err
 	}
 	if o.Compliant {
-		return clearCompliance(tx, a.HostID, o.Origin, mark)
+		return clearCompliance(tx, a.HostID, o, mark)
 	}
 	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
 	o.Cause = cleanCause(o.Cause)

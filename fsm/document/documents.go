@@ -62,7 +62,7 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	doc := model.Host{
 		UUID: h.ID, Version: h.Version, Name: h.Name, Description: h.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Labels: h.Labels, Pause: h.Pause, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
+		Labels: h.Labels, Pause: h.Pause, DriftRule: h.DriftRule, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
 	}
 	setState(r, &doc, h.ID)
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
@@ -84,7 +84,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
 	doc := model.Environment{
 		UUID: e.ID, Version: e.Version, Name: e.Name, Description: e.Description, Organization: lookup.OrganizationName(r, e.OrgID),
-		Hosts: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
+		Hosts: []string{}, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
 	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
 		doc.Hosts = append(doc.Hosts, h.Name)
@@ -98,7 +98,7 @@ func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) mo
 	doc := model.Organization{
 		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description,
 		Access:       &model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey},
-		Environments: []string{}, Waves: o.Waves, Groups: model.GroupNames(), Settings: lookup.Settings(r, lookup.OwnerOf(o), show),
+		Environments: []string{}, Waves: o.Waves, DriftRule: o.DriftRule, Groups: model.GroupNames(), Settings: lookup.Settings(r, lookup.OwnerOf(o), show),
 	}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.ID) {
 		doc.Environments = append(doc.Environments, e.Name)

@@ -100,6 +100,9 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	if h, ok := state.Get[model.HostRow](r, hostID); ok && h.Pause != nil {
 		reasons = append(reasons, h.Pause.String())
 	}
+	if pause := agents.LocalPause(r, hostID); pause != "" {
+		reasons = append(reasons, pause)
+	}
 	waits := agents.HostWaits(r, hostID)
 	if waits != "" {
 		reasons = append(reasons, waits)

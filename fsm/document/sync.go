@@ -25,9 +25,12 @@ func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
 
 // driftOf returns what the agent of a host has reported: SyncDrifted, SyncUnchecked or "", and the reasons in words.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
-	count := map[model.Sync]int{}
+	count, givenUp := map[model.Sync]int{}, 0
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 		count[c.Sync]++
+		if c.Correction.GaveUp {
+			givenUp++
+		}
 	}
 	add := func(kind model.Sync, one, many string) {
 		if n := count[kind]; n == 1 {
@@ -37,6 +40,9 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 		}
 	}
 	add(model.SyncDrifted, "has drifted", "have drifted")
+	if givenUp > 0 {
+		reasons = append(reasons, fmt.Sprintf("the agent gave up correcting %d", givenUp))
+	}
 	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
 	if add(model.SyncWaived, "is waived", "are waived"); sync == model.SyncWaived {
 		sync = ""

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -15,8 +16,8 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
-	h := &model.HostRow{Object: model.NewObject(orgID, envID, doc.Name), Description: doc.Description, Labels: doc.Labels}
-	if err := h.Labels.Validate(); err != nil {
+	h := &model.HostRow{Object: model.NewObject(orgID, envID, doc.Name), Description: doc.Description, Labels: doc.Labels, DriftRule: doc.DriftRule}
+	if err := cmp.Or(h.Labels.Validate(), h.CheckDrift()); err != nil {
 		return nil, err
 	}
 	if err := checkNameFree(tx, h); err != nil {
@@ -62,6 +63,9 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	h, _ := state.Edit[model.HostRow](tx, hostID)
 	n, err := model.Merge(named{h.Name, h.Description}, patch)
 	if err != nil {
+		return nil, err
+	}
+	if h.DriftRule, err = mergeDriftRule(h.DriftRule, patch); err != nil {
 		return nil, err
 	}
 	type labelled struct {
@@ -162,7 +166,7 @@ func freeHostName(r state.Reader, envID, base string) string {
 // copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
-		Name: name, Description: from.Description, Labels: from.Labels, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, Labels: from.Labels, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

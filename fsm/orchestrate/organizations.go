@@ -18,12 +18,12 @@ func CreateOrganization(tx *state.Tx, doc model.Organization, creatorID string, 
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
 	}
-	if err := checkDefaultWaves(doc.Waves); err != nil {
+	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
 	o := &model.OrganizationRow{
 		ID: model.NewID(), Version: 1, Name: doc.Name, Description: doc.Description,
-		AccessKey: model.NewSecret(), SecretKey: model.NewSecret(), Created: tx.Now(), Waves: doc.Waves,
+		AccessKey: model.NewSecret(), SecretKey: model.NewSecret(), Created: tx.Now(), Waves: doc.Waves, DriftRule: doc.DriftRule,
 	}
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
@@ -57,6 +57,12 @@ type named struct {
 	Description string `json:"description"`
 }
 
+// mergeDriftRule returns a rule with the fields that a patch sends. Error: Invalid.
+func mergeDriftRule(old model.DriftRule, patch []byte) (model.DriftRule, error) {
+	rule, err := model.Merge(old, patch)
+	return rule, cmp.Or(err, rule.CheckDrift())
+}
+
 // checkOrganizationName checks the name of a new or renamed organization. Errors: Invalid, Conflict (the name is taken).
 func checkOrganizationName(r state.Reader, name string) error {
 	if err := model.CheckName("organization", name); err != nil {
@@ -76,6 +82,9 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	}
 	n, err := model.Merge(named{o.Name, o.Description}, patch)
 	if err != nil {
+		return nil, err
+	}
+	if o.DriftRule, err = mergeDriftRule(o.DriftRule, patch); err != nil {
 		return nil, err
 	}
 	if model.Sends(patch, "waves") {
@@ -133,7 +142,10 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
-	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description}
+	if err := doc.CheckDrift(); err != nil {
+		return nil, err
+	}
+	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, DriftRule: doc.DriftRule}
 	return e, createLinked(tx, e, doc.Settings)
 }
 
@@ -145,6 +157,9 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	e, _ := state.Edit[model.EnvironmentRow](tx, envID)
 	n, err := model.Merge(named{e.Name, e.Description}, patch)
 	if err != nil {
+		return nil, err
+	}
+	if e.DriftRule, err = mergeDriftRule(e.DriftRule, patch); err != nil {
 		return nil, err
 	}
 	was, renamed := lookup.Path(tx, e), n.Name != e.Name
@@ -189,7 +204,7 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 		return nil, err
 	}
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
-		Name: name, Description: from.Description, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

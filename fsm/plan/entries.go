@@ -147,8 +147,8 @@ func checkRendered(t *model.Task, want map[string]any) error {
 	return nil
 }
 
-// restartsServices reports whether the services of an application restart when one of its resources changes.
-func restartsServices(r model.Resource) bool {
+// RestartsServices reports whether the services of an application restart when one of its resources changes.
+func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
 	}

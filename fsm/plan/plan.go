@@ -258,7 +258,7 @@ func (p *planner) apply(r model.Resource) {
 		}
 		p.want(t, want)
 	}
-	if restartsServices(r) && (!had || !slices.Contains(p.files, num)) {
+	if RestartsServices(r) && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
 }

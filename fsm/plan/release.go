@@ -88,7 +88,7 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 	early := map[model.ResourceRef]bool{} // entries that were applied after the services
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
-		restarts[ref] = restartsServices(r)
+		restarts[ref] = RestartsServices(r)
 		if e, ok := r.(*model.Entry); ok {
 			early[ref] = e.Placed() == model.AfterServices
 		}
@@ -172,7 +172,7 @@ func (m *removal) handOver(services bool) {
 		if m.shared[i] {
 			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
 		}
-		if restartsServices(d.Resource) {
+		if RestartsServices(d.Resource) {
 			m.files, m.written[d.ctx.ID] = append(m.files, num), append(written, num)
 		}
 	}

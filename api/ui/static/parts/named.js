@@ -3,6 +3,7 @@ import { orgPath } from "../api.js";
 import { navigate } from "../router.js";
 import { formOf, textField } from "../schema.js";
 import { command } from "../text.js";
+import { editDriftMode } from "./drift-mode.js";
 import { confirmDelete, openEdit } from "./edit-form.js";
 
 /** The fields of every named object. */
@@ -53,8 +54,10 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       command: command(kind, "delete", name, { org }),
       onDone: () => navigate(urlOf("")),
     });
+  const driftFlag = { application: "application", environment: "env" }[kind];
   return [
     { label: "Edit name and description", run: rename, refused },
+    driftFlag && { label: "Drift mode", run: () => editDriftMode(name, path, { [driftFlag]: name, org }), refused },
     clones && { label: "Clone", run: clone },
     { label: `Delete ${nounOf(kind)}`, run: remove, danger: true, refused },
   ];

@@ -108,7 +108,7 @@ const actions = {
   },
   pause: {
     verb: "Pause changes",
-    text: "Changes wait until the pause ends.",
+    text: "Changes wait until the pause ends. Drift is reported, but not corrected.",
     fields: () => [
       { name: "for", label: "Duration", placeholder: "2h" },
       { name: "reason", label: "Reason", optional: true },

@@ -57,8 +57,13 @@ function Actions({ org, doc, summary, act }) {
     doc.platform && item("Delete machine", "destroy", { danger: true, refused: locked }),
   ];
   const leave = () => navigate(hostsURL(org), { replace: true });
+  const driftMode = async () => {
+    const { editDriftMode } = await import("../parts/drift-mode.js");
+    editDriftMode(doc.name, hostPath(org, doc.environment, doc.name), { host: doc.name, org, env: doc.environment });
+  };
   const items = [
     item("Label", "label"),
+    { label: "Drift mode", run: driftMode },
     { label: "Move", run: () => act("move", {}, leave) },
     ...(hasMachine ? machine : []),
     {
@@ -75,7 +80,7 @@ function Actions({ org, doc, summary, act }) {
   `;
 }
 
-function Summary({ org, summary }) {
+function Summary({ org, summary, enforcement }) {
   const link = (type, name) => name && (may("read", org) ? html`<a href=${orgURL(org, type, name)}>${name}</a>` : name);
   const labels = Object.entries(summary.labels ?? {}).map(
     ([key, value]) => html`<a class="tag" href=${hostsURL(org, term(`label.${key}`, value))}>${key}: ${value}</a>`,
@@ -91,15 +96,17 @@ function Summary({ org, summary }) {
       summary.applications.map((name, i) => [i > 0 && ", ", link("applications", name)]),
     ],
     labels.length > 0 && ["Labels", html`<div class="row wrap">${labels}</div>`],
+    enforcement && enforcement.from !== "default" && ["On drift", `${sentence(enforcement.drift)}, set by the ${enforcement.from}`],
     ["Description", summary.description],
   ];
   return html`<${Facts} items=${items} />`;
 }
 
 /** Notices say why a host is not in sync, why its data is old, or what to do next. */
-function Notices({ org, doc, summary, tab, tabURL, act }) {
+function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
   const guided = useFleet(org).total === 1 && preferences.value.guide === org && summary.agent === "online";
   const provisions = act && doc.state === "DEFINED" && tab !== "machine";
+  const unconfirmed = enforcement?.pause && !enforcement.pauseConfirmed && enforcement.agent !== "none";
   // The summary may be newer than the document.
   const details = summary.lastChange?.result === "failed" || doc.failedChanges?.length ? "changes" : "machine";
   const explains = summary.status === "failed" && tab !== details;
@@ -116,6 +123,8 @@ function Notices({ org, doc, summary, tab, tabURL, act }) {
       doc.pause &&
       html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
     }
+    ${unconfirmed && html`<p class="notice drift">The agent has not confirmed the pause yet, and may still correct drift.</p>`}
+    ${enforcement?.localPause && html`<p class="notice">${sentence(enforcement.localPause)}</p>`}
     ${provisions && html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`}
     ${guided && html`<p class="notice">Your first machine is connected. <a href=${orgURL(org)}>Continue the guide</a></p>`}
     ${explains && html`<p class="notice error">${sentence(summary.reason)}. <a href=${tabURL(details)}>View details</a></p>`}
@@ -126,6 +135,7 @@ function Notices({ org, doc, summary, tab, tabURL, act }) {
 export default function Host({ org, env, host, tab }) {
   const path = hostPath(org, env, host);
   const { data: doc, error } = useData(path);
+  const enforcement = useData(doc && `${path}/enforcement?resources=false`).data;
   const q = `${term("environment", env)} ${term("name", host)}`;
   const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find((row) => row.name === host && row.environment === env);
   const tabURL = (id) => hostURL(org, env, host, id);
@@ -154,8 +164,8 @@ export default function Host({ org, env, host, tab }) {
       ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} />`}
     <//>
     <${ErrorMessage} error=${error} />
-    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} /><${Tabs} tabs=${tabs} current=${tab} />`}
-    ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} tab=${tab} tabURL=${tabURL} />`}
+    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} enforcement=${enforcement} /><${Tabs} tabs=${tabs} current=${tab} />`}
+    ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} enforcement=${enforcement} tab=${tab} tabURL=${tabURL} />`}
     ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act }} />`}
   `;
 }

@@ -3,9 +3,10 @@ import { orgPath } from "../api.js";
 import { useData } from "../live.js";
 import { textField } from "../schema.js";
 import { account, may } from "../session.js";
-import { command, count } from "../text.js";
+import { command, count, sentence } from "../text.js";
 import { button, Option, OrganizationPage } from "../parts/admin.js";
 import { deletion, download, editDocument, openDirectForm } from "../parts/admin-form.js";
+import { editDriftMode } from "../parts/drift-mode.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { editQuota, limits, usageOf } from "../parts/quota.js";
@@ -95,6 +96,9 @@ export default function Organization({ org }) {
       <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>
         <${Option} title="Description">${doc && (doc.description || "None")}<//>
         <${Option} title="Rollout by default">${doc && rolloutText(doc.waves)}<//>
+        <${Option} title="On drift" action=${manages && { label: "Drift mode", run: () => editDriftMode(org, orgPath(org), { org }) }}>
+          ${doc && sentence(doc.drift ?? "report")}
+        <//>
       <//>
       <${Card} title="Quota" note=${use?.default && "the site's default"} actions=${button(use && account.value.admin && editQuota(use), "s")}>
         ${Object.entries(limits).map(([field, title]) => html`<${Option} title=${title}>${use && usageOf(use, field)}<//>`)}

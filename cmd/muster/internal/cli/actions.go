@@ -189,11 +189,12 @@ func hostActions() []command {
 			request: func(s *session, op *client.Op) error { op.Body = map[string]any{"environment": s.args[1]}; return nil }},
 		{use: "reapply HOST", short: "Apply the whole description again", route: "host.compliance.rebuild", waits: waitsForHost,
 			example: "  muster host reapply web1 --wait\n  muster host reapply -q state:not-applied --batch 5"},
-		{use: "pause HOST", short: "Begin a maintenance window, during which the changes of a host wait", route: "hosts.pause",
+		{use: "pause HOST", short: "Begin a maintenance window, during which changes wait and no drift is corrected", route: "hosts.pause",
 			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. A change that has\n" +
-				"begun ends first, and drift is still reported. To pause the machine itself, use muster host power HOST pause.",
+				"begun ends first, and drift is still reported, but not corrected. The command waits until the agent confirms that, and\n" +
+				"warns if it does not. To pause the machine itself, use muster host power HOST pause.",
 			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
-			columns: columns("UNTIL", "until", "BY", "by", "REASON", "reason"),
+			send:    pauseHost,
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("for", time.Hour, "length of the window, up to 30d")
 				f.Lookup("for").Value = daysValue{f.Lookup("for").Value}

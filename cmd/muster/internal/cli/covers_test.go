@@ -188,6 +188,7 @@ func hostLines(lines map[string]string, file string) {
 	}
 	lines["host.compliance.list"] += " -o json" // tables make more requests
 	lines["host.compliance.show"] += " -o json"
+	lines["host.enforcement.show"] = "muster drift mode --host h -E e"
 	lines["host.sync.show"] = "muster compliance status --host h -E e"
 	lines["host.preview"] = "muster template preview --host h --template " + file + " -E e"
 	lines["host.applications.origin-settings.show"] = "muster setting origin x --host h --application a -E e"

@@ -51,6 +51,7 @@ func statusColumns() (cols []model.Column) {
 func fleetCommands() []command {
 	return []command{
 		{use: "drift " + selectorArgument, short: "Which hosts have drifted, and how", run: listFleetDrift, in: []string{"org", "env"},
+			sub: []command{driftModeCommand()},
 			long: "List the drift of all hosts, or of those that a selector matches. Equal differences are shown once, with their hosts.\n" +
 				"-o csv and -o wide have a row for each host and resource. muster compliance show prints the diff of a file.",
 			example: "  muster drift\n  muster drift env:prod --by host\n  muster drift -o csv",

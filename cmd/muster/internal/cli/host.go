@@ -92,6 +92,9 @@ func showHost(s *session, op client.Op) error {
 		return err
 	}
 	cols := typeOfParam("host").Command.Columns
+	if field(parse(whole), "drift") != "" {
+		cols = append(cols, columns("DRIFT MODE", "drift")...)
+	}
 	if field(parse(whole), "labels") != "" {
 		cols = append(cols, columns("LABELS", "labels")...)
 	}

@@ -1,0 +1,137 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// enforce corrects the drift of one application, or waits until there may be an order or something to correct. It runs between
+// orders. It returns false when ctx has ended.
+func (a *Agent) enforce(ctx context.Context) bool {
+	groups, wait := a.enforcer.next()
+	if groups != nil {
+		a.correctApplication(ctx, groups)
+		return ctx.Err() == nil
+	}
+	var timeout <-chan time.Time
+	if wait > 0 {
+		timeout = time.After(wait)
+	}
+	select {
+	case <-ctx.Done():
+	case <-a.wake:
+	case <-timeout:
+	}
+	return ctx.Err() == nil
+}
+
+// correctApplication makes the repairs that are due, in order. It stops when an order arrives.
+func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup) {
+	for _, r := range a.enforcer.listRepairs(groups) {
+		a.checkNow(ctx, r.collection, r.id)
+	}
+	for _, g := range groups { // the drift may be the first sign of a package that is being upgraded or removed
+		if g.Collection == packagesCollection {
+			for _, id := range g.Resources {
+				a.checkNow(ctx, g.Collection, id)
+			}
+		}
+	}
+	repairs := a.enforcer.listRepairs(groups)
+	steps := make([]step, len(repairs))
+	for i, r := range repairs {
+		steps[i].Collection, steps[i].Resource = r.collection, r.id
+	}
+	release := a.holdChecks(steps)
+	defer release(-1, true)
+	for i, r := range repairs {
+		if _, ordered := a.journal.Next(); ordered || ctx.Err() != nil {
+			return
+		}
+		settled := a.correct(ctx, r)
+		a.checkNow(ctx, r.collection, r.id)
+		release(i, false)
+		if !settled {
+			return
+		}
+	}
+}
+
+// checkNow checks a resource and reports a change without delay. The attempts limit how often that happens.
+func (a *Agent) checkNow(ctx context.Context, collection, id string) {
+	w := a.watches.get(collection)
+	if w == nil || ctx.Err() != nil {
+		return
+	}
+	w.mu.Lock()
+	delete(w.alerts, id)
+	w.mu.Unlock()
+	w.check(ctx, id)
+}
+
+// correct makes one repair. It returns false, and does nothing, if the resource has entered a transitional state.
+func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
+	unlock, err := a.locks.lock(ctx, r.key())
+	if err != nil {
+		return false
+	}
+	defer unlock()
+	w := a.watches.get(r.collection)
+	x, watched := a.store.get(r.collection, r.id)
+	if !watched || w == nil {
+		a.restartCorrected(ctx, r)
+		return true
+	}
+	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil && w.waitsToSettle(r.id, d) {
+		return false
+	}
+	a.restartCorrected(ctx, r) // first, since a service that the repair starts needs no restart
+	if !r.apply {
+		return true
+	}
+	end := a.enforcer.begin(r)
+	if end == nil {
+		return true
+	}
+	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
+	d, err := caller{log: a.log, c: w.c, limit: a.stepTimeout}.apply(ctx, r.id, x.Want)
+	end(!d.Empty(), err)
+	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", err)
+	if a.inventory != nil && r.collection == packagesCollection {
+		a.inventory.Refresh()
+	}
+	return true
+}
+
+// restartCorrected restarts the service of a repair if its files were corrected. If that fails, its next check reports it.
+func (a *Agent) restartCorrected(ctx context.Context, r repair) {
+	if !a.enforcer.restartDue(r) {
+		return
+	}
+	if err := a.restartIfRunning(ctx, r.id); err != nil {
+		a.log.Warn("a service did not restart after its files were corrected", "error", err)
+	}
+}
+
+// restartIfRunning makes the pending restart of a service. The caller holds its lock.
+func (a *Agent) restartIfRunning(ctx context.Context, service string) error {
+	defer a.enforcer.restarted(service)
+	x, watched := a.store.get(servicesCollection, service)
+	c, err := a.collection(servicesCollection)
+	if err != nil || !watched || !wantsRunning(x.Want) {
+		return err
+	}
+	call := caller{log: a.log, c: c, limit: a.stepTimeout}
+	st, err := call.read(ctx, service)
+	if err == nil && st["running"] == true {
+		_, err = call.act(ctx, service, resource.Action{Verb: "restart"})
+	}
+	if err != nil {
+		return fmt.Errorf("restart %s: %w", service, err)
+	}
+	return nil
+}

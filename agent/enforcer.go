@@ -1,0 +1,331 @@
+package agent
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Intervals of enforcement.
+const (
+	gatherDelay    = 500 * time.Millisecond // from drift to its correction, so that related drift is found, too
+	calmPeriod     = 10 * time.Minute       // without drift, after which the attempts are counted from zero
+	maxAttemptWait = time.Hour
+	enforcerPoll   = 2 * time.Second // while a correction waits; timers do not notice a suspend or the end of a local pause
+)
+
+// Collections with a part in the order of corrections.
+const (
+	packagesCollection = "packages"
+	servicesCollection = "services"
+)
+
+// finding is the result of a resource's last check.
+type finding int
+
+const (
+	foundNothing    finding = iota // it is compliant, or cannot be checked
+	foundDrift                     // which was reported
+	foundTransition                // a difference that may still settle
+)
+
+// attempts counts the corrections of a resource. Its times are those of the agent's clock.
+type attempts struct {
+	Count     int       `json:"count"`
+	Next      time.Time `json:"next"`
+	Applied   bool      `json:"applied,omitempty"` // the last one has begun, and no check has reported its effect
+	Error     string    `json:"error,omitempty"`
+	CalmSince time.Time `json:"calmSince,omitzero"` // zero while the resource differs
+}
+
+// corrections is the format of correctionsFile.
+type corrections struct {
+	Attempts map[string]attempts `json:"attempts"` // by journal.Key
+	Restarts map[string]bool     `json:"restarts"` // services that run with files from before a correction
+	Seen     journal.Seen        `json:"seen"`
+}
+
+// enforcer decides which drift is corrected, and when. Its methods may be called concurrently.
+type enforcer struct {
+	a            *Agent
+	pauseChanged chan struct{} // a heartbeat should confirm it
+
+	mu        sync.Mutex
+	policy    wire.Policy          // its Rules are never nil
+	rules     map[string]wire.Rule // by journal.Key
+	stored    corrections
+	findings  map[string]finding // by journal.Key, without foundNothing
+	notBefore time.Time
+	connected time.Time // identifies the connection
+	awaiting  time.Time // since when a current policy is awaited; zero once it has arrived
+}
+
+// openEnforcer reads the policy and the attempts. Without a readable policy nothing is corrected until the next one arrives.
+func openEnforcer(a *Agent) *enforcer {
+	e := &enforcer{a: a, pauseChanged: make(chan struct{}, 1), findings: map[string]finding{}, awaiting: time.Now()}
+	err := errors.Join(readJSON(a.stateDir, policyFile, &e.policy), readJSON(a.stateDir, correctionsFile, &e.stored))
+	if err != nil {
+		a.log.Error("no drift is corrected until the orchestrator sends the policy again", "error", err)
+	}
+	if err != nil || e.policy.Rules == nil {
+		e.policy = wire.Policy{Rules: &wire.Rules{}}
+	}
+	if err != nil || e.stored.Attempts == nil || e.stored.Restarts == nil {
+		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]bool{}}
+	}
+	e.rules = indexRules(e.policy.Rules)
+	a.clock.advance(newClock(e.stored.Seen, a.clock.boot).now())
+	return e
+}
+
+// readJSON decodes a file of the state directory. It does nothing if the file does not exist.
+func readJSON(dir, name string, into any) error {
+	data, err := os.ReadFile(filepath.Join(dir, name))
+	if err == nil {
+		err = json.Unmarshal(data, into)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	return nil
+}
+
+// writeJSON replaces a file of the state directory.
+func writeJSON(dir, name string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", name, err)
+	}
+	return writeFile(filepath.Join(dir, name), data, 0o600)
+}
+
+// save writes the attempts and the clock. Heartbeats report a failure. The caller holds mu.
+func (e *enforcer) save() error {
+	boot, since := e.a.clock.boot()
+	e.stored.Seen = journal.Seen{Time: e.a.clock.now(), Boot: boot, Since: since}
+	return e.a.problems.record(correctionsFile, writeJSON(e.a.stateDir, correctionsFile, e.stored))
+}
+
+// close stores the clock, so that a pause does not begin again after a reboot.
+func (e *enforcer) close() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.policy.Digest != "" {
+		_ = e.save() // the pause then lasts longer
+	}
+}
+
+// found records the result of a check.
+func (e *enforcer) found(key string, f finding) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.findings[key] == f {
+		return
+	}
+	e.findings[key] = f
+	if f == foundNothing {
+		delete(e.findings, key)
+	}
+	if now := time.Now(); now.After(e.notBefore.Add(gatherDelay)) { // a stream of findings must not delay corrections for ever
+		e.notBefore = now.Add(gatherDelay)
+	}
+	wakeUp(e.a.wake)
+}
+
+// annotate adds to the alert of a check what the agent has done about the resource.
+func (e *enforcer) annotate(alert *wire.Alert) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	key, now := journal.Key(alert.Collection, alert.Resource), e.a.clock.now()
+	limit := e.rules[key].Attempts
+	alert.Enforced = limit > 0
+	was, ok := e.stored.Attempts[key]
+	if !ok {
+		return
+	}
+	if !was.CalmSince.IsZero() && now.Sub(was.CalmSince) >= calmPeriod && now.After(was.Next) {
+		delete(e.stored.Attempts, key) // the stored record has expired, too
+		return
+	}
+	is := was
+	is.Applied = false
+	if alert.Compliant {
+		if was.Applied {
+			alert.Correction.Attempts = was.Count
+		}
+		if is.CalmSince.IsZero() {
+			is.CalmSince, is.Error = now, ""
+		}
+	} else {
+		is.CalmSince = time.Time{}
+		if gaveUp := is.Count >= limit; alert.Enforced && (gaveUp || is.Error != "") {
+			alert.Correction = wire.Correction{Attempts: is.Count, Error: is.Error, GaveUp: gaveUp}
+		}
+	}
+	if is != was {
+		e.stored.Attempts[key] = is
+		_ = e.save() // the count is on disk already
+	}
+}
+
+// rearm counts the attempts of a resource from zero.
+func (e *enforcer) rearm(key string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if _, ok := e.stored.Attempts[key]; ok {
+		delete(e.stored.Attempts, key)
+		_ = e.save() // the next attempt saves again
+	}
+}
+
+// next returns the first application with something to correct. If there is none, it returns when to ask again; 0 is after a wake-up.
+func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	pending := len(e.stored.Restarts) > 0
+	for key := range e.findings {
+		pending = pending || e.stored.Attempts[key].Count < e.rules[key].Attempts
+	}
+	if !pending {
+		return nil, 0
+	}
+	if wait := time.Until(e.notBefore); wait > 0 {
+		return nil, wait
+	}
+	if e.paused() {
+		return nil, enforcerPoll
+	}
+	for _, groups := range e.policy.Rules.Applications {
+		if len(e.due(groups)) > 0 {
+			e.notBefore = time.Now().Add(gatherDelay)
+			return groups, 0
+		}
+	}
+	wait = enforcerPoll
+	for _, at := range e.stored.Attempts {
+		if left := at.Next.Sub(e.a.clock.now()); left > 0 {
+			wait = min(wait, left)
+		}
+	}
+	return nil, wait
+}
+
+// repair is the work on one resource.
+type repair struct {
+	collection, id string
+	apply          bool     // false for a service that at most needs a restart
+	restarts       []string // services that depend on it
+}
+
+func (r repair) key() string { return journal.Key(r.collection, r.id) }
+
+// listRepairs returns what is to be done now in an application, in order.
+func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.due(groups)
+}
+
+// due implements listRepairs. What follows a resource in a transitional state waits for it, unless that is a service.
+func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
+	var services []string
+	for _, g := range groups {
+		if g.Collection == servicesCollection {
+			services = append(services, g.Resources...)
+		}
+	}
+	restarts := false
+	for _, g := range groups {
+		isService := g.Collection == servicesCollection
+		for _, id := range g.Resources {
+			r := repair{collection: g.Collection, id: id}
+			found := e.findings[r.key()]
+			if found == foundTransition && !isService {
+				return out
+			}
+			r.apply = found == foundDrift && e.mayAttempt(r)
+			if r.apply && g.Restarts {
+				r.restarts, restarts = services, true
+			}
+			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id]) && !e.suspended(r) {
+				out = append(out, r)
+			}
+		}
+	}
+	return out
+}
+
+// mayAttempt reports whether the rule of a resource allows an attempt now. The caller holds mu.
+func (e *enforcer) mayAttempt(r repair) bool {
+	at := e.stored.Attempts[r.key()]
+	return at.Count < e.rules[r.key()].Attempts && !e.a.clock.now().Before(at.Next) && !e.suspended(r)
+}
+
+// begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt must not be
+// made. Otherwise the caller passes the outcome to end.
+func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.paused() || !e.mayAttempt(r) {
+		return nil
+	}
+	key := r.key()
+	was := e.stored.Attempts[key]
+	wait := min(e.rules[key].Wait<<min(was.Count, 16), maxAttemptWait)
+	e.stored.Attempts[key] = attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true}
+	var added []string
+	for _, service := range r.restarts {
+		if !e.stored.Restarts[service] {
+			e.stored.Restarts[service] = true
+			added = append(added, service)
+		}
+	}
+	cancelRestarts := func() {
+		for _, service := range added {
+			delete(e.stored.Restarts, service)
+		}
+	}
+	if e.save() != nil {
+		cancelRestarts()
+		e.stored.Attempts[key], e.notBefore = was, time.Now().Add(writeRetryMax)
+		return nil
+	}
+	return func(changed bool, err error) {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		at := attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil}
+		if err != nil {
+			at.Error = fmt.Sprintf("%.4000s", err)
+		}
+		if err != nil || !changed {
+			cancelRestarts()
+		}
+		e.stored.Attempts[key] = at // the check that follows saves it, or the next attempt
+		if err != nil {
+			_ = e.save() // the count is on disk already
+		}
+	}
+}
+
+// restartDue reports whether a service is to be restarted now.
+func (e *enforcer) restartDue(r repair) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return r.collection == servicesCollection && e.stored.Restarts[r.id] && !e.paused() && !e.suspended(r)
+}
+
+// restarted records that a service needs no restart any more.
+func (e *enforcer) restarted(service string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.stored.Restarts, service)
+	_ = e.save() // a second restart does no harm
+}

@@ -1,0 +1,133 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+const (
+	// policyTimeout is how long corrections wait for the current policy after the agent has started or connected.
+	policyTimeout = 15 * time.Second
+	// orderDelay is how long they wait after a pause or with new rules: orders that have waited may change the description.
+	orderDelay = 2 * time.Second
+)
+
+// handlePolicy verifies a policy and follows it.
+func (a *Agent) handlePolicy(envelope []byte) {
+	var p wire.Policy
+	if err := wire.Open(envelope, wire.KindPolicy, a.identity.Key, &p); err != nil {
+		a.log.Warn("dropped a policy", "error", err)
+		return
+	}
+	if p.Agent != a.identity.Agent || p.Epoch < a.journal.Fence().Epoch {
+		a.log.Warn("dropped a policy for another agent or of an earlier epoch", "for", p.Agent, "epoch", p.Epoch)
+		return
+	}
+	a.clock.advance(p.Issued)
+	for _, key := range a.enforcer.accept(p) { // their alerts must no longer say that the agent gave up
+		collection, id, _ := strings.Cut(key, "/")
+		if w := a.watches.get(collection); w != nil {
+			w.scheduleCheck(id, 0)
+		}
+	}
+	wakeUp(a.wake)
+}
+
+// accept replaces the policy unless p is older. It returns the resources whose attempts it has reset because their rules changed.
+func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	old := e.policy
+	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 || p.Rules == nil && p.Digest != old.Digest {
+		return nil
+	}
+	if !p.Connected.IsZero() && p.Connected.Equal(e.connected) {
+		e.awaiting = time.Time{}
+	}
+	p.Rules = cmp.Or(p.Rules, old.Rules)
+	e.policy = p
+	if p.Digest != old.Digest {
+		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
+		rearmed = e.setRules(indexRules(p.Rules))
+	}
+	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
+		// The previous policy may lack a pause.
+		err = errors.Join(err, os.RemoveAll(filepath.Join(e.a.stateDir, policyFile)))
+		e.a.log.Error("could not store the policy; after a restart nothing is corrected until it is sent again", "error", err)
+	}
+	if !p.Rules.PausedUntil.Equal(old.Rules.PausedUntil) {
+		wakeUp(e.pauseChanged)
+	}
+	return rearmed
+}
+
+// setRules replaces the rules, and deletes the attempts and restarts that belong to the old ones. The caller holds mu.
+func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
+	for key := range e.stored.Attempts {
+		if rules[key] != e.rules[key] {
+			delete(e.stored.Attempts, key)
+			rearmed = append(rearmed, key)
+		}
+	}
+	for service := range e.stored.Restarts {
+		if _, ok := rules[journal.Key(servicesCollection, service)]; !ok {
+			delete(e.stored.Restarts, service)
+		}
+	}
+	e.rules, e.notBefore = rules, time.Now().Add(orderDelay)
+	return rearmed
+}
+
+// indexRules returns the rules by journal.Key. A resource of several applications gets the rule with the fewest attempts.
+func indexRules(rules *wire.Rules) map[string]wire.Rule {
+	out := map[string]wire.Rule{}
+	for _, g := range slices.Concat(rules.Applications...) {
+		for _, id := range g.Resources {
+			key := journal.Key(g.Collection, id)
+			if other, shared := out[key]; !shared || g.Attempts < other.Attempts {
+				out[key] = g.Rule
+			}
+		}
+	}
+	return out
+}
+
+// awaitPolicy delays corrections until a policy arrives on a new connection: the host may have been paused in the meantime.
+func (e *enforcer) awaitPolicy(connected time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.connected, e.awaiting = connected, time.Now()
+}
+
+// paused reports whether the host is in a maintenance window, or may be. The caller holds mu.
+func (e *enforcer) paused() bool {
+	return time.Since(e.awaiting) < policyTimeout ||
+		e.a.clock.now().Before(e.policy.Rules.PausedUntil.Add(orderDelay)) ||
+		describeLocalPause(e.a.stateDir, e.a.clock.boot) != ""
+}
+
+// suspended reports whether the policy exempts a resource for now. The caller holds mu.
+func (e *enforcer) suspended(r repair) bool {
+	return slices.ContainsFunc(e.policy.Rules.Suspended, func(s wire.Suspension) bool {
+		return s.Collection == r.collection && s.Resource == r.id && (s.Until.IsZero() || e.a.clock.now().Before(s.Until))
+	})
+}
+
+// status returns what heartbeats say about enforcement.
+func (e *enforcer) status() wire.PolicyStatus {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := wire.PolicyStatus{Digest: e.policy.Digest, Awaited: !e.awaiting.IsZero(), LocalPause: describeLocalPause(e.a.stateDir, e.a.clock.boot)}
+	if until := e.policy.Rules.PausedUntil; !until.IsZero() {
+		s.PausedUntil = until.UnixNano()
+	}
+	return s
+}

@@ -1,0 +1,248 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const driftModeHelp = `Show or set what agents do about drift. MODE is one of:
+
+  report       report it (the default)
+  enforce      report it, and correct it
+  report-only  report it, even if another level says enforce
+  inherit      state no mode on this level
+
+The most specific level wins: resource, application, host, environment, organization. The flags name the level; without any it is
+the current environment, and with -E '' the organization. Agents follow within seconds, and nothing is applied again.
+
+With --host, the command shows the mode of each resource and where it comes from.`
+
+func driftModeCommand() command {
+	return command{use: "mode [MODE]", short: "Show or set whether drift is reported or corrected", long: driftModeHelp, run: driftMode,
+		example: "  muster drift mode enforce -E Prod\n  muster drift mode enforce --application nginx --attempts 3 --backoff 1m\n" +
+			"  muster drift mode report --application nginx --resource files/nginx.conf\n  muster drift mode report-only --host db1\n" +
+			"  muster drift mode --host web1",
+		flags: func(f *pflag.FlagSet) {
+			f.String("host", "", "the host")
+			f.String("application", "", "the application, on all its hosts")
+			f.String("resource", "", "with --application: one of its resources, as COLLECTION/NAME")
+			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")
+			f.Duration("backoff", 0, "wait after the first correction, doubled after each further one; 0 inherits, and the default is 5s")
+		}}
+}
+
+func driftMode(s *session) error {
+	patch, err := s.driftPatch()
+	if err != nil {
+		return err
+	}
+	level, err := driftLevel(s)
+	if err != nil {
+		return err
+	}
+	show := client.Op{Name: level + "s.show"}
+	if err := s.fill(&show, nil); err != nil {
+		return err
+	}
+	if len(patch) > 0 {
+		if err := s.setDriftRule(level, show, patch); err != nil {
+			return err
+		}
+	}
+	if level == "host" {
+		return s.printEnforcement(show.Params)
+	}
+	return s.printDriftRule(level, show)
+}
+
+// setDriftRule changes the object that show reads, or the resource in it.
+func (s *session) setDriftRule(level string, show client.Op, patch map[string]any) error {
+	update, resource := client.Op{Name: level + "s.update", Params: show.Params, Body: patch}, s.text("resource")
+	name, isFile := strings.CutPrefix(resource, model.TypeFiles+"/")
+	if isFile { // an update of the application ignores its files
+		update.Name, update.Level = "files.update", level
+		if err := s.fill(&update, []string{name}); err != nil {
+			return err
+		}
+	}
+	if isFile || resource == "" {
+		return s.cl.Call(s.ctx, update, nil)
+	}
+	return client.Modify(s.ctx, s.cl, show, update, func(doc json.RawMessage) (any, error) {
+		fields, _ := parse(doc).(map[string]any)
+		list, item, err := findResource(fields, resource)
+		if err == nil {
+			maps.Copy(item, patch)
+		}
+		return map[string]any{list: fields[list]}, err
+	})
+}
+
+func driftLevel(s *session) (string, error) {
+	for _, name := range []string{"host", "application", "resource"} {
+		if s.cmd.Flags().Changed(name) && s.text(name) == "" { // as from a variable that is not set
+			return "", usagef("--%s is empty: give a value, or leave the flag out", name)
+		}
+	}
+	switch application := s.text("application") != ""; {
+	case application && s.text("host") != "":
+		return "", usagef("give --application or --host: the mode of an application applies on all its hosts")
+	case application:
+		return "application", nil
+	case s.text("resource") != "":
+		return "", usagef("of which application is the resource? give --application")
+	}
+	return scopeLevel(s)
+}
+
+// driftPatch returns the fields that the command line sets.
+func (s *session) driftPatch() (map[string]any, error) {
+	patch, flags := map[string]any{}, s.cmd.Flags()
+	if len(s.args) > 0 {
+		switch mode := model.DriftMode(s.args[0]); mode {
+		case "inherit":
+			patch["drift"] = ""
+		case model.DriftReport, model.DriftEnforce, model.DriftReportOnly:
+			patch["drift"] = mode
+		default:
+			return nil, usagef("%q is no mode: give report, enforce, report-only or inherit, and name a host with --host", mode)
+		}
+	}
+	if flags.Changed("attempts") {
+		patch["driftAttempts"], _ = flags.GetInt("attempts") // the flag is there
+	}
+	if wait, _ := flags.GetDuration("backoff"); wait%time.Second != 0 {
+		return nil, usagef("--backoff is %s: give whole seconds, like 5s or 2m", wait)
+	} else if flags.Changed("backoff") {
+		patch["driftWait"] = int(wait.Seconds())
+	}
+	return patch, nil
+}
+
+// findResource returns a resource COLLECTION/NAME of an application's document, and the name of its list.
+func findResource(doc map[string]any, resource string) (list string, item map[string]any, err error) {
+	var known []string
+	for _, list := range []string{"groups", "users", "repositories", "packages", "directories", "trees", "files", "resources", "services"} {
+		items, _ := doc[list].([]any)
+		for _, value := range items {
+			item, _ := value.(map[string]any)
+			collection := list
+			switch list {
+			case "repositories":
+				collection = model.TypeRepositories
+			case "resources":
+				collection = cell(item["collection"])
+			}
+			name := "/" + cell(item["name"])
+			if resource == collection+name || resource == list+name {
+				return list, item, nil
+			}
+			known = append(known, collection+name)
+		}
+	}
+	return "", nil, model.Errorf(model.NotFound, "the application has no resource %q; it has: %.400s", resource, cmp.Or(strings.Join(known, ", "), "none"))
+}
+
+// printDriftRule prints what one level states.
+func (s *session) printDriftRule(level string, show client.Op) (err error) {
+	var doc map[string]any
+	show.Query.Set("obfuscate", "true")
+	if err := s.cl.Call(s.ctx, show, &doc); err != nil {
+		return err
+	}
+	if resource := s.text("resource"); resource != "" {
+		level = "resource"
+		if _, doc, err = findResource(doc, resource); err != nil {
+			return err
+		}
+	}
+	rule := map[string]any{"level": level, "name": doc["name"]}
+	for _, key := range []string{"drift", "driftAttempts", "driftWait"} {
+		if text := cell(doc[key]); text != "" && text != "0" {
+			rule[key] = doc[key]
+		} else if s.tabular() {
+			rule[key] = "not stated"
+		}
+	}
+	return s.printOne(model.ToJSON(rule), columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
+}
+
+func (s *session) enforcement(host map[string]string) (e model.Enforcement, err error) {
+	err = s.cl.Call(s.ctx, client.Op{Name: "host.enforcement.show", Params: host}, &e)
+	return e, err
+}
+
+// printEnforcement prints the effective modes of a host and its resources.
+func (s *session) printEnforcement(host map[string]string) error {
+	e, err := s.enforcement(host)
+	if err != nil {
+		return err
+	}
+	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait", "NOTE", "note")
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(e), cols)
+	}
+	rows := []json.RawMessage{model.ToJSON(model.EnforcedResource{ID: "(host " + host["host"] + ")", EffectiveDrift: e.EffectiveDrift})}
+	for _, r := range e.Resources {
+		rows = append(rows, model.ToJSON(r))
+	}
+	err = s.printList(rows, cols)
+	if e.Pause != nil {
+		s.note("%s", oneLine(e.Pause.String()))
+		s.noteConfirmation(e)
+	} else if e.Agent == "disconnected" {
+		s.note("the agent is disconnected: it follows the modes that it got last")
+	}
+	if e.LocalPause != "" {
+		s.note("%s", oneLine(e.LocalPause))
+	}
+	return err
+}
+
+// confirmTimeout is how long pauseHost waits for the agent. A new leader first needs one of its heartbeats.
+const confirmTimeout = 15 * time.Second
+
+// pauseHost begins a maintenance window, and waits until the agent knows of it.
+func pauseHost(s *session, op client.Op) error {
+	var pause json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &pause); err != nil {
+		return err
+	}
+	if err := s.printOne(pause, columns("UNTIL", "until", "BY", "by", "REASON", "reason")); err != nil {
+		return err
+	}
+	for deadline := time.Now().Add(confirmTimeout); ; {
+		e, err := s.enforcement(op.Params)
+		if err != nil {
+			return fmt.Errorf("the host is paused, but whether its agent knows that is unknown: %w", err)
+		}
+		if e.PauseConfirmed || e.Pause == nil || e.Agent != "connected" || time.Now().After(deadline) {
+			s.noteConfirmation(e)
+			return nil
+		}
+		select {
+		case <-s.ctx.Done():
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// noteConfirmation says whether the agent knows of the maintenance window.
+func (s *session) noteConfirmation(e model.Enforcement) {
+	switch {
+	case e.PauseConfirmed && s.tabular():
+		s.note("the agent has confirmed the pause")
+	case !e.PauseConfirmed && e.Pause != nil && e.Agent != "none":
+		s.note("warning: the agent has not confirmed the pause, and still corrects what is enforced; before you work on the machine, "+
+			"run there: muster-agent pause --for %s", max(time.Until(e.Pause.Until).Round(time.Minute), time.Minute))
+	}
+}

@@ -1,0 +1,80 @@
+package dispatch
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
+)
+
+func TestOneWriteChangesThePoliciesOfAllHostsThatInheritIt(t *testing.T) {
+	hosts := 10_000
+	if testing.Short() {
+		hosts = 100
+	}
+	db := statetest.New(t, orchestrate.Tables()...)
+	update := func(f func(tx *state.Tx) error) {
+		t.Helper()
+		if err := db.Update(t.Context(), f); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var org *model.OrganizationRow
+	var env *model.EnvironmentRow
+	update(func(tx *state.Tx) (err error) {
+		if org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false); err != nil {
+			return err
+		}
+		if env, err = orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: "Prod"}); err != nil {
+			return err
+		}
+		app := model.Application{Name: "web", Packages: []model.Package{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
+		app.DriftAttempts, app.Packages[2].Drift = 2, model.DriftReport
+		_, err = orchestrate.CreateApplication(tx, org.ID, app)
+		return err
+	})
+	heard := map[string]wire.Presence{}
+	for i := range hosts {
+		doc := model.Host{Name: fmt.Sprint("h", i), Applications: []string{"web"}}
+		if i == 0 {
+			doc.Drift = model.DriftReportOnly
+		}
+		heard[doc.Name] = wire.Presence{Policy: wire.PolicyStatus{Awaited: true}}
+		update(func(tx *state.Tx) error {
+			h, err := orchestrate.CreateHost(tx, org.ID, env.ID, doc)
+			if err != nil {
+				return err
+			}
+			return state.Put(tx, &model.Agent{ID: doc.Name, OrgID: org.ID, EnvID: env.ID, HostID: h.ID})
+		})
+	}
+	ps := newPolicies(time.Hour)
+	if due := ps.listDue(db.Local(), heard); len(due) != 0 {
+		t.Fatalf("%d policies are sent although nothing is enforced", len(due))
+	}
+	update(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateOrganization(tx, org.ID, []byte(`{"drift": "enforce"}`))
+		return err
+	})
+	begun := time.Now()
+	due := ps.listDue(db.Local(), nil)
+	t.Logf("%d policies in %s", len(due), time.Since(begun))
+	if len(due) != hosts-1 {
+		t.Fatalf("%d policies changed", len(due))
+	}
+	if got := fmt.Sprint(due["h1"].message.Rules.Applications); got != "[[{{2 5s} packages [a b] false} {{0 0s} packages [c] false}]]" {
+		t.Errorf("rules: %s", got)
+	}
+	repeated := 0
+	for range 100 {
+		repeated += len(ps.listDue(db.Local(), map[string]wire.Presence{"h1": {}, "h2": {Policy: wire.PolicyStatus{Digest: due["h2"].message.Digest}}}))
+	}
+	if repeated != burst {
+		t.Errorf("%d policies were repeated, want %d for the agent with another digest", repeated, burst)
+	}
+}

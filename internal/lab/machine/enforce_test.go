@@ -1,0 +1,44 @@
+package machine
+
+import "testing"
+
+func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
+	r := start(t)
+	r.offerDebs(configuredDeb("1"))
+	r.install(daemonApplication, "conf", "described")
+	const corrections = `journalctl -o cat -u muster-agent | sed -n 's/.*a correction ended.*"collection":"\([a-z]*\).*/\1/p' | xargs`
+	show := []string{"host", "show", host}
+	r.muster("drift", "mode", "enforce", "-E", "")
+	r.muster("drift", "mode", "--application", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
+	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"), "77")
+	r.contains(r.musterFails("drift", "mode", "report", "--application", "daemon", "--resource", "conf"), "it has: packages/daemon, files/conf")
+	r.contains(r.muster("drift", "mode", "--host", host), "applications/daemon/files/conf", "enforce", "organization")
+
+	r.waitMuster([]string{"host", "pause", host, "--for", "2h", "--reason", "new disks"}, "has confirmed")
+	r.sh("dpkg -P daemon")
+	r.waitDrift(3)
+	r.sh("systemctl stop muster-agent")
+	r.contains(r.muster("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
+	r.sh("muster-agent pause --for 1h --reason 'at the console'; systemctl start muster-agent")
+	r.muster("host", "resume", host)
+	r.waitMuster(show, "paused on the machine", "at the console")
+	r.expect(corrections, "")
+
+	r.contains(r.muster("host", "pause", host, "--for", "2s"), "UNTIL")
+	r.sh("muster-agent resume")
+	r.waitDrift(0)
+	r.waitSh("grep -x described /run/loaded")
+	r.contains(r.sh(corrections), "packages files")
+
+	r.sh("echo edited >/root/conf; mount --bind -o ro /root/conf /etc/daemon.conf; systemctl restart muster-agent")
+	r.waitMuster(show, "ERROR", "gave up")
+	r.contains(r.waitDrift(1), "gave up correcting it after 2 attempts", "read-only")
+	r.contains(r.muster("host", "timeline", host), "packages/daemon was corrected", "files/conf is not corrected: the agent gave up", "at the console")
+	r.sh("umount /etc/daemon.conf")
+	r.muster("host", "reapply", host, "--wait")
+	r.sh("echo edited >/etc/daemon.conf")
+	r.waitSh("grep -x described /etc/daemon.conf")
+
+	r.muster("host", "uninstall", host, "daemon", "--wait")
+	r.sh("test ! -e /lib/systemd/system/daemon.service")
+}
