@@ -18,6 +18,12 @@ func actionEndpoints() map[string]endpoint {
 		if name, ok := c.params["file"]; ok {
 			id = model.Origin{Application: c.params["app"], Type: c.params["type"], Name: name}.ID()
 		}
+		if id != "" {
+			var err error
+			if id, err = reapplyResource(tx, at.host, id); err != nil {
+				return nil, err
+			}
+		}
 		change, err := orchestrate.FixDrift(tx, at.host, id)
 		if err == nil && change == nil && id != "" {
 			err = model.Errorf(model.NotFound, "host %q has no compliance error %.200q", at.host.Name, id)
@@ -125,7 +131,7 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 
 // completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
 func (c *call) completePlan(plan *model.Plan) {
-	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
+	plan.Groups, plan.Adoption = orchestrate.GroupHosts(plan.Hosts), c.adoption
 	if c.rollout == nil {
 		return
 	}

@@ -34,8 +34,11 @@ type call struct {
 	invitedTo    string         // id of the organization whose invitation the caller answers
 	tree         *filetree.Tree // unpacked from the body
 
-	refusal error              // of a platform that was asked before the write
+	refusal error              // of a platform or an agent that was asked before the write
 	orphan  *model.InstanceRow // to be adopted
+
+	fetched  []byte          // the drifted file of a machine
+	adoption *model.Adoption // of drift
 
 	computing func()    // ends the turn of an expensive computation
 	computed  time.Time // when it began

@@ -50,13 +50,18 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	if err != nil && !missing {
 		return out, err
 	}
-	c.at, c.showsSecret = at, true
-	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name, "hosts", at.host.Name, "instance", "files"}, "/")
-	if err := c.auditSecretRead(object + out.Path); err != nil {
+	if err := c.auditFileRead(at, out.Path); err != nil {
 		return out, err
 	}
 	out.Diff, out.Lines, out.Note = versions.Diff(found, missing, repair)
 	return out, nil
+}
+
+// auditFileRead records that the caller has read a file of a machine.
+func (c *call) auditFileRead(at scope, path string) error {
+	c.at, c.showsSecret = at, true
+	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name, "hosts", at.host.Name, "instance", "files"}, "/")
+	return c.auditSecretRead(object + path)
 }
 
 // addDrift adds the differences of files that a dry run would only repair: their description does not change, but their machines have

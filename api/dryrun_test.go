@@ -20,6 +20,8 @@ import (
 // something. Routes without a body are missing.
 var tried = map[string]string{
 	"hosts.run": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
+	"host.compliance.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.compliance.revoke": `{"resource": "site.conf"}`,
+	"host.compliance.ask": `{"resource": "site.conf"}`, "host.compliance.adopt": `{"resource": "site.conf"}`,
 	"runs.create": `{"command": "ps", "q": "name:web1"}`, "designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
 	"selectors.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,

@@ -47,7 +47,7 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 		Uniform: top == auth.Admin || top.May(auth.Read) && len(at.grants.groups) == 1,
 		MayEdit: func(e *model.Edit) bool {
 			if e.AppID != "" {
-				return top.May(auth.Design)
+				return top.May(auth.Design) && (len(e.Keys) == 0 || at.roleAt(r, e.Owner).May(auth.Operate))
 			}
 			return at.roleAt(r, e.Owner).May(auth.Operate)
 		},
@@ -112,6 +112,9 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 		return err
 	}
 	ro := orchestrate.NewRollout(tx, at.org.ID)
+	if c.adoption != nil {
+		ro.Title = "Adopt " + c.adoption.Resource
+	}
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if begun {
 		c.rollout = ro

@@ -46,6 +46,7 @@ func rules() []rule {
 	return []rule{
 		{[]string{"fsm/model"}, nil, nil, "the nouns import nothing of ours"},
 		{[]string{"internal/freemarker"}, nil, nil, "the template engine imports nothing of ours"},
+		{[]string{"internal/unrender"}, nil, []string{"internal/freemarker"}, "carrying edits into a template needs no state"},
 		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
 		{[]string{"internal/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
@@ -59,7 +60,7 @@ func rules() []rule {
 		{[]string{"fsm/fleet"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "fsm/document", "fsm/inventory", "internal/freemarker"}, "questions about hosts need no rules of writes"},
 		{[]string{"fsm/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "internal/freemarker"}, "documents are read, not written"},
 		{[]string{"fsm/orchestrate"}, nil, []string{"fsm/agents", "fsm/document", "fsm/model", "fsm/schema", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "internal/freemarker"}, "writes are functions over a Tx"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/account", "fsm/agents", "fsm/document", "fsm/fleet", "fsm/inventory", "fsm/jobs", "fsm/rollout", "fsm/orchestrate", "fsm/schema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/account", "fsm/agents", "fsm/document", "fsm/fleet", "fsm/inventory", "fsm/jobs", "fsm/rollout", "fsm/adopt", "fsm/answer", "internal/unrender", "fsm/orchestrate", "fsm/schema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "internal/ordered"}, "server and client read the same archives"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits"}, "the rules of rights are pure"},

@@ -49,6 +49,9 @@ func SortKey(item any) string {
 	if v.Kind() != reflect.Struct {
 		return ""
 	}
+	if about := v.FieldByName("Subject"); about.Kind() == reflect.Struct { // of a waiver or a question
+		return text(about, "Environment") + "\x00" + text(about, "Host") + "\x00" + text(about, "Resource")
+	}
 	place := ""
 	for _, name := range identifiers() {
 		if place = text(v, name); place != "" {

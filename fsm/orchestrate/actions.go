@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/notify"
@@ -147,7 +148,7 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 }
 
 // FixDrift queues the resources of a host that have compliance errors; with an id, only that one. The change is nil if there are none.
-// Errors: Invalid (the id), Conflict (no instance).
+// It leaves out resources with a waiver, and answers open questions. Errors: Invalid (the id), Conflict (no instance).
 func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err
@@ -155,9 +156,13 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	var drifted []model.Origin
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(tx, c.AppID), c.Application), Type: c.Type, Name: c.Name}
-		if id == "" || id == o.ID() {
-			drifted = append(drifted, o)
+		if id != "" && id != o.ID() || agents.HasWaiver(tx, c) {
+			continue
 		}
+		if err := agents.RecordAnswer(tx, c, model.AnswerReapply); err != nil {
+			return nil, err
+		}
+		drifted = append(drifted, o)
 	}
 	return ApplyResources(tx, h, drifted)
 }

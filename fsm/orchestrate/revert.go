@@ -14,18 +14,24 @@ import (
 )
 
 // recordEdit stores what RevertEdit needs to undo a transaction. It returns nil unless the transaction edited one application without
-// renaming it, or settings of one owner.
+// renaming it, settings of one owner, an application and its settings on one host, or the services of one application on a host.
 func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	for _, w := range tx.WritesByKind() {
 		switch table, _, _ := strings.Cut(w.Kind, "."); table {
-		case "organization", "environment", "host", "hostgroup", "context":
+		case "organization", "environment", "host", "hostgroup":
 			return nil, nil
 		}
 	}
 	e := &model.Edit{}
 	apps, settings := state.Changed[model.ApplicationRow](tx), state.Changed[model.SettingRow](tx)
+	contexts := state.Changed[model.ContextRow](tx)
+	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
 	switch {
-	case len(apps) == 1 && len(settings) == 0 && apps[0].Old != nil && apps[0].New != nil && apps[0].Old.Name == apps[0].New.Name:
+	case len(contexts) == 1 && len(apps)+len(settings) == 0 && switchesServices(contexts[0]):
+		e.ContextID, e.Owner = contexts[0].New.ID, lookup.OwnerOf(contexts[0].New)
+	case len(contexts) > 0:
+		return nil, nil
+	case len(apps) == 1 && ofOneHost && apps[0].Old != nil && apps[0].New != nil && apps[0].Old.Name == apps[0].New.Name:
 		e.AppID = apps[0].New.ID
 	case len(apps) > 0 || len(settings) == 0:
 		return nil, nil
@@ -42,6 +48,10 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	e.After = fingerprint(tx.Untracked(), tx.Before(), e)
 	e.Undo, err = state.PutList(tx, orgID, undo)
 	return e, err
+}
+
+func switchesServices(c state.RowChange[model.ContextRow]) bool {
+	return c.Old != nil && c.New != nil && !bytes.Equal(model.ToJSON(c.Old.Services), model.ToJSON(c.New.Services))
 }
 
 // describeEdit returns what a transaction edited, in words and without values.
@@ -84,6 +94,9 @@ func fingerprint(r, before state.Reader, e *model.Edit) string {
 		}
 		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
 	}
+	if ctx, ok := state.Get[model.ContextRow](r, e.ContextID); ok {
+		parts = append(parts, append([]model.ServiceSwitch{}, ctx.Services...))
+	}
 	for _, key := range e.Keys {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
 			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema)
@@ -106,13 +119,27 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	if fingerprint(tx, before, e) != e.After {
 		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
 	}
-	if old, ok := state.Get[model.ApplicationRow](before, e.AppID); ok {
-		return restoreApplication(tx, *old)
+	if old, ok := state.Get[model.ContextRow](before, e.ContextID); ok {
+		patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, old.Services...)})
+		_, err := UpdateContext(tx, orgID, old.HostID, lookup.ApplicationName(tx, old.AppID), patch, Trigger{Handlers: true})
+		return err
+	}
+	old, hasApp := state.Get[model.ApplicationRow](before, e.AppID)
+	if err := restoreSettings(tx, before, e, Trigger{Handlers: !hasApp}); err != nil || !hasApp {
+		return err
+	}
+	return ReplaceApplication(tx, *old)
+}
+
+// restoreSettings writes the settings of an edit as they were before it.
+func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger) error {
+	if len(e.Keys) == 0 {
+		return nil
 	}
 	if err := checkOwner(tx, e.Owner); err != nil {
 		return err
 	}
-	return withHandlers(tx, e.Owner, e.Keys, Trigger{Handlers: true}, func() error {
+	return withHandlers(tx, e.Owner, e.Keys, t, func() error {
 		writer := newSettingWriter(tx, e.Owner)
 		var docs []model.Setting
 		for _, name := range e.Keys {
@@ -132,8 +159,9 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	})
 }
 
-// restoreApplication stores an earlier row of an application as its next version.
-func restoreApplication(tx *state.Tx, old model.ApplicationRow) error {
+// ReplaceApplication stores an earlier or an edited row of an application as its next version, and queues the differences.
+// Errors: NotFound, Invalid, Conflict (it is locked).
+func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	current, err := editApplication(tx, old.OrgID, old.ID)
 	if err != nil {
 		return err

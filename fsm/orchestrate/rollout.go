@@ -60,7 +60,7 @@ func checkDefaultWaves(w model.Waves) error {
 // BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves. Call it after all
 // other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern the canary), Unavailable.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, error) {
-	changes := OwnChanges(tx)
+	changes, titled := OwnChanges(tx), ro.Title != ""
 	plans := slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool { return p.Unsent })
 	switch {
 	case len(plans) > 0:
@@ -77,7 +77,7 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
 		return false, err
 	}
-	if ro.Edit != nil && !ro.Reverts {
+	if ro.Edit != nil && ro.Edit.ContextID == "" && !titled {
 		ro.Title = describeEdit(tx, ro.Edit)
 	}
 	if err := replaceStopped(tx, ro); err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/fsm/answer"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/orchestrate"
@@ -60,6 +61,9 @@ func kinds() map[string]kind {
 		"label":     {title: "Label {labels}", run: (*target).label, reversible: true, noAgent: true},
 		"reapply":   {title: "Reapply", run: (*target).reapply, machine: true},
 		"fix":       {title: "Repair drift", run: (*target).fix, machine: true},
+		"waive":     {title: "Waive drift", run: (*target).waive, machine: true, noAgent: true},
+		"revoke":    {title: "Revoke the waiver", run: (*target).revoke, machine: true, noAgent: true},
+		"ask":       {title: "Ask about drift", run: (*target).ask, machine: true, noAgent: true},
 		"handler":   {title: "Run handler {handler} of {application}", run: (*target).handler, machine: true},
 		"service":   {title: "Service {name} of {application}: {verb}", verbs: []string{"restart", "update", "enable", "disable"}, run: (*target).service, machine: true},
 		"package":   {title: "Package {name} of {application}: {verb}", verbs: []string{"install", "update"}, run: (*target).installPackage, machine: true},
@@ -287,6 +291,28 @@ func (t *target) reapply() error {
 }
 
 func (t *target) fix() error { return queued(orchestrate.FixDrift(t.tx, t.host, t.Resource)) }
+
+func (t *target) waive() error {
+	_, err := answer.Waive(t.tx, t.host, t.HostAction)
+	return skipNotFound(err, "the resource has not drifted")
+}
+
+func (t *target) revoke() error {
+	_, err := answer.Revoke(t.tx, t.host, t.Resource)
+	return skipNotFound(err, "the resource has no waiver")
+}
+
+func (t *target) ask() error {
+	_, err := answer.Ask(t.tx, t.host, t.HostAction)
+	return skipNotFound(err, "the resource has not drifted")
+}
+
+func skipNotFound(err error, why skip) error {
+	if model.CodeOf(err) == model.NotFound {
+		return why
+	}
+	return err
+}
 
 func (t *target) handler() error {
 	return queued(orchestrate.RunHandler(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Handler))

@@ -152,6 +152,8 @@ func (v Viewer) title(s status) string {
 	switch {
 	case s.Action != nil:
 		return s.Title
+	case s.Edit != nil && s.Edit.ContextID != "" && len(s.rows) == 1:
+		return s.Title + " on " + s.rows[0].Name
 	case s.Edit != nil && (s.Edit.AppID != "" || v.See(s.Edit.Owner, false)):
 		return s.Title
 	case s.Edit != nil || !v.MayRead(s.Cause.EnvID, s.Cause.HostID):

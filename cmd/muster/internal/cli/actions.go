@@ -47,6 +47,8 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 		return "reapply", nil
 	case "host.compliance.fix":
 		return "fix", set(func(s *session, a *model.HostAction) { a.Resource = strings.Join(s.args, "") })
+	case "host.compliance.waive", "host.compliance.revoke", "host.compliance.ask":
+		return verb, answerAction
 	case "host.instance.upgrade_agent":
 		return "upgrade", set(func(s *session, a *model.HostAction) { a.For = s.text("trial") })
 	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.instance.reboot":

@@ -216,6 +216,8 @@ func siteLines(lines map[string]string, file string) {
 		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "snapshot save " + file + ".snap",
 		"changes.list": "rollout list", "plans.show": "rollout show x", "plans.hosts.list": "rollout hosts x", "plans.pause": "rollout pause x",
 		"plans.resume": "rollout resume x", "plans.cancel": "rollout cancel x", "plans.retry": "rollout retry x", "plans.revert": "rollout revert x",
+		"host.compliance.adopt": "drift adopt e/h x --accept p", "host.compliance.waive": "drift waive e/h x --for 1h --reason r",
+		"host.compliance.revoke": "drift revoke e/h x", "host.compliance.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
 		"host.compliance.fix": "compliance fix --host h -E e",
 		"audit.export":        "audit export", "plans.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",

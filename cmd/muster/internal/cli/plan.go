@@ -76,6 +76,9 @@ func someHosts(hosts []string) string {
 
 // writePlanHosts formats what hosts would get. Equal steps and differences are shown once.
 func writePlanHosts(b *strings.Builder, p *model.Plan) {
+	if p.Adoption != nil {
+		writeAdoption(b, p.Adoption)
+	}
 	if p.Selected != nil {
 		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
 	}

@@ -1,0 +1,184 @@
+package api
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/adopt"
+	"github.com/muster-hq/muster/fsm/agents"
+	"github.com/muster-hq/muster/fsm/answer"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func answerEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"host.compliance.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
+		"host.compliance.waive": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+			w, err := answer.Waive(tx, at.host, a)
+			if err != nil {
+				return nil, err
+			}
+			doc := answer.DescribeWaiver(tx, w)
+			c.summary = doc.Resource + " of " + doc.Host + " is " + w.String()
+			return doc, nil
+		})),
+		"host.compliance.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+			w, err := answer.Revoke(tx, at.host, a.Resource)
+			if err != nil {
+				return nil, err
+			}
+			doc := answer.DescribeWaiver(tx.Before(), w)
+			c.summary = "revoke the waiver for " + doc.Resource + " of " + doc.Host
+			return doc, nil
+		})),
+		"host.compliance.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+			q, err := answer.Ask(tx, at.host, a)
+			if err != nil {
+				return nil, err
+			}
+			doc := answer.DescribeQuestion(tx, q)
+			c.summary = "ask about " + doc.Resource + " of " + doc.Host
+			return doc, nil
+		})),
+		"waivers.list":   reading(auth.SeeName, marksSecrets, listWaivers),
+		"questions.list": reading(auth.SeeName, marksSecrets, listQuestions),
+	}
+}
+
+// selectedIDs returns the ids of the hosts that match the parameter q and that the caller may read.
+func (c *call) selectedIDs(r state.Reader, at scope) (map[string]bool, error) {
+	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
+	if err != nil {
+		return nil, err
+	}
+	ids := make(map[string]bool, len(selection.Hosts))
+	for _, h := range selection.Hosts {
+		ids[h.Row.ID] = true
+	}
+	return ids, nil
+}
+
+func listWaivers(c *call, r state.Reader, at scope) (any, error) {
+	rows := state.List[model.WaiverRow](r, model.ObjectsOf(at.org.ID))
+	selected, err := c.selectedIDs(r, at)
+	var docs []model.HostWaiver
+	for _, w := range rows {
+		if selected[w.HostID] {
+			docs = append(docs, answer.DescribeWaiver(r, w))
+		}
+	}
+	return sortedList(docs), err
+}
+
+func listQuestions(c *call, r state.Reader, at scope) (any, error) {
+	rows := state.List[model.QuestionRow](r, model.ObjectsOf(at.org.ID))
+	selected, err := c.selectedIDs(r, at)
+	to, all := c.query.Get("to"), c.flag("all", false)
+	var docs []model.HostQuestion
+	for _, q := range rows {
+		if selected[q.HostID] && (all || q.Answer == "") && (to == "" || strings.EqualFold(to, q.To)) {
+			docs = append(docs, answer.DescribeQuestion(r, q))
+		}
+	}
+	return sortedList(docs), err
+}
+
+// sortedList returns a list in the order of its pages.
+func sortedList[T any](items []T) spec.List[T] {
+	slices.SortFunc(items, func(a, b T) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
+	return list(items)
+}
+
+// reapplyResource returns the id of a drifted resource that is reapplied by name. That is an answer, which ends its waiver.
+func reapplyResource(tx *state.Tx, h *model.HostRow, name string) (string, error) {
+	drift, err := answer.FindDrift(tx, h, name)
+	if err != nil {
+		return "", err
+	}
+	res := agents.ResourceOf(tx, drift)
+	return agents.OriginOf(tx, &res).ID(), agents.RecordAnswer(tx, drift, model.AnswerReapply)
+}
+
+// fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a replay.
+func fetchAdopted(c *call) error {
+	c.endComputation() // waiting for an agent needs no processor
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err == nil {
+		c.fetched, c.refusal = c.driftedFile(view)
+	}
+	return err
+}
+
+// driftedFile returns the machine's content of the resource in the body, or nil if that does not differ.
+func (c *call) driftedFile(view *state.View) ([]byte, error) {
+	at, err := c.scope(view)
+	if err != nil {
+		return nil, err
+	}
+	req, err := model.Decode[model.AdoptRequest](c.body)
+	if err != nil {
+		return nil, err
+	}
+	drift, err := answer.FindDrift(view, at.host, req.Resource)
+	if err != nil || !adopt.NeedsContent(drift) {
+		return nil, err
+	}
+	if err := c.checkMayAdoptContent(view, at); err != nil {
+		return nil, err
+	}
+	if c.fetched != nil { // a dry run is repeated
+		return c.fetched, nil
+	}
+	if err := c.holdContent(); err != nil {
+		return nil, err
+	}
+	path := agents.ResourceOf(view, drift).ID
+	content, err := c.fetch(at, path)
+	if err != nil {
+		return nil, err
+	}
+	return content, c.auditFileRead(at, path)
+}
+
+func (c *call) checkMayAdoptContent(r state.Reader, at scope) error {
+	if !at.role.May(auth.ReadSecret) {
+		return model.Errorf(model.Forbidden, "adopting a content reads the file of the machine, which only the groups users and admin may")
+	}
+	if err := c.checkSeesMachine(r, at); err != nil {
+		return err
+	}
+	return c.hasMachine(r, at)
+}
+
+// adoptDrift writes an adoption, if it is the one that a dry run has proposed.
+func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, error) {
+	drift, err := answer.FindDrift(tx, at.host, req.Resource)
+	if err == nil && adopt.NeedsContent(drift) {
+		err = c.checkMayAdoptContent(tx, at)
+	}
+	if err != nil {
+		return nil, err
+	}
+	state.Admit(tx, at.org.ID)
+	p, err := adopt.Propose(tx, adopt.Request{Host: at.host, Drift: drift, Content: c.fetched, See: c.sees(tx, at)})
+	switch {
+	case err != nil:
+		return nil, err
+	case p.EditsApplication() && !at.grants.role("", "").May(auth.Design):
+		return nil, model.Errorf(model.Forbidden, "adopting this edits the application for all its hosts, which you may not: ask somebody with muster drift ask")
+	case p.EditsHost() && !at.role.May(auth.Operate):
+		return nil, model.Errorf(model.Forbidden, "adopting this edits the host, which you may not: ask a member of its group users")
+	case req.Proposal == "" && !tx.IsDryRun():
+		return nil, model.Errorf(model.Invalid, "proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that answer")
+	case req.Proposal != "" && req.Proposal != p.Proposal:
+		return nil, model.Errorf(model.Conflict, "the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
+	}
+	if err := p.Apply(); err != nil {
+		return nil, err
+	}
+	c.adoption, c.summary = &p.Adoption, "adopt "+p.Resource+" from "+at.host.Name
+	return p.Adoption, nil
+}

@@ -1,0 +1,280 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const resourceHelp = `
+
+RESOURCE is the id that muster drift prints, like applications/web/files/site. For one host, its name or path is enough.`
+
+const adoptHelp = `Make the actual state of a resource the described one. Without --accept or --yes, this only prints a proposal: the diff of
+the description, and the plan for all hosts that it changes. --accept applies exactly that proposal, and fails if the machine
+or the description has changed since. muster rollout revert undoes it.
+
+Templates stay templates: edited lines go into the template, and another value of a setting becomes a setting of the host.
+A stopped or started service is overridden on the host. Everything else edits the application.`
+
+const waiveHelp = `Accept drift for a time. It stays visible, but is not enforced, sends no notices and does not count for the state of the host.
+When the waiver ends, it counts again. If the resource changes further, that counts at once, unless you give --any.`
+
+const askHelp = `Ask what to do about drift. The question goes to the notification channels that get drift, and to webhooks for question.*.
+It is repeated until somebody reapplies, adopts or waives, or the drift ends. Until then the resource is not enforced.`
+
+// answerCommands returns the subcommands of muster drift for the answers to drift.
+func answerCommands() []command {
+	return append(closingAnswers(), []command{
+		{use: "ask HOST RESOURCE", short: "Ask somebody what to do about drift", long: askHelp + resourceHelp, route: "host.compliance.ask", extra: 1,
+			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Is this edit to stay?'",
+			request: answerRequest, send: printAnswered(questionColumns(), "asked about"),
+			flags: func(f *pflag.FlagSet) {
+				f.String("to", "", "who should answer, such as a user or a team; the notice names them")
+				f.StringP("message", "m", "", "the question")
+				f.String("remind", "1d", "time between reminders, from 1m to 30d")
+			}},
+		{use: "answer HOST RESOURCE ANSWER", short: "Answer a question with reapply, adopt or waive", route: "host.compliance.adopt", extra: 2,
+			long:    "Answer a question. This is the same as muster drift reapply, adopt or waive, and takes their flags." + resourceHelp,
+			example: "  muster drift answer web1 /etc/motd reapply --wait\n  muster drift answer web1 /etc/motd waive --for 7d --reason 'until the release'",
+			waits:   waitsForAll, run: answerQuestion, flags: func(f *pflag.FlagSet) { adoptFlags(f); waiveFlags(f) }},
+		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.compliance.revoke", extra: 1,
+			example: "  muster drift revoke web1 /etc/motd", request: answerRequest, send: printAnswered(waiverColumns(), "revoked the waiver for")},
+		{use: "waivers " + selectorArgument, short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
+			example: "  muster drift waivers\n  muster drift waivers env:prod"},
+		{use: "questions " + selectorArgument, short: "List the open questions", run: listAnswers("questions.list", questionColumns()),
+			example: "  muster drift questions --to web-team\n  muster drift questions --all",
+			flags: func(f *pflag.FlagSet) {
+				queryFlag(f)
+				f.String("to", "", "only those for this addressee")
+				f.Bool("all", false, "also those that were closed in the last 7 days, with their answers")
+			}},
+	}...)
+}
+
+// closingAnswers returns the commands that close a question.
+func closingAnswers() []command {
+	return []command{
+		{use: "reapply HOST [RESOURCE]", short: "Put the described state back", route: "host.compliance.fix", extra: 1, waits: waitsForHost, run: reapplyDrift,
+			long:    "Reapply one drifted resource, or all of a host. A waived resource is reapplied only if you name it and its host." + resourceHelp,
+			example: "  muster drift reapply web1 --wait\n  muster drift reapply applications/web/files/site -q env:Prod --batch 10%"},
+		{use: "adopt HOST RESOURCE", short: "Make the actual state the described one, after a review", long: adoptHelp + resourceHelp,
+			route: "host.compliance.adopt", extra: 1, waits: waitsForAll, flags: adoptFlags, send: adoptDrift,
+			example: "  muster drift adopt web1 /etc/motd\n  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait"},
+		{use: "waive HOST RESOURCE", short: "Accept drift until a date, with a reason", long: waiveHelp + resourceHelp,
+			route: "host.compliance.waive", extra: 1, flags: waiveFlags, request: answerRequest, send: printAnswered(waiverColumns(), "waived"),
+			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'notice of the migration'\n" +
+				"  muster drift waive applications/web/services/nginx -q env:Dev --for 12h --reason 'load test'"},
+	}
+}
+
+func adoptFlags(f *pflag.FlagSet) {
+	f.String("accept", "", "apply the proposal with this id")
+	f.Bool("yes", false, "print the proposal and accept it without a review")
+}
+
+func waiveFlags(f *pflag.FlagSet) {
+	f.String("until", "", "last day of the waiver in UTC, like 2030-03-31, or its end, like 2030-03-31T18:00:00+02:00")
+	f.String("for", "", "instead of --until: its length, like 12h or 7d")
+	f.String("reason", "", "why the drift is acceptable; required")
+	f.Bool("any", false, "also cover other deviations of the resource")
+}
+
+func waiverColumns() []model.Column {
+	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "UNTIL", "until", "BY", "by", "REASON", "reason")
+}
+
+func questionColumns() []model.Column {
+	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "SINCE", "since", "BY", "by", "TO", "to", "MESSAGE", "message")
+}
+
+// answerAction completes a waiver, its revocation or a question from the command line.
+func answerAction(s *session, a *model.HostAction) error {
+	a.Resource = s.args[1]
+	a.Until, a.For, a.Reason, a.Any = s.text("until"), s.text("for"), s.text("reason"), s.on("any")
+	a.To, a.Message, a.Remind = s.text("to"), s.text("message"), s.text("remind")
+	if s.cmd.Flags().Lookup("reason") != nil && (a.Reason == "" || (a.Until == "") == (a.For == "")) {
+		return usagef("a waiver needs --reason, and either --until DATE or --for DURATION")
+	}
+	return nil
+}
+
+func answerRequest(s *session, op *client.Op) error {
+	a := new(model.HostAction)
+	op.Body = a
+	return answerAction(s, a)
+}
+
+// printAnswered returns a function that sends a waiver or a question, and prints it with what was done.
+func printAnswered(cols []model.Column, did string) func(*session, client.Op) error {
+	return func(s *session, op client.Op) error {
+		var doc json.RawMessage
+		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+			return err
+		}
+		s.noteAnswered(op, did, field(parse(doc), "resource"))
+		return s.printOne(doc, cols)
+	}
+}
+
+func (s *session) noteAnswered(op client.Op, did, resource string) {
+	if s.reported = true; s.tabular() {
+		org, host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
+		s.note("%s", oneLine(org+did+" "+resource+" of "+host))
+	}
+}
+
+func listAnswers(route string, cols []model.Column) func(*session) error {
+	return func(s *session) error {
+		items, err := readAnswers[json.RawMessage](s, route)
+		if err != nil {
+			return err
+		}
+		if s.on("all") {
+			return s.printList(items, slices.Concat(cols, columns("ANSWER", "answer", "ANSWERED BY", "answeredBy")))
+		}
+		return s.printList(items, cols)
+	}
+}
+
+// readAnswers returns the waivers or the questions of the selected hosts.
+func readAnswers[T any](s *session, route string) ([]T, error) {
+	op, err := s.fleetOperation(route, s.givenSelector())
+	if err != nil {
+		return nil, err
+	}
+	return client.List[T](s.ctx, s.cl, op)
+}
+
+// printOpenAnswers prints the open questions and the waivers of the selected hosts, below their drift.
+func (s *session) printOpenAnswers() error {
+	questions, err := readAnswers[model.HostQuestion](s, "questions.list")
+	if err != nil {
+		return err
+	}
+	waivers, err := readAnswers[model.HostWaiver](s, "waivers.list")
+	if err != nil {
+		return err
+	}
+	var b strings.Builder
+	write := func(kind string, about model.Subject, text string) {
+		if only := s.text("resource"); only == "" || strings.HasSuffix("/"+about.Resource, "/"+only) {
+			fmt.Fprintf(&b, "%s on %s\n", kind, oneLine(about.Environment+"/"+about.Host+" ("+about.Resource+")"))
+			fmt.Fprintf(&b, "  %s\n  %s\n", oneLine(cmp.Or(about.Drift, "it does not differ now")), oneLine(text))
+		}
+	}
+	for _, q := range questions {
+		write("open question", q.Subject, q.String())
+	}
+	for _, w := range waivers {
+		write("waiver", w.Subject, waiverText(&w.Waiver, w.Exceeded))
+	}
+	_, err = io.WriteString(s.w, b.String())
+	return err
+}
+
+func waiverText(w *model.Waiver, exceeded bool) string {
+	if exceeded {
+		return "it has changed again since it was " + w.String()
+	}
+	return w.String()
+}
+
+func reapplyDrift(s *session) error {
+	if len(s.args) > 1 && s.args[1] == "" { // as from a variable that is not set
+		return usagef("RESOURCE is empty: name one, or leave it out for all")
+	}
+	c := command{route: "host.compliance.fix", extra: len(s.args) - 1, waits: waitsForHost}
+	c.request = func(s *session, op *client.Op) error {
+		op.Query.Set("resource", strings.Join(s.args[1:], ""))
+		return nil
+	}
+	return c.call(s)
+}
+
+func answerQuestion(s *session) error {
+	for _, c := range closingAnswers() {
+		if c.name() != s.args[2] {
+			continue
+		}
+		if s.args = s.args[:2]; c.run != nil {
+			return c.run(s)
+		}
+		return c.call(s)
+	}
+	return usagef("%q is no answer: give reapply, adopt or waive", s.args[2])
+}
+
+// adoptDrift prints the proposal of an adoption, accepts one, or does both.
+func adoptDrift(s *session, op client.Op) error {
+	req := &model.AdoptRequest{Resource: s.args[1], Proposal: s.text("accept")}
+	op.Body, s.reported = req, true
+	if !s.cmd.Flags().Changed("accept") {
+		var err error
+		if req.Proposal, err = s.proposeAdoption(op); err != nil || !s.on("yes") {
+			return err
+		}
+	}
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+	if s.noteAnswered(op, "adopted", field(parse(doc), "resource")); s.whole() {
+		return s.printDocument(doc)
+	}
+	return nil
+}
+
+// proposeAdoption prints a proposal and returns its id.
+func (s *session) proposeAdoption(op client.Op) (string, error) {
+	op.Query.Set("dry_run", "true")
+	defer op.Query.Del("dry_run")
+	plan := model.Plan{Adoption: &model.Adoption{}}
+	if err := s.cl.Call(s.ctx, op, &plan); err != nil {
+		return "", err
+	}
+	var b strings.Builder
+	switch id := plan.Adoption.Proposal; {
+	case s.tabular():
+		writePlanHosts(&b, &plan)
+		if !s.on("yes") {
+			fmt.Fprintf(&b, "\nNothing was done. To accept this proposal:\n  %s\n", oneLine(s.acceptCommand(op, plan.Adoption)))
+		}
+	case !s.whole():
+		fmt.Fprintln(&b, oneLine(id))
+	case !s.on("yes"):
+		return id, s.printDocument(model.ToJSON(plan))
+	}
+	_, err := io.WriteString(s.w, b.String())
+	return plan.Adoption.Proposal, err
+}
+
+// acceptCommand returns the command line that accepts a proposal in the waves of its review.
+func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
+	words := []string{"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal, "--wait"}
+	for _, flag := range []string{"batch", "max-failures", "canary"} {
+		if s.cmd.Flags().Changed(flag) {
+			words = append(words, "--"+flag, model.ShellWord(s.text(flag)))
+		}
+	}
+	return strings.Join(append(words, "-E", model.ShellWord(op.Params["env"]), "-O", model.ShellWord(op.Params["org"])), " ")
+}
+
+// writeAdoption formats the proposal in a plan.
+func writeAdoption(b *strings.Builder, a *model.Adoption) {
+	fmt.Fprintf(b, "proposal %s:\n", oneLine(a.Proposal))
+	for _, edit := range a.Edits {
+		fmt.Fprintf(b, "  %s\n", oneLine(edit))
+	}
+	for line := range strings.Lines("\n" + a.Diff + "\n") {
+		fmt.Fprintln(b, oneLine(strings.TrimSuffix(line, "\n")))
+	}
+}

@@ -1,0 +1,154 @@
+package unrender
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// patch collects the edits of a template's lines.
+type patch struct {
+	Template
+	lines       []line
+	output      []outputLine
+	onlyDeletes bool                 // no line is new, so none can have the value of a deleted interpolation
+	deleted     map[int]bool         // by index in lines
+	inserted    map[int][]outputLine // by index of the line that follows
+}
+
+// add carries a hunk into the template.
+func (p *patch) add(h hunk) error {
+	added := make([]outputLine, len(h.added))
+	for i, text := range h.added {
+		added[i].text = text
+	}
+	at := p.placeBefore(h.from)
+	for i := h.from; i < h.to; i++ {
+		old := p.output[i]
+		if at = old.source; at == noSource {
+			return errComputed(i)
+		}
+		taken := 0
+		switch {
+		case len(old.values) > 0 && !p.onlyDeletes:
+			if !h.tooLarge() {
+				taken = keepValues(old, added)
+			}
+			if taken == 0 {
+				return fmt.Errorf("line %d no longer has the value of %s, and no other value of a setting explains the text", i+1, old.values[0].code)
+			}
+		case len(added) >= h.to-i: // a line stays inside the condition of the one that it replaces
+			taken = 1
+		}
+		p.deleted[at], p.inserted[at], added = true, append(p.inserted[at], added[:taken]...), added[taken:]
+	}
+	if at == noSource {
+		return errComputed(h.from)
+	}
+	p.inserted[at] = append(p.inserted[at], added...)
+	return nil
+}
+
+// placeBefore returns where the template takes a line that is to precede a rendered one, or noSource.
+func (p *patch) placeBefore(i int) int {
+	switch {
+	case i == len(p.output):
+		return len(p.lines)
+	case i > 0 && p.output[i-1].source != noSource:
+		return p.output[i-1].source + 1
+	case i == 0 && !strings.Contains(p.Text, "<#ftl"): // that tag has to be the first
+		return 0
+	}
+	return p.output[i].source
+}
+
+// keepValues marks the values of an old line in the first new line that has them all. It returns the number of lines up to that one, or 0.
+func keepValues(old outputLine, added []outputLine) int {
+	for i := range added {
+		var values []span
+		end := 0
+		for _, v := range old.values {
+			start := indexWord(added[i].text, old.text[v.start:v.end], end)
+			if start < 0 {
+				break
+			}
+			end = start + v.end - v.start
+			values = append(values, span{start, end, v.code})
+		}
+		if len(values) == len(old.values) {
+			added[i].values = values
+			return i + 1
+		}
+	}
+	return 0
+}
+
+// indexWord returns where a text has a value after from. It returns -1 unless the value is there once, and no part of a longer word.
+func indexWord(text, value string, from int) int {
+	if value == "" || strings.Count(text[from:], value) != 1 {
+		return -1
+	}
+	start := from + strings.Index(text[from:], value)
+	before, _ := utf8.DecodeLastRuneInString(text[:start])
+	after, _ := utf8.DecodeRuneInString(text[start+len(value):])
+	if unicode.In(before, unicode.Letter, unicode.Digit) || unicode.In(after, unicode.Letter, unicode.Digit) {
+		return -1
+	}
+	return start
+}
+
+// String returns the edited template.
+func (p *patch) String() string {
+	w := writer{hasSyntax: p.hasSyntax}
+	for i := 0; i <= len(p.lines); i++ {
+		for _, o := range p.inserted[i] {
+			w.writeLine(o)
+		}
+		if i < len(p.lines) && !p.deleted[i] {
+			w.setNoParse(p.lines[i].noParse)
+			w.WriteString(p.lines[i].text)
+			w.noParse = i+1 < len(p.lines) && p.lines[i+1].noParse
+		}
+	}
+	w.setNoParse(false)
+	return w.String()
+}
+
+// writer writes a template.
+type writer struct {
+	strings.Builder
+	hasSyntax func(string) bool
+	noParse   bool // a <#noparse> is open
+}
+
+func (w *writer) setNoParse(open bool) {
+	switch {
+	case open && !w.noParse:
+		w.WriteString("<#noparse>")
+	case !open && w.noParse:
+		w.WriteString("</#noparse>")
+	}
+	w.noParse = open
+}
+
+// writeLine writes a rendered line with interpolations instead of its values.
+func (w *writer) writeLine(o outputLine) {
+	done := 0
+	for _, v := range o.values {
+		w.writeText(o.text[done:v.start])
+		w.setNoParse(false)
+		w.WriteString(v.code)
+		done = v.end
+	}
+	w.writeText(o.text[done:])
+}
+
+// writeText writes a text so that it renders as itself.
+func (w *writer) writeText(text string) {
+	was, content := w.noParse, strings.TrimRight(text, "\r\n")
+	w.setNoParse(was || w.hasSyntax(text))
+	w.WriteString(strings.ReplaceAll(content, "</#noparse", "</#no</#noparse><#noparse>parse"))
+	w.setNoParse(was)
+	w.WriteString(text[len(content):])
+}
