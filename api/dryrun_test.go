@@ -116,6 +116,7 @@ func (s *site) seedRollouts() map[string]string {
 		row.State = model.RolloutFailed
 		return errors.Join(state.Put(tx, &row), putDrift(tx, row.HostID, `{"mode": "0644"}`, `{"mode": "0600"}`))
 	})
+	s.play([]exchange{{"PUT", web1 + "/compliance/_waive", tried["host.compliance.waive"], 200, ""}})
 	return map[string]string{"plans.pause": edit, "plans.cancel": edit, "plans.revert": edit, "plans.resume": paused, "plans.retry": failed}
 }
 

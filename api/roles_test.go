@@ -29,6 +29,8 @@ func work(r spec.Route) string {
 		return "copy"
 	case verb == "reenrol", verb == "separate", r.Name == "host.instance.token": // the token gives the host's secrets
 		return "enrol"
+	case r.Name == "host.compliance.adopt": // of the mode of a file
+		return "design"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
 	case starts("designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
@@ -120,6 +122,8 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			case m.group == model.GroupNoAccess:
 				want = "hidden"
 			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
+				want = "refused"
+			case r.Name == "host.compliance.adopt" && m.depth > 0: // it edits the application
 				want = "refused"
 			case r.Name == "host.instance.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"

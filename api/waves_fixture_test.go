@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/lookup"
@@ -30,8 +31,8 @@ type waveSite struct {
 	waves   []int               // how many hosts were at work together
 }
 
-func newWaveSite(t *testing.T, hosts int) *waveSite {
-	w := &waveSite{site: newSite(t).seed(), ids: map[string]string{}, files: map[string][]string{}}
+func newWaveSite(t *testing.T, hosts int, change ...func(*api.Config)) *waveSite {
+	w := &waveSite{site: newSite(t, change...).seed(), ids: map[string]string{}, files: map[string][]string{}}
 	for i := range hosts {
 		name := fmt.Sprintf("h%02d", i)
 		w.names = append(w.names, name)

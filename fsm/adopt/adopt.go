@@ -112,6 +112,9 @@ func (p *Proposal) edit() error {
 		p.editsApp = true
 		p.addDiff(p.Resource, before, after)
 	}
+	if p.editsApp && len(p.settings) > 0 {
+		p.describe("run no handlers of these settings; other resources that read them wait for muster host reapply")
+	}
 	if !p.editsApp && !p.EditsHost() {
 		return errors.New("the description has this state already: wait for the changes of the host, or reapply it")
 	}
@@ -124,7 +127,7 @@ var hidden = regexp.MustCompile(`\*\*\*|://[^/\s@]*:[^/\s@]*@`)
 // checkObserved refuses a report that may be outdated, is incomplete or has secrets.
 func (p *Proposal) checkObserved() error {
 	switch {
-	case !isConnected(p.tx.Untracked(), p.Host.ID):
+	case isOffline(p.tx.Untracked(), p.Host.ID):
 		return errors.New("the agent is offline, so the state of the machine is not known: try again when it is connected")
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster compliance list")
@@ -142,13 +145,13 @@ func (p *Proposal) checkObserved() error {
 	return nil
 }
 
-func isConnected(r state.Reader, hostID string) bool {
+func isOffline(r state.Reader, hostID string) bool {
 	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
 		return false
 	}
 	presence, ok := state.Get[model.Presence](r, agent.ID)
-	return ok && presence.Up
+	return ok && !presence.Up
 }
 
 // describe adds an edit in words.

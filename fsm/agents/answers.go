@@ -185,3 +185,20 @@ func isAnswered(r state.Reader, res *model.HostResource) bool {
 	_, waived := state.Get[model.WaiverRow](r, res.Key())
 	return asked && q.Answer != "" && !waived
 }
+
+// DriftText returns the message of a compliance error with its waiver, its open question and its likely cause.
+func DriftText(r state.Reader, c *model.ComplianceRow) string {
+	text := c.Message
+	if w := waiverOf(r, c); w != nil && c.Sync == model.SyncWaived {
+		text += "; " + w.String()
+	} else if w != nil {
+		text += "; it has changed again since it was " + w.String()
+	}
+	if q := openQuestion(r, c); q != nil {
+		text += "; " + q.String()
+	}
+	if c.Cause != "" {
+		text += "; likely cause: " + c.Cause
+	}
+	return text
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
@@ -74,7 +75,7 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	rebuild := "muster compliance rebuild --wait " + host.Flags()
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
-		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: c.Message}
+		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {
 			res.Command = rebuild
 		}

@@ -15,6 +15,7 @@ import { FileDiff, parseResource } from "../parts/resource.js";
 import { openScreenDialog } from "../parts/screen.js";
 import { cell, headerCell } from "../parts/table.js";
 import { Time } from "../parts/time.js";
+import Questions, { Waivers } from "./drift-answers.js";
 import { hostFacets, HostQuery } from "./hosts.js";
 
 const diffsShownAtOnce = 3;
@@ -37,6 +38,8 @@ function Difference({ org, difference, opened }) {
   const [open, setOpen] = useState(opened);
   const { resource, hosts, message, count: total } = difference;
   const isFile = parseResource(resource).type === "files" && difference.sync === "DRIFTED";
+  const { environment: env, name: host } = hosts[0];
+  const adopt = () => openScreenDialog("drift-adopt", { org, env, host, resource });
   const link = ({ environment, name }) =>
     html`<a class="link" href=${withQuery(hostURL(org, environment, name, "drift"), { resource })}>${name}</a>`;
   return html`
@@ -45,9 +48,11 @@ function Difference({ org, difference, opened }) {
         <b class="anywhere">${sentence(message)}</b>
         ${total > 1 && html`<span class="tag">Identical on ${count(total, "host")}</span>`}
         ${isFile && !open && html`<button class="btn s" onClick=${() => setOpen(true)}>Show diff</button>`}
+        ${may("design", org, env, host) && html`<button class="btn s" onClick=${adopt}>Adopt from ${host}</button>`}
       </div>
       <div class="links">${hosts.map(link)}${total > hosts.length && html`<span class="muted">and ${number(total - hosts.length)} more</span>`}</div>
-      ${isFile && open && html`<${FileDiff} org=${org} env=${hosts[0].environment} host=${hosts[0].name} resource=${resource} version=${message} />`}
+      ${difference.likelyCause && html`<p class="muted anywhere">Likely cause on ${host}: ${difference.likelyCause}</p>`}
+      ${isFile && open && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${resource} version=${message} />`}
     </div>
   `;
 }
@@ -85,6 +90,17 @@ function columnsOf(org, group) {
   ];
 }
 
+/** OtherAnswers waives, or asks about, one resource on all hosts of its group. */
+function OtherAnswers({ org, item }) {
+  if (!item.application || !item.environments.every((env) => may("operate", org, env))) return null;
+  const button = (action) => html`
+    <button class="btn s" onClick=${() => openScreenDialog("host-action", { org, action, q: item.q, preset: { resource: item.id } })}>
+      ${sentence(action)} on ${count(item.hosts, "host")}
+    </button>
+  `;
+  return html`<div class="footer-actions">${["waive", "ask"].map(button)}</div>`;
+}
+
 function Group({ org, item, columns }) {
   const open = param("open") === item.id;
   const hidden = item.errors - item.differences.reduce((sum, difference) => sum + difference.count, 0);
@@ -100,6 +116,7 @@ function Group({ org, item, columns }) {
         <td colspan=${columns.length}>
           ${item.differences.map(detail)}
           ${hidden > 0 && html`<a class="more" href=${hostsURL(org, item.q)}>${count(hidden, "more difference")}: view the hosts</a>`}
+          <${OtherAnswers} org=${org} item=${item} />
         </td>
       </tr>
     `
@@ -130,7 +147,8 @@ export default function Drift({ org }) {
       ${note && html`<${CopyButton} label="Copy as CSV" text=${() => driftCSV(org, q)} />`}
     <//>
   `;
-  if (data?.total === 0 && !q && !loading && !error) return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />`;
+  const answers = !error && html`<div class="stack answers"><${Questions} org=${org} q=${q} /><${Waivers} org=${org} q=${q} /></div>`;
+  if (data?.total === 0 && !q && !loading && !error) return html`${header}<${NoDrift} org=${org} lastDrift=${data.lastDrift} />${answers}`;
   const groupings = ["resource", "host", "environment"].map(
     (name) => html`
       <button class="tag ${name === group ? "on" : ""}" aria-pressed=${name === group} onClick=${() => setParams({ group: name, open: "" })}>
@@ -156,5 +174,6 @@ export default function Drift({ org }) {
         ${data?.cursor && html`<button class="more" onClick=${() => setLimit(limit + 300)}>Show more</button>`}
       </section>
     </div>
+    ${answers}
   `;
 }

@@ -21,6 +21,8 @@ const powerVerbs = [
   { value: "resume", label: "Resume" },
 ];
 
+const waiverEnd = (text = "") => (text.includes("-") ? { until: text } : { for: text });
+
 /** settingValue reads a number, boolean, list or object as JSON. Anything else is text, and so is a number that would lose digits. */
 export function settingValue(text) {
   try {
@@ -48,6 +50,28 @@ const actions = {
     verb: "Apply configuration",
     text: "Applies every resource. No handler runs; services restart if their files change.",
     words: () => ["host", "reapply"],
+  },
+  waive: {
+    verb: "Waive",
+    title: "Waive drift",
+    text: "The drift stays visible, but is not enforced and does not count until the waiver ends.",
+    fields: () => [
+      { name: "reason", label: "Reason" },
+      { name: "until", label: "Until", placeholder: "7d", help: "The last day in UTC, like 2030-03-31, or a duration like 12h or 7d." },
+      { name: "any", label: "Also cover later changes of the resource", type: "checkbox", optional: true },
+    ],
+    body: ({ until, ...rest }) => ({ ...rest, ...waiverEnd(until) }),
+    words: ({ resource, until, ...flags }) => ["drift", "waive", resource, { ...waiverEnd(until), ...flags }],
+  },
+  ask: {
+    verb: "Ask",
+    title: "Ask about drift",
+    text: "Notifies the channels for drift every day until somebody reapplies, adopts or waives. It is not enforced meanwhile.",
+    fields: () => [
+      { name: "message", label: "Question", placeholder: "Reapply, adopt or waive?", optional: true },
+      { name: "to", label: "For", help: "A user or a team. The notice names them.", optional: true },
+    ],
+    words: ({ resource, ...flags }) => ["drift", "ask", resource, flags],
   },
   install: {
     verb: "Install",

@@ -10,7 +10,9 @@ import { write } from "../parts/notification.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { usePlan } from "../parts/plan.js";
 import { FileDiff, parseResource } from "../parts/resource.js";
+import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
+import { revokeWaiver } from "./drift-answers.js";
 
 const icons = { services: "changes", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
 const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
@@ -18,9 +20,8 @@ const unlisted = ["path", "name", "creationTime", "modificationTime", "content"]
 /** describe joins a resource that is not in sync with its compliance error, if it has one. */
 function describe(resource, errors) {
   const parts = parseResource(resource.id);
-  const same = (e) => e.application === parts.application && e.name === parts.name && e.type.startsWith(parts.type.slice(0, 4));
   const notApplied = resource.sync === "NOT_APPLIED";
-  const found = notApplied ? undefined : errors.find(same);
+  const found = notApplied ? undefined : errors.find((error) => error.resource === resource.id);
   const path = found?.expectedState?.path;
   return {
     ...resource,
@@ -82,14 +83,39 @@ function Reapply({ host, path, item, online, children }) {
   `;
 }
 
+/** Handling says what happens about a compliance error: its question or waiver, its mode, and its likely cause. */
+function Handling({ path, found }) {
+  const { question, waiver, likelyCause, correction } = found;
+  const { data } = useData(`${path}/enforcement?resources=true`);
+  const rule = data?.resources.find(({ id }) => id === found.resource);
+  const paused = rule?.drift === "enforce" && (data.pause || data.localPause) && "the host is in a maintenance window";
+  const obstacle = rule?.note || paused;
+  const exceeded = found.sync !== "WAIVED" && "It has changed again, so it counts. ";
+  return html`
+    ${question && html`<p class="notice drift anywhere">${question.by} asks${question.to && ` ${question.to}`}: ${question.message ?? "reapply, adopt or waive?"}</p>`}
+    ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
+    ${likelyCause && html`<p class="anywhere">Likely cause: ${likelyCause}</p>`}
+    <p class="anywhere ${correction ? "removed" : "muted"}">
+      Mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}${obstacle && `Not corrected: ${obstacle}.`}
+    </p>
+  `;
+}
+
 function Detail({ org, env, host, path, summary, act, item }) {
   const { id, found, notApplied, application, name } = item;
   const everywhere = useData(found && withQuery(orgPath(org, "compliance", ""), { resource: id }), { on: ["compliance"] });
-  const others = everywhere.data?.items[0]?.hosts - 1;
+  const others = everywhere.data?.items[0]?.hosts - (item.sync === "WAIVED" ? 0 : 1);
   const isFile = item.type === "files";
   const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
   const online = summary.agent === "online";
   const edit = isFile && may("design", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
+  const adopt = html`<button class="btn" onClick=${() => openScreenDialog("drift-adopt", { org, env, host, resource: id })}>Adopt</button>`;
+  const answers = html`
+    ${adopt}
+    <button class="btn" onClick=${() => act("waive", { resource: id })}>Waive</button>
+    ${found?.waiver && html`<button class="btn" onClick=${() => revokeWaiver(org, { environment: env, host, resource: id })}>Revoke waiver</button>`}
+    <button class="btn" onClick=${() => act("ask", { resource: id })}>Ask</button>
+  `;
   return html`
     <div class="split-detail">
       <div class="detail">
@@ -105,12 +131,14 @@ function Detail({ org, env, host, path, summary, act, item }) {
             }
           </span>
         </div>
-        ${(item.sync !== "DRIFTED" || !found) && html`<p>${sentence(item.message)}</p>`}
+        ${(item.sync === "CANNOT_BE_CHECKED" || !found) && html`<p>${sentence((found ?? item).message)}</p>`}
+        ${found && html`<${Handling} path=${path} found=${found} />`}
         ${found && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
       </div>
-      ${act && found && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${edit}<//>`}
+      ${act && found && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}
+      ${!act && found && may("design", org) && html`<div class="footer-actions">${adopt}</div>`}
       ${act && !found && html`<div class="footer-actions"><button class="btn primary" onClick=${() => act("reapply")}>Apply configuration</button>${edit}</div>`}
     </div>
   `;
@@ -129,14 +157,14 @@ function NoDrift({ summary }) {
 export default function HostDrift(props) {
   const { path, summary, act } = props;
   const sync = useData(`${path}/sync`);
-  const errors = useData(`${path}/compliance/`, { on: ["compliance", "host", "application"] });
+  const errors = useData(`${path}/compliance/`, { on: ["compliance", "host", "application", "waiver", "question"] });
   const failure = html`<${ErrorMessage} error=${sync.error ?? errors.error} />`;
   if (!sync.data || !errors.data) return failure;
   const items = sync.data.resources.map((resource) => describe(resource, errors.data.items));
   if (items.length === 0) return html`${failure}<${NoDrift} summary=${summary} />`;
 
   const current = items.find((item) => item.key === param("resource")) ?? items[0];
-  const drifted = items.filter((item) => item.found).length;
+  const drifted = items.filter((item) => item.found && !item.found.waiver).length;
   const all =
     act && drifted > 1 && html`<button class="btn s" onClick=${() => act("fix")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
   const entry = (item) => html`
@@ -144,7 +172,7 @@ export default function HostDrift(props) {
       <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>
         <${Icon} name=${icons[item.type] ?? "file"} /><b class="truncate">${item.title.split("/").at(-1)}</b>
         <span class="muted"><${Time} value=${item.found?.since} form="age" /></span>
-        <small>${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
+        <small>${item.sync === "WAIVED" && "Waived · "}${item.found?.question && "Open question · "}${item.id && `${item.noun} of ${item.application}: `}${item.short}</small>
       </a>
     </li>
   `;

@@ -173,6 +173,7 @@ export default function Overview({ org }) {
       <div class="cols aside">
         <div class="stack">
           <${Attention} org=${org} states=${fleet.states} />
+          <${Screen} file="drift-answers" props=${{ org }} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
         <div class="stack"><${RunningChanges} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>

@@ -193,6 +193,9 @@ func reapplyDrift(s *session) error {
 		return usagef("RESOURCE is empty: name one, or leave it out for all")
 	}
 	c := command{route: "host.compliance.fix", extra: len(s.args) - 1, waits: waitsForHost}
+	if s.cmd.Name() == "answer" { // it waits for the rollout
+		c.waits = waitsItself
+	}
 	c.request = func(s *session, op *client.Op) error {
 		op.Query.Set("resource", strings.Join(s.args[1:], ""))
 		return nil

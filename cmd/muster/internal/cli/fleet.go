@@ -51,9 +51,10 @@ func statusColumns() (cols []model.Column) {
 func fleetCommands() []command {
 	return []command{
 		{use: "drift " + selectorArgument, short: "Which hosts have drifted, and how", run: listFleetDrift, in: []string{"org", "env"},
-			sub: []command{driftModeCommand()},
+			sub: append(answerCommands(), driftModeCommand()),
 			long: "List the drift of all hosts, or of those that a selector matches. Equal differences are shown once, with their hosts.\n" +
-				"-o csv and -o wide have a row for each host and resource. muster compliance show prints the diff of a file.",
+				"-o csv and -o wide have a row for each host and resource. muster compliance show prints the diff of a file.\n" +
+				"Answer drift with reapply, adopt, waive or ask. Open questions and waivers are listed below it.",
 			example: "  muster drift\n  muster drift env:prod --by host\n  muster drift -o csv",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
@@ -173,6 +174,9 @@ func listFleetDrift(s *session) error {
 		if single, err = s.readDrift(op, "none"); err == nil {
 			_, err = io.WriteString(s.w, driftText(list.Items, single.Items))
 		}
+		if err == nil {
+			err = s.printOpenAnswers()
+		}
 	}
 	if err == nil && s.tabular() {
 		s.note("%d of %d hosts have drifted", list.Hosts, list.All)
@@ -199,10 +203,14 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 	}
 }
 
+// shownCauses is for how many hosts with one difference the likely cause is printed.
+const shownCauses = 3
+
 // driftText returns each group with its differences and all their hosts. It takes them from the single errors, since a group lists only
 // the first.
 func driftText(groups, single []model.DriftGroup) string {
 	hosts := map[string]map[string][]string{} // by id of the group, and by message
+	causes := map[[2]string][]string{}        // likewise
 	for _, g := range groups {
 		hosts[g.ID] = map[string][]string{}
 	}
@@ -211,6 +219,9 @@ func driftText(groups, single []model.DriftGroup) string {
 		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
 			if byMessage := hosts[id]; byMessage != nil {
 				byMessage[e.Message] = append(byMessage[e.Message], host)
+				if key := [2]string{id, e.Message}; len(e.Differences) > 0 && e.Differences[0].Cause != "" && len(causes[key]) < shownCauses {
+					causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
+				}
 			}
 		}
 	}
@@ -225,6 +236,7 @@ func driftText(groups, single []model.DriftGroup) string {
 			if g.Host == "" {
 				b.WriteString(indentedWords(hosts[g.ID][message]))
 			}
+			b.WriteString(strings.Join(causes[[2]string{g.ID, message}], ""))
 		}
 	}
 	return b.String()

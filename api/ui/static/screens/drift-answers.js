@@ -1,0 +1,67 @@
+import { html, useState } from "../vendor/preact.js";
+import { hostPath, orgPath, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { hostURL } from "../router.js";
+import { may } from "../session.js";
+import { command, number } from "../text.js";
+import { Card } from "../parts/page.js";
+import { parseResource } from "../parts/resource.js";
+import { Table } from "../parts/table.js";
+import { Time } from "../parts/time.js";
+
+const firstRows = 5;
+
+const resourceURL = (org, { environment, host, resource }) => withQuery(hostURL(org, environment, host, "drift"), { resource });
+
+/** revokeWaiver asks whether to end a waiver. */
+export async function revokeWaiver(org, { environment: env, host, resource }) {
+  const { confirmWrite } = await import("../parts/write.js");
+  confirmWrite({
+    title: `Revoke the waiver for ${parseResource(resource).name} on ${host}`,
+    verb: "Revoke",
+    text: "The drift counts again. If the resource is enforced, the agent corrects it.",
+    request: { method: "PUT", path: hostPath(org, env, host, "compliance", "_revoke"), body: { resource } },
+    command: command("drift", "revoke", host, resource, { org, env }),
+  });
+}
+
+/** Answers lists the questions or the waivers of the hosts that match q. It shows nothing if there are none. */
+function Answers({ org, q, kind, title, columns }) {
+  const [limit, setLimit] = useState(firstRows);
+  const rows = useData(withQuery(orgPath(org, `${kind}s`, ""), { q }), { on: [kind, "environment", "application"] }).data?.items;
+  if (!rows?.length) return null;
+  const subject = [
+    { title: "Resource", class: "truncate", value: (row) => parseResource(row.resource).name, href: (row) => resourceURL(org, row) },
+    { title: "Host", class: "truncate", width: 112, value: (row) => row.host },
+  ];
+  return html`
+    <${Card} title=${title} note=${number(rows.length)}>
+      <${Table} label=${title} rows=${rows.slice(0, limit)} columns=${[...subject, ...columns]} rowKey=${(row) => resourceURL(org, row)} />
+      ${rows.length > limit && html`<button class="more" onClick=${() => setLimit(limit + 100)}>Show more</button>`}
+    <//>
+  `;
+}
+
+/** Waivers lists the drift that is accepted for a time. */
+export function Waivers({ org, q }) {
+  const revoke = (row) =>
+    may("operate", org, row.environment, row.host) && html`<button class="btn s" onClick=${() => revokeWaiver(org, row)}>Revoke</button>`;
+  const columns = [
+    { title: "Reason", class: "truncate optional", value: (row) => row.reason },
+    { title: "By", class: "muted truncate optional", width: 104, value: (row) => row.by },
+    { title: "Ends", class: "num muted optional", width: 104, cell: (row) => html`<${Time} value=${row.until} form="age" />` },
+    { title: "", class: "num", width: 92, cell: revoke },
+  ];
+  return html`<${Answers} org=${org} q=${q} kind="waiver" title="Waivers" columns=${columns} />`;
+}
+
+/** Questions lists the drift that waits for an answer. */
+export default function Questions({ org, q }) {
+  const columns = [
+    { title: "Question", class: "truncate optional", value: (row) => row.message ?? "Reapply, adopt or waive?" },
+    { title: "For", class: "muted truncate optional", width: 104, value: (row) => row.to ?? "Anyone" },
+    { title: "Age", class: "num muted optional", width: 68, cell: (row) => html`<${Time} value=${row.since} form="age" />` },
+    { title: "", class: "num", width: 76, cell: (row) => html`<a class="link" href=${resourceURL(org, row)}>Answer</a>` },
+  ];
+  return html`<${Answers} org=${org} q=${q} kind="question" title="Open questions" columns=${columns} />`;
+}
