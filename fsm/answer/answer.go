@@ -169,7 +169,7 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 		return nil, err
 	}
 	q := &model.QuestionRow{
-		HostResource: agents.ResourceOf(tx, c), Remind: remind,
+		HostResource: agents.ResourceOf(tx, c), Remind: int(remind.Seconds()),
 		Question: model.Question{To: model.PlainText(a.To), Message: model.PlainText(a.Message), By: tx.Actor(), Since: tx.Now().UTC()},
 	}
 	if err := makeRoom(tx, q); err != nil {
@@ -199,7 +199,7 @@ func makeRoom(tx *state.Tx, q *model.QuestionRow) error {
 
 // send stores a question with the time of its next reminder, and sends it to the channels.
 func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
-	q.Due = tx.Now().Add(q.Remind)
+	q.Due = tx.Now().Add(time.Duration(q.Remind) * time.Second)
 	if err := state.Put(tx, q); err != nil {
 		return err
 	}

@@ -114,8 +114,8 @@ func (*WaiverRow) Table() string { return "waiver" }
 type QuestionRow struct {
 	HostResource
 	Question
-	Remind time.Duration `json:"remind"` // time between reminders
-	Due    time.Time     `json:"due"`    // of the next reminder, or of the deletion of a closed question
+	Remind int       `json:"remind"` // seconds between reminders
+	Due    time.Time `json:"due"`    // of the next reminder, or of the deletion of a closed question
 }
 
 // Table names the table of questions.
