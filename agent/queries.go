@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // Limits on queries. A worker waits until its answer is sent, so these also bound the memory that answers take.
@@ -221,20 +222,23 @@ func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Du
 
 // readSensor reads a sensor of the machine (collection hosts) or the state of a resource (any other
 // collection).
-func (a *Agent) readSensor(ctx context.Context, collection, name string, limit time.Duration) (any, error) {
-	if collection == hostCollection {
+func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Duration) (any, error) {
+	want := a.store.want(kind, name)
+	if kind == hostCollection && (want == nil || sensors()[name] != nil) { // else it is an entry of /etc/hosts
 		return a.hostSensor(ctx, name)
 	}
-	c, err := a.collection(collection)
+	c, err := a.collection(kind)
 	if err != nil {
 		return nil, err
 	}
-	unlock, err := a.locks.lock(ctx, journal.Key(collection, name))
+	unlock, err := a.locks.lock(ctx, journal.Key(kind, name))
 	if err != nil {
 		return nil, errResourceBusy
 	}
 	defer unlock()
-	return caller{log: a.log, c: c, limit: limit}.read(ctx, name)
+	found, err := caller{log: a.log, c: c, limit: limit}.read(ctx, name)
+	_, secrets := collection.CutSecrets(want)
+	return secrets.MaskState(found), secrets.MaskError(err)
 }
 
 // errResourceBusy is returned while an order works on the resource.

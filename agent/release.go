@@ -128,10 +128,20 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 	for i, s := range steps {
 		var p resource.Plan
 		c, err := a.collection(s.Collection)
+		isEntry := err == nil && s.Verb == wire.VerbApply && collection.Has(s.Collection)
+		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered
+			continue
+		}
+		if isEntry {
+			s.Want = withoutValidator(s)
+		}
 		if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
 			err = resource.Preview(change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want)
 		} else if err == nil && s.Verb == wire.VerbRelease {
 			p, err = change.Release(ctx, i)
+		}
+		if isEntry && err == nil {
+			p = a.predictApply(ctx, c, s)
 		}
 		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
 		p.Detail, err = secrets.MaskText(p.Detail), secrets.MaskError(err)

@@ -85,7 +85,7 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 		if !ok {
 			return
 		}
-		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" && seen.status < 300 && route.Name != "openapi.show" {
+		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" && seen.status < 300 && route.Section != "Documentation" {
 			t.Errorf("%s declares that its answers hold no secrets, and answered one: %s", route.Name, found)
 		}
 		user, _, _ := r.BasicAuth()

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -148,7 +149,11 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), agentTimeout)
 	defer cancel()
 	name := c.params["sensor"]
-	value, err := c.srv.cfg.Agents.Sensor(ctx, at.host.ID, c.params["coll"], name)
+	id, err := c.sensorID(view, at, c.params["coll"], name)
+	if err != nil {
+		return nil, err
+	}
+	value, err := c.srv.cfg.Agents.Sensor(ctx, at.host.ID, c.params["coll"], id)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +163,36 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	if !at.role.May(auth.ReadSecret) || c.checkSeesMachine(c.srv.cfg.Store.Local(), at) != nil {
 		value = withoutDigest(value)
 	}
+	if showsContents(c.params["coll"]) {
+		value = plan.MaskState(view, at.host.ID, value)
+	}
 	return map[string]any{"status": map[string]json.RawMessage{name: value}}, nil
+}
+
+// showsContents reports whether the state of a collection's resources may have parts of files. The collection hosts has the sensors of
+// the machine, which all readers may see.
+func showsContents(collection string) bool {
+	return model.IsEntryType(collection) && collection != "hosts"
+}
+
+// sensorID returns the id on the machine for the name of a sensor, which may be the name of an entry. Errors: Forbidden, NotFound.
+func (c *call) sensorID(view *state.View, at scope, collection, name string) (string, error) {
+	if !showsContents(collection) {
+		return name, nil
+	}
+	if !at.role.May(auth.ReadSecret) {
+		return "", model.Errorf(model.Forbidden, "the state of %.80s may contain secrets, which you may not see", collection)
+	}
+	if err := c.checkSeesMachine(view, at); err != nil {
+		return "", err
+	}
+	if id, ok := plan.EntryID(view, at.host.ID, collection, name); ok {
+		return id, nil
+	}
+	if collection == "lines" || collection == "ini" { // any file could be read without a record in the audit log
+		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead", collection, name)
+	}
+	return name, nil
 }
 
 // withoutDigest removes the digest of a file's content. It would reveal a short secret to a caller who knows the rest of the file.

@@ -42,6 +42,7 @@ type outcome struct {
 
 	deferChanges bool       // the write is repeated, and leaves its changes to a deferred plan
 	selection    model.Plan // what the dry run of an action found out about its hosts
+	warnings     []string   // of the changes that the write has queued
 	summary      string     // message of the audit record, if the path does not say what was done
 }
 

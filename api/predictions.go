@@ -55,15 +55,15 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 }
 
 // tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none unless one releases a
-// resource or concerns a package. Contents and passwords are left out.
+// resource or concerns a package or an entry. Contents and secrets are left out.
 func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanTask) {
 	needed := false
 	for _, change := range h.Changes {
 		first := len(tasks)
 		for i, t := range change.Planned {
-			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages
+			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages || t.Place != ""
 			q := model.Task{Collection: t.Collection, Resource: t.Resource, Verb: t.Verb, Action: t.Action, Purge: t.Purge}
-			if t.Collection != model.TypeUsers {
+			if t.Collection != model.TypeUsers && (t.Place == "" || !t.Secret && t.Fail == "") {
 				q.Want = t.Want
 			}
 			if t.Verb == plan.VerbRelease {

@@ -66,6 +66,9 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		return answer, nil
 	}
 	c.setPlanHeader(c.rolloutID())
+	for _, warning := range c.warnings {
+		c.header.Add(spec.HeaderWarning, warning)
+	}
 	return c.afterWrite(answer, index)
 }
 
@@ -125,7 +128,26 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if err := c.audit(tx, at, answer); err != nil {
 		return reply{}, err
 	}
+	c.warnings = changeWarnings(tx, at)
 	return answer, key.keep(tx, answer, c, at)
+}
+
+// maxWarnings is how many warnings the header of an answer has.
+const maxWarnings = 3
+
+// changeWarnings returns the first warnings of the changes that a write has queued on hosts which the caller may read.
+func changeWarnings(tx *state.Tx, at scope) (all []string) {
+	for _, change := range state.Created[model.Change](tx) {
+		if len(change.Warnings) == 0 || at.org == nil {
+			continue
+		}
+		if h, ok := state.Get[model.HostRow](tx, change.HostID); ok && at.mayRead(h) {
+			all = append(all, change.Warnings...)
+		}
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
+	return all[:min(len(all), maxWarnings)]
 }
 
 // checkedWrite runs a write with the checks that apply to all writes.

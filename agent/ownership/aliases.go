@@ -108,10 +108,10 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 		return p, nil
 	}
 	collection := c.collections.Get(heir.Collection)
-	d, err := collection.Check(ctx, heir.ID, want)
+	d, err := resource.Check(ctx, collection, heir.ID, want)
 	if err != nil || !d.Empty() {
 		p.Do = func(ctx context.Context) error {
-			_, err := collection.Apply(ctx, heir.ID, want)
+			_, err := resource.Apply(ctx, collection, heir.ID, want)
 			return err
 		}
 	}

@@ -39,7 +39,9 @@ type Config struct {
 	DryRun bool
 	// Waves has the parameters batch, max_failures and canary for all writes.
 	Waves url.Values
-	HTTP  *http.Client // nil means a client with a timeout of a minute that does not follow redirects
+	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
+	Warn func(warnings []string)
+	HTTP *http.Client // nil means a client with a timeout of a minute that does not follow redirects
 }
 
 // Client calls the API. It is safe for concurrent use.
@@ -241,6 +243,9 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 	if err == nil {
 		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderPlan), a.header.Get(spec.HeaderBatch) != "")
+		if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
+			c.cfg.Warn(warnings)
+		}
 	}
 	return a, err
 }

@@ -1,18 +1,15 @@
 package spec_test
 
 import (
-	"flag"
+	"encoding/json"
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"go/types"
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // generatedFields separates what people write in docs/applications.md from the tables of fields.
@@ -26,76 +23,43 @@ func TestApplicationFieldsAreInSync(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	written, old, found := strings.Cut(string(page), generatedFields)
+	written, _, found := strings.Cut(string(page), generatedFields)
 	if !found {
 		t.Fatalf("%s lacks the line %s", path, generatedFields)
 	}
-	tables := fieldTables(t, "Application")
-	if update := flag.Lookup("update"); update != nil && update.Value.String() == "true" {
-		if err := os.WriteFile(path, []byte(written+generatedFields+tables), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if old != tables {
-		t.Errorf("%s does not match the types: run go generate ./api/spec", path)
-	}
+	checkGenerated(t, path, written+generatedFields+fieldTables(t))
 }
 
-// fieldTables returns a table of the fields of a type, and of each type that it contains.
-func fieldTables(t *testing.T, name string) string {
+// fieldTables returns a table of the fields of an application, and of each type that it contains.
+func fieldTables(t *testing.T) string {
 	t.Helper()
-	structs := map[string]*ast.StructType{}
-	for _, file := range []string{"application.go", "application_parts.go", "tree.go"} {
-		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "..", "fsm", "model", file), nil, parser.ParseComments)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(f, func(n ast.Node) bool {
-			if spec, ok := n.(*ast.TypeSpec); ok {
-				if s, ok := spec.Type.(*ast.StructType); ok {
-					structs[spec.Name.Name] = s
-				}
-			}
-			return true
-		})
-	}
-	type part struct{ title, typ string }
 	var b strings.Builder
-	done := map[string]bool{}
-	for todo := []part{{"The application", name}}; len(todo) > 0; todo = todo[1:] {
-		if done[todo[0].typ] {
-			continue
-		}
-		done[todo[0].typ] = true
-		fmt.Fprintf(&b, "\n## %s\n\n| field | type | default | meaning |\n|---|---|---|---|\n", todo[0].title)
-		for _, f := range structs[todo[0].typ].Fields.List {
-			if len(f.Names) == 0 || f.Tag == nil || slices.Contains([]string{"UUID", "Version", "Organization", "Locked"}, f.Names[0].Name) && f.Comment == nil {
-				continue // the server sets them
-			}
-			key := reflect.StructTag(strings.Trim(f.Tag.Value, "`")).Get("json")
-			if f.Comment == nil {
-				t.Fatalf("%s.%s has no comment in its line: say what it means", todo[0].typ, f.Names[0].Name)
-			}
-			meaning := strings.TrimSpace(f.Comment.Text())
-			standard := ""
-			if i := strings.LastIndex(meaning, "; default "); i >= 0 {
-				meaning, standard = meaning[:i], meaning[i+len("; default "):]
-			} else if before, ok := strings.CutSuffix(meaning, "; required"); ok {
+	c, top := readComments(t), reflect.TypeFor[model.Application]()
+	titles := map[reflect.Type]string{top: "The application"}
+	for todo := []reflect.Type{top}; len(todo) > 0; todo = todo[1:] {
+		fmt.Fprintf(&b, "\n## %s\n\n| field | type | default | meaning |\n|---|---|---|---|\n", titles[todo[0]])
+		for _, f := range c.fields(t, todo[0]) {
+			meaning, standard, _ := strings.Cut(f.meaning, "; default ")
+			if before, ok := strings.CutSuffix(meaning, "; required"); ok {
 				meaning, standard = before, "required"
 			}
-			kind := strings.TrimPrefix(types.ExprString(f.Type), "*")
-			element := strings.TrimPrefix(kind, "[]")
-			plain, known := map[string]string{"string": "text", "bool": "true or false", "int": "number", "json.RawMessage": "any"}[element]
-			if structs[element] != nil {
-				plain, known = "[object](#"+strings.ToLower(key)+")", true
-				todo = append(todo, part{"`" + key + "`", element})
+			element, plain := f.Type, ""
+			switch {
+			case element == reflect.TypeFor[json.RawMessage]():
+				plain = "any"
+			case element.Kind() == reflect.Slice:
+				element, plain = element.Elem(), "list of "
+			case element.Kind() == reflect.Pointer:
+				element = element.Elem()
 			}
-			if !known {
-				t.Fatalf("%s.%s has the type %s, which has no name for people", todo[0].typ, f.Names[0].Name, kind)
+			plain += map[reflect.Kind]string{reflect.String: "text", reflect.Bool: "true or false", reflect.Int: "number", reflect.Map: "object"}[element.Kind()]
+			if element.Kind() == reflect.Struct {
+				if titles[element] == "" {
+					titles[element], todo = "`"+f.key+"`", append(todo, element)
+				}
+				plain += "[object](#" + strings.ToLower(strings.Trim(titles[element], "`")) + ")"
 			}
-			if element != kind {
-				plain = "list of " + plain
-			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", key, plain, standard, strings.ReplaceAll(meaning, "|", "\\|"))
+			fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.key, plain, standard, strings.ReplaceAll(meaning, "|", "\\|"))
 		}
 	}
 	return b.String()

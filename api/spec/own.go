@@ -102,6 +102,8 @@ func ownSiteRoutes() []Section {
 		}},
 		{Own, "Documentation", []Row{
 			{GET, "/openapi.json", "openapi.show", 200, "", "", "the route table as OpenAPI 3.1; needs no credentials"},
+			{GET, "/collections/", "collections.list", 200, "", "", "list of Collection; needs no credentials"},
+			{GET, "/collections/{name}", "collections.show", 200, "", "", "Collection; needs no credentials"},
 		}},
 		{Own, "Cluster", []Row{
 			{GET, "/cluster", "cluster.show", 200, "", "", "ClusterStatus"},

@@ -23,7 +23,7 @@ func wireTypes() map[string]reflect.Type {
 		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},
 		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.PlanProgress{}, model.Quota{}, model.QuotaUse{},
 		model.AdoptRequest{}, model.Adoption{}, model.HostWaiver{}, model.HostQuestion{},
-		ConsoleOutput{},
+		ConsoleOutput{}, Collection{},
 		model.Rollout{}, model.RolloutHost{}, model.ActionRequest{}, model.HostAction{}, model.Pause{}, model.Enforcement{}, TimelineEntry{},
 		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
 		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, model.Explanation{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Schedule{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},

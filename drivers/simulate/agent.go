@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // startAgain is the pause after which an agent that ended with an error is started again, as an init system would.
@@ -136,7 +137,12 @@ func collections(dir, state string) (all []resource.Collection, closeAll func(),
 	all = []resource.Collection{
 		files.New(m, files.Options{Contents: agent.ReadContent(state)}), directories.New(m, directories.Options{}), &executables{m},
 	}
-	for _, name := range []string{"repos", "packages", "services", "users", "groups"} {
+	all = append(all, &pluginShelves{dir: dir, shelf: &shelf{name: "plugin"}, members: map[string]*shelf{}})
+	names := []string{"repos", "packages", "services", "users", "groups"}
+	for _, d := range collection.List() {
+		names = append(names, d.Name)
+	}
+	for _, name := range names {
 		s, err := openShelf(name, filepath.Join(dir, name+".json"))
 		if err != nil {
 			return nil, nil, errors.Join(err, m.Close())

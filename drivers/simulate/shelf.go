@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"sync"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // missing begins the names of packages that cannot be installed: failures can be tried out with them.
@@ -189,6 +192,30 @@ func (s *shelf) Act(_ context.Context, id string, a resource.Action) (resource.O
 // Done implements resource.Actor: an action on paper may be done again.
 func (s *shelf) Done(context.Context, string, resource.Action, int64) (bool, error) {
 	return false, nil
+}
+
+// pluginShelves gives a simulated machine any plugin, as a shelf.
+type pluginShelves struct {
+	*shelf  // stays empty
+	dir     string
+	members map[string]*shelf
+}
+
+// maxPlugins is how many plugins a simulated machine can have.
+const maxPlugins = 256
+
+// Member implements resource.Family.
+func (p *pluginShelves) Member(name string) resource.Collection {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.members[name] == nil {
+		s, err := openShelf(collection.PluginPrefix+name, filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
+		if err != nil || len(p.members) == maxPlugins {
+			return nil
+		}
+		p.members[name] = s
+	}
+	return p.members[name]
 }
 
 // executables are programs that are not run: on this machine they would do what is meant for another.

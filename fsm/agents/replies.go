@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/fsm/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -218,6 +219,9 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return clearCompliance(tx, a.HostID, o, mark)
 	}
 	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
+	if model.IsEntryType(o.Origin.Type) {
+		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
+	}
 	o.Cause = cleanCause(o.Cause)
 	return putCompliance(tx, a.HostID, o, mark, limits)
 }

@@ -49,11 +49,7 @@ const (
 
 // IsEntryType reports whether the resources of a collection are entries.
 func IsEntryType(name string) bool {
-	if ListOf(name) != "" {
-		return false
-	}
-	_, builtIn := collection.Get(name)
-	return builtIn || strings.HasPrefix(name, collection.PluginPrefix)
+	return ListOf(name) == "" && collection.Has(name)
 }
 
 // ListOf returns the field of an application that lists only the resources of one collection, or "".

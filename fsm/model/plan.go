@@ -77,6 +77,7 @@ type PlanTask struct {
 	Action      string `json:"action"`          // apply, release, forget, render, or an action: stop, restart, reload, run
 	Error       string `json:"error,omitempty"` // why the step would fail: its file cannot be rendered, or the agent would refuse it
 	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped, stays or absent.
+	// For an entry that is applied it is created, changed, removed, unchanged or unknown.
 	Effect string `json:"effect,omitempty"`
 	// Detail says what is restored, what else is removed, or why the resource stays.
 	Detail string `json:"detail,omitempty"`

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -189,4 +190,37 @@ func appendAttribute(out []byte, label string, value any) []byte {
 		return out
 	}
 	return fmt.Appendf(out, "%s %s\n", label, model.ToJSON(value))
+}
+
+// EntryID returns the id of a host's first entry with a name or an id, or false.
+func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
+	all, _ := declarations(r, hostID, "")
+	for _, d := range all {
+		if ref := d.Ref(); ref.Type == kind && (ref.Name == nameOrID || ref.Key == nameOrID) {
+			return ref.Key, true
+		}
+	}
+	return "", false
+}
+
+// MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the resource itself,
+// but it may find others in a line of a file.
+func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
+	h, ok := state.Get[model.HostRow](r, hostID)
+	found, err := collection.ParseObject(observed)
+	if !ok || err != nil {
+		return observed
+	}
+	forms, changed := formsOf(knownSecrets(r, h)), false
+	masked := collection.MapTexts(found, func(text string) any {
+		if len(forms) == 0 || len(text) <= MaxMasked && maskForms(text, forms) == text {
+			return text
+		}
+		changed = true
+		return collection.Mask
+	})
+	if !changed {
+		return observed
+	}
+	return model.ToJSON(masked)
 }

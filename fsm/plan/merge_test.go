@@ -32,3 +32,19 @@ func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestMergeTasksKeepsTheOrderOfEntries(t *testing.T) {
+	entries := func(place model.Place, names ...string) (tasks []model.Task) {
+		for _, name := range names {
+			tasks = append(tasks, model.Task{Verb: VerbApply, Collection: "plugin.db", Resource: name, Place: place})
+		}
+		return tasks
+	}
+	got := ""
+	for _, m := range MergeTasks(entries(model.BeforeServices, "b", "d", "e"), entries(model.BeforeServices, "b", "c", "d"), entries(model.BeforePackages, "a")) {
+		got += m.Resource
+	}
+	if got != "abcde" {
+		t.Errorf("the order is %s", got)
+	}
+}

@@ -120,7 +120,8 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 		}
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
-	for len(own) > 0 && (own[0].Type == model.TypeDirectories || !slices.Contains(last, own[0].Type)) {
+	waits := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
+	for len(own) > 0 && !slices.Contains(waits, own[0].Type) {
 		if num := p.add(m.task(own[0])); restarts[own[0]] {
 			m.files = append(m.files, num)
 		}

@@ -56,3 +56,9 @@ func Noun(name string) string {
 	}
 	return strings.TrimSuffix(name, "s")
 }
+
+// Has reports whether a name is that of a built-in collection of this package, or of a plugin.
+func Has(name string) bool {
+	_, builtIn := Get(name)
+	return builtIn || strings.HasPrefix(name, PluginPrefix)
+}

@@ -10,7 +10,7 @@ type Hostname struct {
 func hostname() Definition {
 	return Definition{
 		Name: "hostname", Noun: "hostname", Early: true, New: func() Attributes { return new(Hostname) },
-		Example: `{"name": "web1.example.com"}`,
+		Example: `{"name": "shop.example.com"}`,
 	}
 }
 

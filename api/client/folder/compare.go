@@ -273,8 +273,8 @@ func hiddenPair(v *ordered.Object) bool {
 }
 
 // matches reports whether the server's value equals the folder's. Fields that the folder does not have are ignored, and null,
-// false, 0 and empty values are equal. Values and schemas of settings and parameters are compared exactly. Masked values are
-// unknown, so they are always equal.
+// false, 0 and empty values are equal. Values and schemas of settings and parameters are compared exactly, and so are the entries
+// of "resources". Masked values are unknown, so they are always equal.
 func matches(server, local any) bool {
 	switch b := local.(type) {
 	case *ordered.Object:
@@ -282,9 +282,17 @@ func matches(server, local any) bool {
 		if !ok {
 			break
 		}
-		return !slices.ContainsFunc(b.Keys(), func(key string) bool {
+		keys, isEntry := b.Keys(), b.Has("collection")
+		if isEntry {
+			keys = slices.Concat(keys, a.Keys())
+		}
+		return !slices.ContainsFunc(keys, func(key string) bool {
 			was, is := a.Get(key), b.Get(key)
 			switch {
+			case key == "risky" && was == true && equal(is, ordered.New()):
+				return false
+			case isEntry, key == "risky":
+				return !equal(was, is)
 			case slices.Contains(serverFields(), key):
 				return false
 			case key == "schema" && was == nil && !b.Has("name"): // a setting can have the schema of its parameter

@@ -102,3 +102,18 @@ func FuzzCompare(f *testing.F) {
 		}
 	})
 }
+
+func TestEntriesAreComparedExactly(t *testing.T) {
+	server, _ := ordered.Decode([]byte(`{"collection": "plugin.db", "risky": true, "attributes": {"version": 1}}`))
+	for fields, want := range map[string]bool{
+		`"risky": {}, "attributes": {"version": 1}`:                     true,
+		`"risky": true, "attributes": {"version": 2}`:                   false,
+		`"risky": true, "attributes": {}`:                               false,
+		`"risky": true, "attributes": {"version": 1}, "restart": false`: false,
+		`"attributes": {"version": 1}`:                                  false,
+	} {
+		if local, _ := ordered.Decode([]byte(`{"collection": "plugin.db", ` + fields + `}`)); matches(server, local) != want {
+			t.Errorf("%s: matches is not %t", fields, want)
+		}
+	}
+}

@@ -5,11 +5,11 @@ import { openEdit } from "./edit-form.js";
 import { confirmWrite } from "./write.js";
 
 /** Returns the functions `edit(item)`, which adds one without an item, and `menu(item)` for the list `field`. */
-export function itemActions({ org, name, path, doc, source }, field, noun, schema) {
+export function itemActions({ org, name, path, doc, source }, field, noun, schema, initial = {}) {
   const line = command("application", "edit", name, { org });
   const titleOf = (item) => `${noun} ${item.name || doc[field].indexOf(item) + 1}`;
   const edit = (item) => {
-    const isIt = (other) => (item.name ? other.name === item.name : same(other, item));
+    const isIt = (other) => (item.name ? other.name === item.name && other.collection === item.collection : same(other, item));
     const replaced = (list, value) => (item ? list.with(list.findIndex(isIt), value) : [...list, value]);
     openEdit({
       title: item ? `Edit ${titleOf(item)}` : `Add ${noun}`,
@@ -17,7 +17,7 @@ export function itemActions({ org, name, path, doc, source }, field, noun, schem
       path,
       schema,
       command: line,
-      pick: (current) => (item ? current[field]?.find(isIt) : {}),
+      pick: (current) => (item ? current[field]?.find(isIt) : initial),
       toRequest: (value, current) => ({ body: { [field]: replaced(current[field] ?? [], value) } }),
     });
   };

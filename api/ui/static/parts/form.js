@@ -6,7 +6,8 @@ const HINTS = { lines: "One per line.", json: "As JSON." };
 
 /**
  * The fields for a value with a JSON Schema. Parts of the value that the schema does not name are kept.
- * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for choices.
+ * Our own words of a schema: `code` for a fixed-width font, `half` for half the width, `select` and `enumNames` for choices,
+ * `clear` for the label of a button that removes an object.
  * Each message of the server in `errors` appears at the field that it names, else below the form.
  * @param {{schema: any, value: any, onChange: (value: any) => void, label?: string, errors?: string[]}} props
  */
@@ -27,6 +28,7 @@ function Field({ schema, value, onChange, label = "", errors = [], required = fa
     return html`<fieldset class="entries">
       <legend>${label}</legend>
       ${help && html`<small>${help}</small>`}${parts}
+      ${schema.clear && html`<div><button type="button" class="btn s" onClick=${() => onChange(undefined)}>${toText(schema.clear)}</button></div>`}
     </fieldset>`;
   }
   const change = (next) => {

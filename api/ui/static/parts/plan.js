@@ -117,6 +117,12 @@ function objectsText(objects) {
   return texts.join(" ");
 }
 
+/** warningsOf returns the warnings about a host of a plan and about its changes. */
+function warningsOf({ host, warning, changes }) {
+  const texts = [warning, ...(changes ?? []).flatMap((change) => change.warnings)];
+  return texts.filter(Boolean).map((text) => ({ host, warning: text }));
+}
+
 /** Plan shows what a write would do: hosts, steps and diffs. */
 export function Plan({ plan }) {
   const [shown, setShown] = useState(5);
@@ -126,7 +132,7 @@ export function Plan({ plan }) {
   const hosts = affectedHosts(plan);
   const groups = groupsOf(plan);
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
-  const warnings = Map.groupBy(plan.hosts?.filter((host) => host.warning) ?? [], (host) => host.warning);
+  const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
     <div class="plan">

@@ -5,10 +5,12 @@ import { may } from "../session.js";
 import { sentence } from "../text.js";
 import { DiffBox } from "./diff.js";
 
+const nouns = { directories: "directory", repos: "repository", hosts: "hosts entry", sshkeys: "SSH key", sudoers: "sudo rule" };
+
 /** parseResource returns the parts of an id like applications/web/files/site, and the noun for its type. */
 export function parseResource(id = "") {
   const [, application, type = "", ...name] = id.split("/");
-  const noun = { directories: "directory", repos: "repository" }[type] ?? type.slice(0, -1);
+  const noun = nouns[type] ?? type.replace(/^(\w+)s$/, "$1");
   return { application, type, noun, name: name.join("/") };
 }
 

@@ -23,6 +23,7 @@ function sentenceOf(handler) {
 /** @param {import("../../types.js").Application} app */
 function handlerForm(app) {
   const declared = ["file", "tree", "service"].flatMap((kind) => (app[`${kind}s`] ?? []).map(({ name }) => `${kind}://${name}`));
+  declared.push(...(app.resources ?? []).map(({ collection, name }) => `resource://${collection}/${name}`));
   const resources = [...new Set([...declared, ...app.handlers.flatMap((handler) => handler.do ?? []).map((step) => step.resource)])];
   const keys = new Set([
     ...app.parameters.map(({ key }) => key),

@@ -1,11 +1,14 @@
 // The tab Resources: what an application puts on a machine besides its files.
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
+import { useData } from "../live.js";
 import { formOf, textField, toText } from "../schema.js";
 import { command, sentence } from "../text.js";
 import { itemActions } from "../parts/application-items.js";
 import { menuColumn } from "../parts/definition.js";
 import { chooseUpload } from "../parts/edit-form.js";
+import { Entries, entryMenu } from "../parts/entries.js";
+import { handlingFields } from "../parts/handling.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { Table } from "../parts/table.js";
@@ -64,7 +67,7 @@ function cellText(field, value = null) {
 
 function Resources({ definition, kind }) {
   const { doc, path, flags, writable } = definition;
-  const { edit, menu } = itemActions(definition, kind.list, kind.noun, formOf(kind.fields));
+  const { edit, menu } = itemActions(definition, kind.list, kind.noun, formOf({ ...kind.fields, ...handlingFields }));
   const shown = Object.entries(kind.fields).filter(([, field]) => !field.advanced);
   const columns = shown.map(([key, field]) => ({
     title: field.pretty,
@@ -88,19 +91,27 @@ function Resources({ definition, kind }) {
 }
 
 export default function ApplicationResources(definition) {
+  const { data, loading } = useData("/collections/", { on: [] });
+  if (loading) return null;
+  const collections = data?.items ?? [];
+  const hasEntries = definition.doc.resources?.length > 0;
   const used = KINDS.filter(({ list }) => definition.doc[list]?.length > 0);
   const items = KINDS.map(({ list, noun, fields }) => ({
     label: sentence(noun),
-    run: itemActions(definition, list, noun, formOf(fields)).edit,
+    run: itemActions(definition, list, noun, formOf({ ...fields, ...handlingFields })).edit,
   }));
+  items.push(...entryMenu(definition, collections));
   const add = (style) => definition.writable && html`<${Menu} label="Add resource" class=${style} items=${items} />`;
-  if (used.length === 0) {
+  if (used.length === 0 && !hasEntries) {
     const text =
-      "Resources are the packages, services, directories, users, groups and repositories that a host gets with this application.";
+      "Resources are the packages, services, users, cron entries, firewall rules and more that a host gets with this application.";
     return html`<${Card}><${EmptyState} title="No resources yet" text=${text}>${add("btn primary")}<//><//>`;
   }
   return html`
     <div class="tab-actions">${add("btn")}</div>
-    <div class="stack">${used.map((kind) => html`<${Resources} key=${kind.list} definition=${definition} kind=${kind} />`)}</div>
+    <div class="stack">
+      ${used.map((kind) => html`<${Resources} key=${kind.list} definition=${definition} kind=${kind} />`)}
+      ${hasEntries && html`<${Entries} definition=${definition} collections=${collections} />`}
+    </div>
   `;
 }

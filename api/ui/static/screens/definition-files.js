@@ -10,6 +10,7 @@ import { command } from "../text.js";
 import { chooseUpload, confirmDelete, openEdit, upload } from "../parts/edit-form.js";
 import { Editor } from "../parts/editor.js";
 import { ErrorMessage } from "../parts/error.js";
+import { handlingFields } from "../parts/handling.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { SaveText } from "../parts/text-edit.js";
@@ -31,7 +32,14 @@ function fileSchema(kind) {
     group: textField("Group", { default: "root", half: true }),
     mode: textField("Mode", { default: "644", code: true }),
     template: { ...formOf({ delimiter }), pretty: "", advanced: true },
+    ...handlingFields,
   });
+}
+
+/** Sends null for the fields that are inherited again: the server keeps a field that is left out. */
+function withCleared(file, stored) {
+  const cleared = Object.keys(handlingFields).filter((key) => file[key] === undefined && stored?.[key] !== undefined);
+  return { ...file, ...Object.fromEntries(cleared.map((key) => [key, null])) };
 }
 
 function editFile({ kind, path, flags }, file) {
@@ -40,6 +48,7 @@ function editFile({ kind, path, flags }, file) {
     path: file ? filePath(path, file) : `${path}/files/`,
     pick: file && ((doc) => ({ ...doc, version: undefined })),
     schema: fileSchema(kind),
+    toRequest: (value, stored) => ({ body: withCleared(value, stored) }),
     command: ({ name, path, owner, group, mode }) => command("file", file ? "update" : "create", name, { path, owner, group, mode }, flags),
     onDone: ({ name }) => setParams({ file: name }),
   });

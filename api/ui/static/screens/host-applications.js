@@ -22,10 +22,12 @@ function Application({ org, name, hasMachine, act }) {
     <${Menu} class="btn s" label="Run handler" items=${runs} />
     <button class="btn s" aria-label="Uninstall ${name}" onClick=${() => act("remove", { application: name })}>Uninstall</button>
   `;
-  const resources = (type) => html`
+  const lists = resourceTypes.filter((type) => data?.[type]?.length).map((type) => [type, data[type]]);
+  lists.push(...Map.groupBy(data?.resources ?? [], (entry) => entry.collection));
+  const resources = ([type, list]) => html`
     <div>
       <dt>${sentence(type)}</dt>
-      <dd class="mono">${data[type].map((resource) => resource.path ?? resource.name).join(", ")}</dd>
+      <dd class="mono">${list.map((resource) => resource.path ?? resource.name).join(", ")}</dd>
     </div>
   `;
   const title = reads ? html`<a href=${orgURL(org, "applications", name)}>${name}</a>` : name;
@@ -33,7 +35,7 @@ function Application({ org, name, hasMachine, act }) {
     <${Card} title=${title} note=${data?.description} actions=${act && actions}>
       <${ErrorMessage} error=${error} />
       ${!reads && html`<p class="padded muted">Its definition belongs to the organization, which you may not read.</p>`}
-      ${data && html`<dl class="pairs">${resourceTypes.filter((type) => data[type]?.length).map(resources)}</dl>`}
+      ${data && html`<dl class="pairs">${lists.map(resources)}</dl>`}
     <//>
   `;
 }

@@ -211,6 +211,7 @@ func siteLines(lines map[string]string, file string) {
 		"account.register": "account register x --email m --new-password-file " + file, "account.confirm": "account confirm",
 		"account.invitations.list": "account invitations", "account.invitations.accept": "account accept x", "account.invitations.decline": "account decline x",
 		"account.identities.list": "account identities", "account.identities.delete": "account unlink x",
+		"collections.list": "collection list", "collections.show": "collection show links",
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
 		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "snapshot save " + file + ".snap",

@@ -79,7 +79,7 @@ func hostCommands() []command {
 		{use: "sensor HOST COLLECTION SENSOR", short: "Print the current state that its agent observes", route: "host.instance.status.show", send: sensor,
 			long: "Print the value of a sensor. The collection hosts has those of the machine: cpu, hostname, ip, load, macaddress,\n" +
 				"memavailable, memtotal, platform, uptime; other collections have the state of their resources.",
-			example: "  muster host sensor web1 hosts uptime\n  muster host sensor web1 services nginx"},
+			example: "  muster host sensor web1 hosts uptime\n  muster host sensor web1 services nginx\n  muster host sensor web1 links current"},
 		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
 	}
 	return append(all, machineCommands()...)

@@ -169,6 +169,11 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 			}
 		}
 	}
+	for _, variant := range groupsBy(groups, changeWarnings) {
+		for line := range strings.Lines(changeWarnings(variant[0])) {
+			fmt.Fprintf(b, "  warning: %s: %s", someHosts(hostsOfGroups(variant)), line)
+		}
+	}
 	for _, h := range hosts {
 		switch name := h.Environment + "/" + h.Host; {
 		case h.Warning == "" || !slices.Contains(g.Hosts, name):
@@ -178,6 +183,16 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 			fmt.Fprintf(b, "  warning: %s\n", oneLine(name+": "+h.Warning))
 		}
 	}
+}
+
+// changeWarnings returns the warnings of a group's changes as lines.
+func changeWarnings(g model.PlanGroup) (lines string) {
+	for _, ch := range g.Changes {
+		for _, warning := range ch.Warnings {
+			lines += oneLine(warning) + "\n"
+		}
+	}
+	return lines
 }
 
 func taskTitle(t *model.PlanTask) string {

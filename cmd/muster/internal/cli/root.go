@@ -74,7 +74,7 @@ func refuseUnknownTopics(root *cobra.Command) {
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), treeCommand(), templateCommand(), instanceCommand(), complianceCommand(), accountCommand(), eventsCommand(), auditCommand(), logCommand(),
-		rolloutCommand(), clusterCommand(), snapshotCommand(), debugCommand(), webCommand())
+		rolloutCommand(), clusterCommand(), snapshotCommand(), debugCommand(), webCommand(), collectionCommand())
 	all = append(all, fleetCommands()...)
 	all = append(all, inventoryCommands()...)
 	var cmds []*cobra.Command

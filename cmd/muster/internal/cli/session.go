@@ -137,7 +137,7 @@ func listens(root string) bool {
 
 // clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
 func (s *session) clientOf(root string) (*client.Client, error) {
-	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.on("dry-run"), Waves: s.waves(), HTTP: s.http}
+	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.on("dry-run"), Waves: s.waves(), Warn: s.noteWarnings, HTTP: s.http}
 	appkey, password := s.value("appkey-file"), s.value("password-file")
 	var err error
 	switch {

@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// predictApply compares the attributes of a step with the machine. An error of the check is not predicted for the step: an earlier step
+// may bring what is missing.
+func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.Step) resource.Plan {
+	unlock, err := a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
+	if err != nil {
+		return resource.Plan{}
+	}
+	defer unlock()
+	_, applied := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
+	if len(applied.Attributes) > 0 { // the answer would tell whether a guess is right
+		return resource.Plan{}
+	}
+	d, err := resource.Check(ctx, c, s.Resource, s.Want)
+	switch {
+	case err != nil:
+		return resource.Plan{Effect: "unknown", Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
+	case d.Empty():
+		return resource.Plan{Effect: "unchanged"}
+	case d.Expected["present"] == true:
+		return resource.Plan{Effect: "created"}
+	case d.Expected["present"] == false:
+		return resource.Plan{Effect: resource.Removed}
+	}
+	var changes []string
+	for _, name := range slices.Sorted(maps.Keys(d.Expected)) {
+		from, _ := json.Marshal(d.Observed[name]) // states are JSON
+		to, _ := json.Marshal(d.Expected[name])
+		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
+	}
+	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
+}
+
+// briefValue leaves a long value out. The orchestrator could not mask a secret that was cut.
+func briefValue(value []byte) string {
+	if len(value) > 200 {
+		return fmt.Sprintf("(%d bytes)", len(value))
+	}
+	return string(value)
+}
+
+// withoutValidator returns the attributes of a step without the program that validates an edited file. A dry run is not audited, and
+// forms send one while the user types, so it must not run what it names.
+func withoutValidator(s wire.Step) json.RawMessage {
+	want, err := collection.ParseObject(s.Want)
+	if err != nil || strings.HasPrefix(s.Collection, collection.PluginPrefix) {
+		return s.Want
+	}
+	delete(want, "validate")
+	data, _ := json.Marshal(want) // it was decoded from JSON
+	return data
+}

@@ -1,0 +1,110 @@
+package spec
+
+import (
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/ordered"
+)
+
+// collectionsJSON is generated from the structs of the attributes and their comments: go generate ./api/spec.
+//
+//go:embed collections.json
+var collectionsJSON []byte
+
+// Collection describes a kind of resource.
+type Collection struct {
+	Name        string          `json:"name"`
+	Noun        string          `json:"noun"` // for one resource
+	Description string          `json:"description"`
+	List        string          `json:"list"`            // the field of an application that lists the resources
+	Place       model.Place     `json:"place,omitempty"` // when they are applied, if List is "resources"
+	Schema      json.RawMessage `json:"schema"`          // JSON Schema 2020-12: of the attributes in "resources", else of an item of List
+	Example     json.RawMessage `json:"example"`         // a value for Schema
+}
+
+// ListCollections returns the built-in collections by name.
+func ListCollections() ([]Collection, error) { return model.Decode[[]Collection](collectionsJSON) }
+
+// GetCollection returns a built-in collection. Error: NotFound.
+func GetCollection(name string) (Collection, error) {
+	all, err := ListCollections()
+	if err != nil {
+		return Collection{}, err
+	}
+	var names []string
+	for _, c := range all {
+		if c.Name == name || c.List == model.ListOf(name) {
+			return c, nil
+		}
+		names = append(names, c.Name)
+	}
+	hint := "use one of " + strings.Join(names, ", ")
+	if strings.HasPrefix(name, collection.PluginPrefix) {
+		hint = "only the machine knows the attributes of a plugin"
+	} else if near := Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
+		hint = fmt.Sprintf("did you mean %q?", near)
+	}
+	return Collection{}, model.Errorf(model.NotFound, "there is no built-in collection %.80q: %s", name, hint)
+}
+
+// Application returns the part of an application that has the example.
+func (c Collection) Application() json.RawMessage {
+	if c.Place == "" {
+		return fmt.Appendf(nil, `{%q: [%s]}`, c.List, c.Example)
+	}
+	return fmt.Appendf(nil, `{%q: [{"collection": %q, "name": "example", "attributes": %s}]}`, c.List, c.Name, c.Example)
+}
+
+// Attributes returns a row with name, type and meaning for each attribute. Nested ones are named like "rules[].action".
+func (c Collection) Attributes() ([][]string, error) {
+	schema, err := ordered.DecodeObject(c.Schema)
+	if err != nil {
+		return nil, fmt.Errorf("the schema of %s: %w", c.Name, err)
+	}
+	return attributeRows("", schema), nil
+}
+
+func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
+	properties, ok := schema.Get("properties").(*ordered.Object)
+	if !ok {
+		return nil
+	}
+	required, _ := schema.Get("required").([]any)
+	for _, name := range properties.Keys() {
+		p, ok := properties.Get(name).(*ordered.Object)
+		if !ok {
+			continue
+		}
+		kind := typeInWords(p)
+		if slices.Contains(required, any(name)) {
+			kind += ", required"
+		}
+		if p.Has("x-id") {
+			kind += ", id"
+		}
+		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(p.Get("description"))})
+		if items, ok := p.Get("items").(*ordered.Object); ok {
+			p, name = items, name+"[]"
+		}
+		rows = append(rows, attributeRows(prefix+name+".", p)...)
+	}
+	return rows
+}
+
+func typeInWords(schema *ordered.Object) string {
+	if items, ok := schema.Get("items").(*ordered.Object); ok {
+		return "list of " + typeInWords(items)
+	}
+	for _, key := range []string{"enum", "type"} {
+		if schema.Has(key) {
+			return strings.ReplaceAll(strings.Trim(fmt.Sprint(schema.Get(key)), "[]"), " ", "|")
+		}
+	}
+	return "any"
+}

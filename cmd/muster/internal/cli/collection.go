@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+const collectionHelp = `A collection is a kind of resource that an application can describe. Packages, files and a few others have lists
+of their own in the application. All others, and plugins, are entries of its list "resources":
+
+  resources:
+    - collection: links
+      name: current
+      attributes: {path: /srv/shop/current, target: "releases/${release}"}
+
+Entries are applied in this order. Texts in attributes are templates, unless the entry has "verbatim: true".`
+
+func collectionCommand() command {
+	return command{use: "collection", short: "Kinds of resources, and their attributes", long: collectionHelp,
+		example: "  muster collection list\n  muster collection show links",
+		sub: []command{
+			{use: "list", short: "List the built-in collections", route: "collections.list", list: true,
+				columns: columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description")},
+			{use: "show NAME", short: "Show the attributes of a collection, with an example", route: "collections.show", send: showCollection,
+				example: "  muster collection show links\n  muster collection show firewall --schema",
+				flags:   func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") }},
+		}}
+}
+
+func showCollection(s *session, op client.Op) error {
+	var c spec.Collection
+	if err := s.cl.Call(s.ctx, op, &c); err != nil {
+		return err
+	}
+	p := s.printer
+	switch {
+	case s.on("schema"):
+		if s.tabular() {
+			p.form = "json"
+		}
+		return p.printDocument(c.Schema)
+	case !s.tabular():
+		return p.printValue(c)
+	}
+	rows, err := c.Attributes()
+	if err != nil {
+		return err
+	}
+	out := s.cmd.OutOrStdout()
+	fmt.Fprintf(out, "%s\n\nAttributes:\n", oneLine(c.Description))
+	for _, row := range rows {
+		fmt.Fprintf(out, "  %s (%s)\n      %s\n", oneLine(row[0]), oneLine(row[1]), oneLine(row[2]))
+	}
+	fmt.Fprint(out, "\nIn an application:\n\n")
+	p.form = "yaml"
+	return p.printDocument(c.Application())
+}
