@@ -105,6 +105,7 @@ func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.D
 	if err != nil {
 		return errorAnswer(err)
 	}
+	defer a.watches.checkAfterPreview(steps)
 	var part []byte
 	err = caller{log: a.log, limit: limit}.guard(ctx, "preview", func(ctx context.Context) error {
 		out, err := a.predict(ctx, steps)

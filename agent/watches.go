@@ -1,9 +1,12 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"maps"
 	"sync"
+
+	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 // watches holds the watch of each collection. That of a plugin is made when it is first needed.
@@ -41,6 +44,17 @@ func (ws *watches) all() map[string]*watch {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	return maps.Clone(ws.byName)
+}
+
+// checkAfterPreview checks the watched resources that a dry run has compared with other attributes. Some collections learn from each check
+// which files to watch.
+func (ws *watches) checkAfterPreview(steps []wire.Step) {
+	all := ws.all()
+	for _, s := range steps {
+		if w := all[s.Collection]; w != nil && len(s.Want) > 0 && !bytes.Equal(s.Want, ws.a.store.want(s.Collection, s.Resource)) {
+			w.scheduleCheck(s.Resource, 0)
+		}
+	}
 }
 
 // run runs each watch until ctx ends.

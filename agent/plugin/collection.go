@@ -46,7 +46,7 @@ func (c *Collection) prepare(ctx context.Context, id string, want json.RawMessag
 	return d, r, nil
 }
 
-// remember keeps what Read, Restore and Watch need to know, since they get only the id.
+// remember keeps what Read and Watch need to know, since they get only the id.
 func (c *Collection) remember(d *Description, r request) {
 	c.paths.Set(r.Name, append(d.watched(r), c.program.Path))
 	c.mu.Lock()
@@ -54,14 +54,8 @@ func (c *Collection) remember(d *Description, r request) {
 	c.stated[r.Name] = r.Attributes
 }
 
-// lastRequest returns a request with the attributes that were last stated, or else with fallback.
-func (c *Collection) lastRequest(d *Description, id string, fallback resource.State) request {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	stated, ok := c.stated[id]
-	if !ok {
-		stated = fallback
-	}
+// requestFor returns a request with attributes that were valid when they were stated.
+func (d *Description) requestFor(id string, stated resource.State) request {
 	r := request{Name: id, Ensure: resource.Present, Attributes: resource.State{}}
 	for name, value := range stated {
 		if d.properties[name] != nil { // the plugin may have changed
@@ -105,7 +99,10 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err = errors.Join(err, checkName(id)); err != nil {
 		return nil, err
 	}
-	state, err := c.read(ctx, d, c.lastRequest(d, id, nil))
+	c.mu.Lock()
+	r := d.requestFor(id, c.stated[id])
+	c.mu.Unlock()
+	state, err := c.read(ctx, d, r)
 	for name, value := range state {
 		state[name] = d.shown(name, value)
 	}

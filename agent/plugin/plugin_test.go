@@ -113,6 +113,15 @@ func TestReservedMemoryDoesNotCount(t *testing.T) {
 	d.Observes(`{"size":1}`, "null")
 }
 
+func TestDryRunDoesNotChangeWhatIsUninstalled(t *testing.T) {
+	d := start(t)
+	write(d, CollectionDir, "", readSize, applySize+"; echo $MUSTER_ATTR_size > given")
+	uninstall := d.Install(`{"size":1}`)
+	d.Observes(`{"size":2}`, `{"size":1}`)
+	uninstall(resource.Removed)
+	d.Expect("cat given", "1")
+}
+
 func TestPluginRunsOnlyIfProtected(t *testing.T) {
 	d := start(t)
 	d.Refuses(`{}`, "is not installed")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // original is the record of a resource.
@@ -60,7 +61,11 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	if err = errors.Join(err, checkName(id)); err != nil {
 		return resource.Plan{}, err
 	}
-	r := c.lastRequest(d, id, was.Stated)
+	applied, _ := collection.CutSecrets(release.Applied)
+	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo { // a password may have changed since the record
+		was.Stated = last.Attributes
+	}
+	r := d.requestFor(id, was.Stated)
 	state, err := c.read(ctx, d, r)
 	if err != nil {
 		return resource.Plan{}, err

@@ -74,6 +74,8 @@ type Release struct {
 	Undo    bool // a risky change is being undone: History is from just before it
 	Copies  Copies
 	Change  Change
+	// Applied has the attributes with which the resource is watched, if it is. They may contain collection.SecretsMember.
+	Applied json.RawMessage
 }
 
 // Change describes the other steps of the change that releases a resource. Its answers are the same in a dry run.

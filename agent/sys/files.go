@@ -376,10 +376,15 @@ func (m *Machine) Chown(name string, uid, gid int) error {
 // Mkdir creates one directory with exactly these attributes, regardless of the umask. In the directory of an unprivileged user, a new
 // one without a stated owner belongs to that user, too.
 func (m *Machine) Mkdir(name string, a Attr) error {
-	return m.inParentDir(OpMkdir, name, func(dir directory, base string) error {
+	return m.inParentDir(OpMkdir, name, func(dir directory, base string) (err error) {
 		if err := unix.Mkdirat(dir.fd, base, 0o700); err != nil {
 			return err
 		}
+		defer func() {
+			if err != nil { // the next call would accept it with the wrong attributes
+				_ = unix.Unlinkat(dir.fd, base, unix.AT_REMOVEDIR)
+			}
+		}()
 		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return err

@@ -102,8 +102,8 @@ func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {
 	d.Sh("mkdir etc; rm -r opt/app/bin; ln -s $D/etc opt/app/bin; chown -h nobody opt/app/bin 2")
 	d.Apply(want("$D/1", `"owner":"nobody"`))
 	d.Expect("ls -A etc", "")
-	d.Sh("chown 0 opt/app/bin")
-	d.Apply(want("$D/1", `"owner":"nobody"`))
+	d.Sh("chown 0 opt/app/bin") // the user may have renamed a private directory
+	d.Refuses(want("$D/1", `"owner":"nobody"`), "unsafe path")
 	d.Refuses(want("$D/2", `"owner":"root"`), "needs a checksum")
 }
 
