@@ -55,6 +55,7 @@ func TestSuite(t *testing.T) {
 		},
 		Snapshot: func(*testing.T) string { return d.Sh(`find . -path './app*' -printf '%p %M %l %s\n' | sort`) },
 		Disturb:  func(*testing.T) { d.Sh("echo eno > app/run") },
+		Slow:     true,
 	})
 }
 
