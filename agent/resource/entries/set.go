@@ -3,6 +3,7 @@ package entries
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -132,7 +133,11 @@ func (s *set) apply(ctx context.Context, old []string) error {
 			return err
 		}
 	}
-	if err := s.editor.Edit(ctx, s.part, s.rewrite); err != nil || len(claims) == len(s.mine) {
+	err := s.editor.Edit(ctx, s.part, s.rewrite)
+	if _, refused := errors.AsType[*resource.ExitError](err); refused {
+		return errors.Join(err, s.editor.Edit(ctx, s.claims, func(all []string) []string { return all[:min(len(s.mine), len(all))] }))
+	}
+	if err != nil || len(claims) == len(s.mine) {
 		return err
 	}
 	return s.editor.Set(ctx, s.claims, append(claims, added...)...)

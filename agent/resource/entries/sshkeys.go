@@ -57,10 +57,14 @@ func reportedKeys(lines []string) []string {
 
 func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([]textfile.Part, error) {
 	s, err := k.set(ctx, id, a)
-	if err != nil || s == nil {
+	if err != nil {
 		return nil, err
 	}
-	return s.parts(), nil
+	if s == nil { // the user is gone, but its claims must not outlive the resource
+		s = &set{editor: k.editor, part: textfile.Part{Path: "missing", Private: true}}
+		err = s.load(id)
+	}
+	return s.parts(), err
 }
 
 func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {

@@ -74,8 +74,13 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 	if err != nil {
 		return nil, err
 	}
+	state := resource.State{"present": len(lines) > 0}
+	if info, err := os.Stat(sysctlPath(id)); err != nil || info.Mode()&0o004 == 0 { // what only root may read can be a key
+		return state, ignoreMissing(err)
+	}
 	value, err := k.Current(ctx, id)
-	return resource.State{"present": len(lines) > 0, "value": singleSpaced(value)}, err
+	state["value"] = singleSpaced(value)
+	return state, err
 }
 
 func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (d resource.Diff, apply func() error, err error) {

@@ -1,0 +1,204 @@
+package entries
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+const (
+	keyA = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f"
+	keyB = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4g"
+)
+
+// rig is a root directory in which /etc/hosts and the keys of the user app are links to /f.
+type rig struct {
+	resourcetest.Host
+	root string
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newRig(t *testing.T, content string) rig {
+	root := t.TempDir()
+	m, err := sys.New(sys.Options{Root: root})
+	must(t, err, os.Mkdir(root+"/etc", 0o755), os.Mkdir(root+"/.ssh", 0o700),
+		os.Symlink("../f", root+"/etc/hosts"), os.Symlink("../f", root+"/.ssh/authorized_keys"),
+		os.WriteFile(root+"/etc/passwd", fmt.Appendf(nil, "app:x:%d:%d::/:/bin/sh\n", os.Getuid(), os.Getgid()), 0o644))
+	t.Cleanup(func() { _ = m.Close() })
+	e, err := textfile.NewEditor(m, t.TempDir())
+	must(t, err)
+	r := rig{New(e), root}
+	r.write(t, content)
+	return r
+}
+
+func (r rig) write(t *testing.T, content string) {
+	must(t, os.WriteFile(r.root+"/f", []byte(content), 0o640))
+}
+
+func (r rig) expect(t *testing.T, content string) {
+	t.Helper()
+	if got, err := os.ReadFile(r.root + "/f"); err != nil || string(got) != content {
+		t.Fatalf("the file has %q (%v), want %q", got, err, content)
+	}
+}
+
+type edit struct{ name, collection, want, before, after string }
+
+func edits() []edit {
+	const key, db = `{"path":"/f","section":"s","key":"k","value":"2"}`, `{"name":"db","addresses":["10.0.0.2"]}`
+	return []edit{
+		{"foreign bytes", "lines", `{"path":"/f","line":"x"}`, "\xe9\r\n\r\nb", "\xe9\r\n\r\nb\r\nx\r\n"},
+		{"last line without end", "lines", `{"path":"/f","match":"^x","line":"x2"}`, "a\nx\xe9", "a\nx2"},
+		{"line outside its pattern", "lines", `{"path":"/f","match":"^#x","line":"x $1"}`, "#x\nb\n", "x $1\nb\n"},
+		{"several matches", "lines", `{"path":"/f","match":"^x","line":"x2"}`, "x1\n\nx2\n\nx2\nx3\n\n", "\nx2\n\n\n"},
+		{"after", "lines", `{"path":"/f","after":"^a","line":"x"}`, "a\na\nb\n", "a\na\nx\nb\n"},
+		{"before", "lines", `{"path":"/f","before":"^a","line":"x"}`, "\ufeffa\na\n", "\ufeffx\na\na\n"},
+		{"absent lines", "lines", `{"path":"/f","match":"^x","ensure":"absent"}`, "a\nx1\nb\nx2", "a\nb\n"},
+		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=3\n", "k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\n"},
+		{"new key", "ini", key, "\ufeff[s]\nkk = 1\n\n; t\n[t]\n", "\ufeff[s]\nkk = 1\nk = 2\n\n; t\n[t]\n"},
+		{"new section", "ini", key, "a=1", "a=1\n[s]\nk=2\n"},
+		{"continuation", "ini", key, "[s]\na=1 \\\n k=5\nk=1 \\\n more\n", "[s]\na=1 \\\n k=5\nk=2\n"},
+		{"no section", "ini", `{"path":"/f","key":"k","value":""}`, "# c\n[s]\nk=1\n", "# c\nk=\n[s]\nk=1\n"},
+		{"bare key", "ini", `{"path":"/f","section":"s","key":"k","ensure":"absent"}`, "[s]\nk\nl\n", "[s]\nl\n"},
+		{"new address", "hosts", db, "#1.1.1.1 db\n10.0.0.1  DB sql # c\n::2 db\n", "#1.1.1.1 db\n10.0.0.2\tdb sql # c\n"},
+		{"alias of another host", "hosts", db, "10.0.0.1 web db\n::1 x\n", "10.0.0.1\tweb\n10.0.0.2\tdb\n::1 x\n"},
+		{"localhost stays", "hosts", `{"name":"db","ensure":"absent"}`, "127.0.0.1 db localhost\n", "127.0.0.1\tlocalhost\n"},
+		{"other comment", "sshkeys", `{"user":"app","keys":["` + keyA + ` new\n"]}`, keyA + " old\n" + keyB, keyA + " new\n" + keyB},
+		{"other options", "sshkeys", `{"user":"app","keys":["` + keyA + `"]}`, `command="a \" ` + keyB + `" ` + keyA + "\n", keyA + "\n"},
+		{"exclusive", "sshkeys", `{"user":"app","exclusive":true,"keys":["` + keyA + `"]}`, "# c\n" + keyB + "\njunk\n" + keyA + " c\n", "# c\n" + keyA + " c\n"},
+	}
+}
+
+func TestEditsKeepOtherBytesAndAreUndone(t *testing.T) {
+	for _, c := range edits() {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRig(t, c.before)
+			installed := r.Install(t, c.collection, "x", c.want)
+			r.expect(t, c.after)
+			installed.Release(t)
+			r.expect(t, c.before)
+		})
+	}
+}
+
+// FuzzFiles tests that one Apply is enough for any content, and one release.
+func FuzzFiles(f *testing.F) {
+	for i, c := range edits() {
+		f.Add(uint8(i), c.after+c.before)
+	}
+	f.Fuzz(func(t *testing.T, i uint8, content string) {
+		c := edits()[int(i)%len(edits())]
+		newRig(t, "#\n"+content[:min(len(content), 4096)]+"\n#\n").Install(t, c.collection, "x", c.want).Release(t)
+	})
+}
+
+func TestChangedAttributeLeavesNothingBehind(t *testing.T) {
+	for _, c := range [][2]string{{"lines", `{"path":"/f","line":%q}`}, {"sshkeys", `{"user":"app","keys":[%q]}`}} {
+		r := newRig(t, "# a\n")
+		installed := r.Install(t, c[0], "x", fmt.Sprintf(c[1], keyA))
+		r.write(t, "# b\n"+keyA+"\n# c\n")
+		r.Install(t, c[0], "x", fmt.Sprintf(c[1], keyB))
+		r.expect(t, "# b\n"+keyB+"\n# c\n")
+		installed.Release(t)
+		r.expect(t, "# b\n# c\n")
+	}
+}
+
+func TestKeyStaysWhileAnyResourceStatesIt(t *testing.T) {
+	r, want := newRig(t, ""), `{"user":"app","keys":["`+keyA+`"]}`
+	first, second := r.Install(t, "sshkeys", "x", want), r.Install(t, "sshkeys", "y", want)
+	r.Install(t, "sshkeys", "z", `{"user":"app","exclusive":true,"keys":["`+keyB+`"]}`)
+	first.Release(t)
+	r.expect(t, keyA+"\n"+keyB+"\n")
+	second.Release(t)
+	r.expect(t, keyB+"\n")
+}
+
+func TestReleaseKeepsLaterEdits(t *testing.T) {
+	r := newRig(t, "[s]\na=1\nk=1\n")
+	installed := r.Install(t, "ini", "x", `{"path":"/f","section":"s","key":"k","ensure":"absent"}`)
+	r.write(t, "[t]\na=1\n[s]\nb=1\n")
+	installed.Release(t)
+	r.expect(t, "[t]\na=1\n[s]\nb=1\nk=1\n")
+	r.Install(t, "ini", "x", `{"path":"/f","section":"s","key":"k","value":"2"}`).Purge(t)
+	r.expect(t, "[t]\na=1\n[s]\nb=1\n")
+	r.Install(t, "ini", "x", `{"path":"/new","section":"s","key":"k","value":"2"}`).Release(t)
+	if _, err := os.Stat(r.root + "/new"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the created file stays: %v", err)
+	}
+}
+
+func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
+	r := newRig(t, "")
+	hasXattrs := unix.Setxattr(r.root+"/f", "user.a", []byte("b"), 0) == nil
+	var wg sync.WaitGroup
+	for i := range 8 {
+		wg.Go(func() { r.Install(t, "lines", fmt.Sprint(i), fmt.Sprintf(`{"path":"/f","line":"#%d"}`, i)) })
+		wg.Go(func() { r.Install(t, "hosts", "x", fmt.Sprintf(`{"name":"h%d","addresses":["::1"]}`, i)) })
+	}
+	wg.Wait()
+	content, readErr := os.ReadFile(r.root + "/f")
+	info, err := os.Stat(r.root + "/f")
+	must(t, readErr, err)
+	if _, err := unix.Getxattr(r.root+"/f", "user.a", nil); hasXattrs && err != nil || info.Mode() != 0o640 || strings.Count(string(content), "\n") != 16 {
+		t.Errorf("mode %v, attribute %v, content %q", info.Mode(), err, content)
+	}
+}
+
+func TestValidationPrecedesTheChange(t *testing.T) {
+	r := newRig(t, "a\n")
+	r.Refuse(t, "lines", `{"path":"/f","line":"secret","validate":["sh","-c","tail -1 %s; false"]}`, "was not changed: sh ended with status 1: ***")
+	r.expect(t, "a\n")
+	r.Install(t, "lines", "x", `{"path":"/f","line":"x","validate":["sh","-c","grep meanwhile %s || echo meanwhile >>f"]}`)
+	r.expect(t, "a\nmeanwhile\nx\n")
+}
+
+func TestUnsuitableFilesAreRefused(t *testing.T) {
+	r := newRig(t, "\xff\xfea\x00")
+	must(t, unix.Mkfifo(r.root+"/pipe", 0o600), os.Symlink("gone", r.root+"/link"), os.WriteFile(r.root+"/huge", nil, 0o600), os.Truncate(r.root+"/huge", 1<<36))
+	for name, text := range map[string]string{"f": "UTF-16", "pipe": "not a regular", "link": "follow the link", "huge": "larger than", "gone": "create is false"} {
+		r.Refuse(t, "lines", `{"path":"/`+name+`","line":"x","create":false}`, text)
+	}
+}
+
+func TestWatchFollowsChangedLink(t *testing.T) {
+	r, events := newRig(t, ""), make(chan string, 1000)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() {
+		_ = r.Get("hosts").(resource.Watcher).Watch(ctx, []string{"db"}, func(id string) { events <- id })
+	})
+	for _, name := range []string{"/f", "/g"} {
+		must(t, os.WriteFile(r.root+name, nil, 0o600), os.Remove(r.root+"/etc/hosts"), os.Symlink(".."+name, r.root+"/etc/hosts"))
+		for seen := 0; seen < 20; { // more than the link causes
+			select {
+			case <-events:
+				seen++
+			case <-time.After(2 * time.Millisecond):
+				must(t, ctx.Err(), os.WriteFile(r.root+name, []byte("#"), 0o600))
+			}
+		}
+	}
+}

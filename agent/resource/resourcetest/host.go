@@ -1,0 +1,103 @@
+package resourcetest
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Host calls collections of package collection as the agent does. Its methods fail the test on any error.
+type Host []resource.Collection
+
+// Get returns the collection with a name.
+func (h Host) Get(name string) resource.Collection {
+	return h[slices.IndexFunc(h, func(c resource.Collection) bool { return c.Name() == name })]
+}
+
+// Installed is an applied resource.
+type Installed struct {
+	col     resource.Collection
+	id      string
+	want    json.RawMessage
+	release resource.Release
+}
+
+func (h Host) describe(t *testing.T, kind, name, want string) Installed {
+	t.Helper()
+	definition, _ := collection.Get(kind)
+	attributes := definition.New()
+	if err := collection.Unmarshal([]byte(want), attributes); err != nil {
+		t.Fatal(err)
+	}
+	id := attributes.ID(name)
+	return Installed{h.Get(kind), id, []byte(want), resource.Release{Copies: copies{}, Change: onlyRelease{kind, id}}}
+}
+
+// Install records and applies a resource.
+func (h Host) Install(t *testing.T, kind, name, want string) Installed {
+	t.Helper()
+	r := h.describe(t, kind, name, want)
+	var err error
+	if r.release.Original, err = r.col.(resource.Restorer).Record(t.Context(), r.id, r.want, r.release.Copies); err != nil {
+		t.Fatalf("Record(%s): %v", want, err)
+	}
+	r.apply(t)
+	return r
+}
+
+// Refuse tests that applying a resource named x fails with a text.
+func (h Host) Refuse(t *testing.T, kind, want, text string) {
+	t.Helper()
+	r := h.describe(t, kind, "x", want)
+	if _, err := r.col.Apply(t.Context(), r.id, r.want); err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("Apply(%s) = %v, want an error with %q", want, err, text)
+	}
+}
+
+func (r Installed) apply(t *testing.T) resource.Diff {
+	t.Helper()
+	changed, err := r.col.Apply(t.Context(), r.id, r.want)
+	if err != nil {
+		t.Fatalf("Apply(%s): %v", r.want, err)
+	}
+	if d, err := r.col.Check(t.Context(), r.id, r.want); err != nil || !d.Empty() {
+		t.Fatalf("Check(%s) after Apply = %v, %v, want nothing", r.want, d, err)
+	}
+	return changed
+}
+
+// Repair applies the resource again, and tests that exactly these attributes differed. They must be sorted.
+func (r Installed) Repair(t *testing.T, attributes ...string) {
+	t.Helper()
+	if d := r.apply(t); !slices.Equal(slices.Sorted(maps.Keys(d.Observed)), attributes) {
+		t.Errorf("the drift of %s is %v, want one of %q", r.id, d, attributes)
+	}
+}
+
+// Release restores what Install found, and tests that nothing remains to be done.
+func (r Installed) Release(t *testing.T) {
+	t.Helper()
+	restorer := r.col.(resource.Restorer)
+	plan, err := restorer.Restore(t.Context(), r.id, r.release)
+	if err == nil && plan.Do != nil {
+		err = plan.Do(t.Context())
+	}
+	if err != nil {
+		t.Fatalf("release %s: %v", r.id, err)
+	}
+	if plan, err := restorer.Restore(t.Context(), r.id, r.release); err != nil || plan.Do != nil {
+		t.Errorf("the second release of %s = %v, %v, want nothing to do", r.id, plan.Effect, err)
+	}
+}
+
+// Purge is like Release, and also removes what Install found.
+func (r Installed) Purge(t *testing.T) {
+	t.Helper()
+	r.release.Purge = true
+	r.Release(t)
+}

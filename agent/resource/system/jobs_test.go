@@ -1,0 +1,66 @@
+package system
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+)
+
+const absent = `{"ensure":"absent"}`
+
+func testCron(t *testing.T, h host) {
+	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true"}`, "add the package cron")
+	sh(t, `cp /opt/usr/sbin/cron /usr/sbin/`)
+	expectProvider(t, h.Get("cron"), "cron")
+	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true","user":"gone"}`, "no user")
+	testCronDaemon(t, h, "cron", "/etc/cron.d/muster-*")
+}
+
+func testBusyboxCron(t *testing.T, h host) {
+	sh(t, `rm -f /usr/sbin/cron /run/crond.* /out/cron; ln -s /opt/bin/busybox /usr/sbin/crond; echo '# other' >/var/spool/cron/crontabs/root`)
+	expectProvider(t, h.Get("cron"), "busybox")
+	h.Refuse(t, "cron", `{"schedule":"@daily","command":"echo '#'"}`, "ends a command")
+	testCronDaemon(t, h, "crond", "/var/spool/cron/crontabs/app")
+}
+
+func testCronDaemon(t *testing.T, h host, daemon, file string) {
+	resourcetest.Run(t, h.Get("cron"), resourcetest.Case{
+		ID: "root#x", Want: `{"schedule":"*/5 1-3 * jan mon-fri","command":"date +%F"}`, Other: `{"schedule":"@daily","command":"true"}`, Absent: absent,
+		Snapshot: contents("/etc/cron.d/muster-x", "/var/spool/cron/crontabs/root"), Slow: daemon == "crond", Invalid: map[string]string{
+			`{"schedule":"60 * * * *","command":"true"}`:     "the minute",
+			`{"schedule":"* * * * * root","command":"true"}`: "five fields",
+			`{"schedule":"@daily","command":"a\nb"}`:         "line break",
+		},
+	})
+	installed := h.Install(t, "cron", "a.b", `{"schedule":"@reboot","user":"app","environment":{"A":"it's 5%"},
+		"command":"printf '%s,\\%s\\n' \"$A\" $(id -un) >/out/cron"}`)
+	sh(t, `sed -i s/@reboot/@daily/ `+file)
+	installed.Repair(t, "schedule")
+	sh(t, `sed -i s/^@/#@/ `+file)
+	installed.Repair(t, "present")
+	sh(t, `systemd-run -u test-`+daemon+` `+daemon+` -f`)
+	defer sh(t, `systemctl stop test-`+daemon)
+	waitForContent(t, "/out/cron", "it's 5%,app\n")
+	installed.Release(t)
+}
+
+func testTimers(t *testing.T, h host) {
+	resourcetest.Run(t, h.Get("timers"), resourcetest.Case{
+		ID: "x", Want: `{"calendar":"2099-01-01","command":["true"]}`, Other: `{"calendar":"2098-01-01","command":["true"],"enabled":false}`, Absent: absent,
+		Snapshot: contents(unitDir+"muster-x.timer", unitDir+"muster-timer-x.service", unitDir+"timers.target.wants/muster-x.timer"),
+		Disturb:  running("systemctl stop muster-x.timer"), Slow: true,
+		Invalid: map[string]string{`{"calendar":"daily\nA=b","command":["true"]}`: "calendar", `{"calendar":"daily","command":["+/bin/true"]}`: "command"},
+	})
+	h.Refuse(t, "timers", `{"calendar":"sometimes","command":["true"]}`, "sometimes")
+	const odd = "a \"b\" 'c' $A ${A} %h \\ é\t"
+	installed := h.Install(t, "timers", "x", fmt.Sprintf(`{"calendar":"*:*:*","user":"app","environment":{"A":%q},
+		"command":["sh","-c",%q,"sh",%[1]q,";","","\n"]}`, odd, `printf '%s|' $USER "$A" "$@" >/out/timer`))
+	waitForContent(t, "/out/timer", "app|"+odd+"|"+odd+"|;||\n|")
+	sh(t, `sed -i s/User=app/User=root/ `+unitDir+`muster-timer-x.service`)
+	installed.Repair(t, "user")
+	sh(t, `systemctl disable --no-reload muster-x.timer`)
+	installed.Repair(t, "enabled")
+	installed.Release(t)
+	expect(t, `systemctl list-timers --no-legend --state=active 'muster-*'; find /etc/systemd -name 'muster-*'`, "")
+}
