@@ -144,12 +144,21 @@ func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d res
 	return d
 }
 
+// withoutWords returns a schedule as five fields, if it can: BusyBox may be built without words such as @daily, and then ignores the entry.
+func withoutWords(schedule string) string {
+	return strings.NewReplacer("@hourly", "0 * * * *", "@daily", "0 0 * * *", "@midnight", "0 0 * * *", "@weekly", "0 0 * * 0",
+		"@monthly", "0 0 1 * *", "@yearly", "0 0 1 1 *", "@annually", "0 0 1 1 *").Replace(schedule)
+}
+
 // checkBusyboxLine refuses what crond of BusyBox would misread.
 func checkBusyboxLine(line string) error {
 	if strings.Contains(line, "#") {
 		return errors.New("crond of BusyBox ends a command at #: put it into a script")
 	}
-	if line[0] != '@' && strings.Contains(strings.Fields(line)[4], "7") {
+	if line[0] == '@' {
+		return errors.New("crond of BusyBox may ignore @reboot: use a service")
+	}
+	if strings.Contains(strings.Fields(line)[4], "7") {
 		return errors.New("crond of BusyBox has no weekday 7: write 0 for Sunday")
 	}
 	return nil
@@ -166,6 +175,9 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 		return d, func() error { return write(textfile.File{}) }, err
 	}
 	provider, err := detectCron()
+	if provider.Name == busybox {
+		a.Schedule = withoutWords(a.Schedule)
+	}
 	line := singleSpaced(a.Schedule) + " " + exports(a.Environment) + cronCommand(a.Command)
 	switch {
 	case provider.Name == "":

@@ -56,7 +56,7 @@ func testSSHKeys(t *testing.T, h host) {
 	installed.Release(t)
 	expect(t, login, "refused")
 	resourcetest.Run(t, h.Get("sshkeys"), resourcetest.Case{
-		ID: "app#x", Want: want(a), Other: want(b), Absent: `{"ensure":"absent",` + want(a)[1:], Snapshot: contents("/home/app/.ssh/authorized_keys"),
+		ID: "app#x", Want: want(a), Other: want(b), Absent: `{"ensure":"absent",` + want(a)[1:], Snapshot: contents("/home/app/.ssh/authorized_keys"), Slow: true,
 		Invalid: map[string]string{want(a[:60]): "not a complete", want(a + "\n" + b): "line break", want("from=x " + a): "double quotes", want(sh(t, "cat /run/a")): "private key"},
 	})
 	h.Refuse(t, "sshkeys", fmt.Sprintf(`{"user":"gone","keys":[%q]}`, a), "does not exist")

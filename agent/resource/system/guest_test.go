@@ -37,12 +37,14 @@ func TestInGuest(t *testing.T) {
 		name string
 		test func(*testing.T, host)
 	}{
-		{"lines", testLines}, {"ini", testINI}, {"hosts", testHosts}, {"sshkeys", testSSHKeys}, {"sudoers", testSudoers}, {"cron", testCron},
-		{"busybox", testBusyboxCron}, {"timers", testTimers}, {"sysctl", testSysctl}, {"mounts", testMounts}, {"binds", testBindMounts},
+		{"cron", testCron}, {"busybox", testBusyboxCron},
+		{"lines", testLines}, {"ini", testINI}, {"hosts", testHosts}, {"sshkeys", testSSHKeys}, {"sudoers", testSudoers},
+		{"timers", testTimers}, {"sysctl", testSysctl}, {"mounts", testMounts}, {"binds", testBindMounts},
 		{"hostname", testHostname}, {"timezone", testTimezone}, {"certificates", testCertificates}, {"layouts", testTrustLayouts},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, h) })
 	}
+	waitForContent(t, "/out/crond", cronOutput) // BusyBox has waited for a full minute meanwhile
 }
 
 func newHost(t *testing.T, o sys.Options) host {
@@ -98,7 +100,7 @@ func contents(names ...string) func(*testing.T) string {
 
 func waitForContent(t *testing.T, name, want string) {
 	t.Helper()
-	deadline, tick := time.Now().Add(90*time.Second), time.Tick(20*time.Millisecond)
+	deadline, tick := time.Now().Add(150*time.Second), time.Tick(20*time.Millisecond)
 	for got := ""; got != want; got = contents(name)(t) {
 		if (<-tick).After(deadline) {
 			t.Fatalf("%s has %q, want %q", name, got, want)

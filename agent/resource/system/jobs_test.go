@@ -7,24 +7,29 @@ import (
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 )
 
-const absent = `{"ensure":"absent"}`
+const (
+	absent     = `{"ensure":"absent"}`
+	cronOutput = "it's 5%,app\n"
+)
 
 func testCron(t *testing.T, h host) {
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true"}`, "add the package cron")
 	sh(t, `cp /opt/usr/sbin/cron /usr/sbin/`)
 	expectProvider(t, h.Get("cron"), "cron")
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true","user":"gone"}`, "no user")
-	testCronDaemon(t, h, "cron", "/etc/cron.d/muster-*")
+	testCronDaemon(t, h, "cron", "@reboot", "/etc/cron.d/muster-*")
+	waitForContent(t, "/out/cron", cronOutput)
 }
 
 func testBusyboxCron(t *testing.T, h host) {
-	sh(t, `rm -f /usr/sbin/cron /run/crond.* /out/cron; ln -s /opt/bin/busybox /usr/sbin/crond; echo '# other' >/var/spool/cron/crontabs/root`)
+	sh(t, `systemctl stop test-cron; rm /usr/sbin/cron; ln -s /opt/bin/busybox /usr/sbin/crond; echo '# other' >/var/spool/cron/crontabs/root`)
 	expectProvider(t, h.Get("cron"), "busybox")
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"echo '#'"}`, "ends a command")
-	testCronDaemon(t, h, "crond", "/var/spool/cron/crontabs/app")
+	h.Refuse(t, "cron", `{"schedule":"@reboot","command":"true"}`, "use a service")
+	testCronDaemon(t, h, "crond", "* * * * *", "/var/spool/cron/crontabs/app")
 }
 
-func testCronDaemon(t *testing.T, h host, daemon, file string) {
+func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
 	resourcetest.Run(t, h.Get("cron"), resourcetest.Case{
 		ID: "root#x", Want: `{"schedule":"*/5 1-3 * jan mon-fri","command":"date +%F"}`, Other: `{"schedule":"@daily","command":"true"}`, Absent: absent,
 		Snapshot: contents("/etc/cron.d/muster-x", "/var/spool/cron/crontabs/root"), Slow: daemon == "crond", Invalid: map[string]string{
@@ -33,16 +38,13 @@ func testCronDaemon(t *testing.T, h host, daemon, file string) {
 			`{"schedule":"@daily","command":"a\nb"}`:         "line break",
 		},
 	})
-	installed := h.Install(t, "cron", "a.b", `{"schedule":"@reboot","user":"app","environment":{"A":"it's 5%"},
-		"command":"printf '%s,\\%s\\n' \"$A\" $(id -un) >/out/cron"}`)
-	sh(t, `sed -i s/@reboot/@daily/ `+file)
+	installed := h.Install(t, "cron", "a."+daemon, `{"schedule":"`+schedule+`","user":"app","environment":{"A":"it's 5%"},
+		"command":"printf '%s,\\%s\\n' \"$A\" $(id -un) >/out/`+daemon+`"}`)
+	sh(t, `sed -i 's/@reboot/@daily/; s/^[*]/1/' `+file)
 	installed.Repair(t, "schedule")
-	sh(t, `sed -i s/^@/#@/ `+file)
+	sh(t, `sed -i 's/^[@*]/#&/' `+file)
 	installed.Repair(t, "present")
 	sh(t, `systemd-run -u test-`+daemon+` `+daemon+` -f`)
-	defer sh(t, `systemctl stop test-`+daemon)
-	waitForContent(t, "/out/cron", "it's 5%,app\n")
-	installed.Release(t)
 }
 
 func testTimers(t *testing.T, h host) {

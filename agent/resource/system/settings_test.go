@@ -41,10 +41,11 @@ func testSysctl(t *testing.T, h host) {
 	h.Refuse(t, "sysctl", `{"key":"net.ipv4.ip_local_reserved_ports","value":"1,2,3"}`, `"1-3"`)
 	expect(t, `sysctl -n net.ipv4.ip_local_reserved_ports; find /etc/sysctl.d -name '*muster*'`, "")
 
+	sh(t, `rm /usr/lib/sysctl.d/*`) // they have parameters that the guest shares with its host
 	sh(t, `echo 'net.ipv4.ip_local_port_range=3000 4000' >/etc/sysctl.conf; sysctl -p; ip link add v.1 type veth peer name w`)
 	installed := h.Install(t, "sysctl", "x", ports+`"value":" 2000  5000"}`)
 	h.Install(t, "sysctl", "x", `{"key":"net.ipv4.conf.v.1.arp_ignore","value":"2"}`)
-	for _, boot := range []string{"sysctl -q --system -r ^net.ipv4", "/lib/systemd/systemd-sysctl --prefix /net/ipv4"} {
+	for _, boot := range []string{"sysctl -q --system", "/lib/systemd/systemd-sysctl --prefix /net/ipv4"} {
 		expect(t, `cd /proc/sys/net/ipv4; echo 0 >conf/v.1/arp_ignore; `+boot+`; cat conf/v.1/arp_ignore ip_local_port_range`, "2\n2000\t5000")
 	}
 	sh(t, `rm /etc/sysctl.d/zz-muster.conf`)
