@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/agent/cause"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
@@ -52,6 +53,8 @@ type Options struct {
 	// Connected is called when the bus has confirmed the first heartbeat of a connection, and with false when that
 	// connection ends. Nil does nothing.
 	Connected func(up bool)
+	// Causes finds the likely causes of drift. If it is nil, alerts have none.
+	Causes *cause.Finder
 	// Proxy is the proxy for the bus, as in bus.Config.
 	Proxy string
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
@@ -98,6 +101,9 @@ type Agent struct {
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
 
+	causes     *cause.Finder // may be nil
+	lastActive time.Time     // of the previous run
+
 	loginMu   sync.Mutex
 	lastLogin uint64
 
@@ -121,6 +127,7 @@ func Open(o Options) (*Agent, error) {
 		wake:       make(chan struct{}, 1),
 	}
 	a.stateDir, a.proxy, a.connected, a.binary = o.State, o.Proxy, o.Connected, o.Binary
+	a.causes, a.lastActive = o.Causes, lastActive(o.State)
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
 	}

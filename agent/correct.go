@@ -46,6 +46,7 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 	for i, r := range repairs {
 		steps[i].Collection, steps[i].Resource = r.collection, r.id
 	}
+	defer a.causes.Working()()
 	release := a.holdChecks(steps)
 	defer release(-1, true)
 	for i, r := range repairs {

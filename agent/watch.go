@@ -50,6 +50,7 @@ type watch struct {
 	alerts   map[string]alertRate
 	failures map[string]failure   // of the last check, by id
 	settling map[string]time.Time // since when a resource differs in a transitional state
+	times    map[string]changeTimes
 }
 
 // failure is an error of the checks of a resource.
@@ -62,7 +63,7 @@ func newWatch(a *Agent, c resource.Collection) *watch {
 	return &watch{
 		a: a, c: c, wake: make(chan struct{}, 1), ids: make(chan struct{}, 1),
 		due: map[string]time.Time{}, held: map[string]int{}, alerts: map[string]alertRate{}, failures: map[string]failure{},
-		settling: map[string]time.Time{},
+		settling: map[string]time.Time{}, times: map[string]changeTimes{},
 	}
 }
 
@@ -99,6 +100,7 @@ func (w *watch) release(id string, check bool) {
 		return
 	}
 	delete(w.held, id)
+	w.times[id] = changeTimes{known: time.Now()}
 	if due, ok := w.due[id]; check || ok && !due.After(time.Now()) { // events during the hold count, too
 		delete(w.alerts, id) // repairs by orders do not count against the rate limit
 		w.due[id] = time.Now()
@@ -186,6 +188,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		w.forget(id)
 		return
 	}
+	w.updateTimes(id, (*changeTimes).beginCheck)
 	d, err := caller{log: w.a.log, c: w.c, limit: checkTimeout}.check(ctx, id, x.Want)
 	next := jitterInterval(w.a.interval)
 	if wait := w.recordFailure(id, err); err != nil {
@@ -211,7 +214,7 @@ func (w *watch) check(ctx context.Context, id string) {
 	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
-	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(x, d))); err != nil {
+	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(ctx, x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next, found = min(jitter(2*checkRetry), w.a.interval), foundNothing
 	}
@@ -262,12 +265,13 @@ func (w *watch) forget(id string) {
 	defer w.mu.Unlock()
 	delete(w.due, id)
 	delete(w.alerts, id)
+	delete(w.times, id)
 	delete(w.failures, id)
 	delete(w.settling, id)
 }
 
 // report raises an alert if the resource drifted, drifted differently, or is compliant again.
-func (w *watch) report(x expectation, d resource.Diff) error {
+func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) error {
 	reported := w.a.journal.LastAlert(x.Collection, x.Resource)
 	alert := wire.Alert{
 		Agent: w.a.identity.Agent, Collection: x.Collection, Resource: x.Resource, Origin: x.Origin,
@@ -277,6 +281,7 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 	digest := ""
 	if d.Empty() {
 		if reported == "" {
+			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}
 	} else {
@@ -292,6 +297,7 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 		}
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
 		if digest = hex.EncodeToString(sum[:16]); digest == reported {
+			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}
 	}
@@ -299,12 +305,16 @@ func (w *watch) report(x expectation, d resource.Diff) error {
 		w.scheduleCheck(x.Resource, wait)
 		return nil
 	}
+	if !alert.Compliant {
+		alert.Cause = w.likelyCause(ctx, x.Resource) // not part of the digest
+	}
 	if _, err := w.a.journal.Alert(alert, digest); err != nil {
 		return fmt.Errorf("journal an alert: %w", err)
 	}
 	w.mu.Lock()
 	w.alerts[x.Resource] = alertRate{level: w.alerts[x.Resource].now() + 1, at: time.Now()}
 	w.mu.Unlock()
+	w.updateTimes(x.Resource, (*changeTimes).reported)
 	wakeUp(w.a.outbox.wake)
 	w.a.log.Info("a watched resource changed", "collection", x.Collection, "resource", x.Resource, "compliant", alert.Compliant)
 	return nil
@@ -395,7 +405,7 @@ func (w *watch) watchOnce(ctx context.Context, watcher resource.Watcher, ids []s
 			err = fmt.Errorf("a bug in the agent's collection %s: %v", w.c.Name(), p)
 		}
 	}()
-	return watcher.Watch(ctx, ids, func(id string) { w.scheduleCheck(id, debounce) })
+	return watcher.Watch(ctx, ids, w.onEvent)
 }
 
 // sleep waits for d. It returns false if ctx ended first.

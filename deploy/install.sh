@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the Muster agent from a node, and enrols this machine.
 #
-# It downloads one package, checks its SHA-256, installs it, writes /etc/muster-agent, starts muster-agent.service
+# It downloads one package, checks its SHA-256, installs it, writes /etc/muster-agent, starts the service muster-agent
 # and waits for the result. You can run it again. Only the last line does anything, so a partial download is harmless.
 
 usage() {
@@ -26,6 +26,24 @@ node_values() {
 	node_bus='@BUS@'
 	checksums='
 @CHECKSUMS@'
+}
+
+systemd_unit() {
+	cat <<'END'
+@SYSTEMD@
+END
+}
+
+openrc_script() {
+	cat <<'END'
+@OPENRC@
+END
+}
+
+sysv_script() {
+	cat <<'END'
+@SYSV@
+END
 }
 
 fail() {
@@ -85,17 +103,38 @@ become_root() {
 }
 
 detect_system() {
+	[ "$(uname -s)" = Linux ] || fail "the agent runs only on Linux"
 	# shellcheck source=/dev/null
 	system=$(. /etc/os-release && echo "${ID:-} ${ID_LIKE:-}") || system=$(uname -s)
 	case " $system " in
 	*" debian "* | *" ubuntu "*) format=deb arch=$(dpkg --print-architecture) ;;
 	*" fedora "* | *" rhel "* | *suse*) format=rpm arch=$(uname -m) ;;
-	*) fail "there is no package for this system ($system): use the plain binary, such as $node/agent/muster-agent-linux-amd64" ;;
+	*) format='' arch=$(uname -m) ;; # the plain binary
 	esac
 	case $arch in
 	x86_64) arch=amd64 ;;
 	aarch64) arch=arm64 ;;
 	esac
+}
+
+# What runs decides. In an image, which does not run, what is installed decides.
+detect_init() {
+	if [ -d /run/systemd/system ]; then
+		init=systemd
+	elif [ -e /run/openrc/softlevel ]; then
+		init=openrc
+	elif [ -z "$no_start$uninstall" ]; then
+		init=sysv
+		if ! grep -qsx init /proc/1/comm || ! { has update-rc.d || has chkconfig; }; then
+			fail "neither systemd, OpenRC nor System V is running: download $node/agent/muster-agent-linux-$arch and start it yourself"
+		fi
+	elif [ ! -e /sbin/init ] || readlink /sbin/init | grep -q systemd; then
+		init=systemd
+	elif has openrc-run; then
+		init=openrc
+	else
+		init=sysv
+	fi
 }
 
 # Only commands that are built into the shell get the token, so it is in no argument list.
@@ -121,6 +160,8 @@ read_token() {
 download() {
 	if has curl; then
 		curl -fsSgk --connect-timeout 20 --speed-time 60 --retry 3 -o "$work/$1" "$node/agent/$1"
+	elif ! wget --version >/dev/null 2>&1; then # BusyBox, some builds of which crash on -T
+		wget -q --no-check-certificate -O "$work/$1" "$node/agent/$1"
 	else
 		wget -nv --no-check-certificate -T 60 -t 3 -O "$work/$1" "$node/agent/$1"
 	fi || fail "$node/agent/$1 cannot be downloaded; if this address is wrong, set public-url on the nodes"
@@ -155,6 +196,7 @@ install_package() {
 	matches "$work/$package" "$package" ||
 		fail "$package has a wrong SHA-256, and nothing was installed. If the nodes are being upgraded, try again afterwards"
 	case $format in
+	'') install -m 755 "$work/$package" /usr/bin/.muster-agent.new && mv /usr/bin/.muster-agent.new /usr/bin/muster-agent ;;
 	deb) apt_get -o APT::Sandbox::User=root --reinstall --allow-downgrades --no-remove install "$work/$package" ;;
 	rpm) rpm -U --nosignature --oldpackage --replacepkgs "$work/$package" ;;
 	esac </dev/null >"$work/log" 2>&1 || fail "the package was not installed: $(cat "$work/log")"
@@ -180,6 +222,63 @@ configure() {
 	[ -z "$name" ] || set_key name "\"$name\""
 }
 
+enable_service() {
+	if [ "$init" = systemd ]; then
+		[ -n "$format" ] || systemd_unit >"$unit"
+		systemctl -q ${no_start:+--no-reload} enable muster-agent
+		return
+	fi
+	"${init}_script" >"$work/script"
+	install -m 755 "$work/script" "$init_script"
+	mkdir -p /etc/logrotate.d
+	printf '%s\n' "$log {" 'size 1M' 'rotate 4' copytruncate missingok '}' >/etc/logrotate.d/muster-agent
+	if [ "$init" = openrc ]; then
+		rc-update -q add muster-agent default
+	elif has update-rc.d; then
+		update-rc.d muster-agent defaults
+	else
+		chkconfig --add muster-agent
+	fi
+}
+
+remove_init_script() {
+	"$init_script" stop </dev/null || :
+	if [ "$init" = openrc ]; then
+		rc-update -q del muster-agent default || :
+	elif has update-rc.d; then
+		update-rc.d -f muster-agent remove
+	else
+		chkconfig --del muster-agent
+	fi
+	rm -f "$init_script"
+}
+
+not_connected() {
+	muster-agent doctor >&2 || :
+	fail "the agent has not connected within $wait seconds. It keeps trying: see $1"
+}
+
+# An init script knows nothing about the connection, so the agent's log and its diagnosis are used.
+start_init_script() {
+	"$init_script" stop </dev/null >/dev/null 2>&1 || :
+	logged=$(wc -c 2>/dev/null <"$log") || logged=0
+	"$init_script" start </dev/null
+	echo "Waiting for the agent to connect"
+	deadline=$(($(date +%s) + wait))
+	until [ -e "$identity" ] && muster-agent doctor >"$work/log" 2>&1 && grep -q '^The agent is running' "$work/log"; do
+		if tail -c "+$((logged + 1))" "$log" | grep '^muster-agent: ' >&2; then
+			if [ ! -e "$identity" ]; then # it would repeat the refused request for ever
+				remove_init_script
+				rm -f "$etc/token"
+			fi
+			fail "the agent has stopped: correct the cause, then run this again"
+		fi
+		[ "$(date +%s)" -lt "$deadline" ] || not_connected "$log"
+		sleep 0.5
+	done
+	echo "Connected; enrolled as host $(muster-agent status | sed -n 's/^host  *//p')"
+}
+
 property() { systemctl show --value -p "$1" muster-agent; }
 
 agent_failed() {
@@ -192,25 +291,28 @@ agent_failed() {
 	fail "the agent has stopped: correct the cause, then run this again"
 }
 
-start_agent() {
+start_unit() {
 	started=$(date +%s)
-	systemctl -q enable muster-agent
 	systemctl restart muster-agent || agent_failed
 	echo "Waiting for the agent to connect"
 	deadline=$(($(date +%s) + wait)) pid=$(property MainPID)
 	until property StatusText | grep '^Connected'; do
 		if [ "$pid" = 0 ] || [ "$pid" != "$(property MainPID)" ]; then agent_failed; fi
-		if [ "$(date +%s)" -ge "$deadline" ]; then
-			muster-agent doctor >&2 || :
-			fail "the agent has not connected within $wait seconds. It keeps trying: see journalctl -u muster-agent"
-		fi
+		[ "$(date +%s)" -lt "$deadline" ] || not_connected "journalctl -u muster-agent"
 		sleep 0.3
 	done
-	rm -f "$etc/token" # it could enrol other machines
+}
+
+remove_binary() {
+	if [ -e "$unit" ]; then systemctl -q disable --now muster-agent; fi
+	rm -rf "$unit" /usr/bin/muster-agent /usr/bin/.muster-agent.new "$etc" /var/lib/muster-agent /etc/logrotate.d/muster-agent
+	find /var/log/ -maxdepth 1 -name 'muster-agent.log*' -exec rm {} +
 }
 
 remove_agent() {
+	[ ! -e "$init_script" ] || remove_init_script
 	case $format in
+	'') remove_binary ;;
 	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent; fi ;;
 	rpm) if is_installed; then rpm -e muster-agent; fi ;;
 	esac </dev/null
@@ -228,32 +330,32 @@ main() {
 	umask 022
 	export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 	etc=/etc/muster-agent identity=/var/lib/muster-agent/identity.json terminal='' work=''
-	config=$etc/agent.yaml
+	config=$etc/agent.yaml log=/var/log/muster-agent.log
+	init_script=/etc/init.d/muster-agent unit=/etc/systemd/system/muster-agent.service
 	trap clean_up EXIT
 	trap 'exit 1' HUP INT TERM
 	node_values
 	parse_options "$@"
 	detect_system
-	package=muster-agent-linux-$arch.$format
+	package=muster-agent-linux-$arch${format:+.$format}
 	[ -n "$uninstall$(checksum "$package")" ] ||
 		fail "the node has no package $package. Packages for amd64 and arm64 come with the server's package; or run make packages, and start the node with --agent-packages dist/agent"
 	[ "$(id -u)" = 0 ] || become_root "$@"
+	detect_init
 	if [ -n "$uninstall" ]; then
 		remove_agent
 		return
 	fi
-	[ -n "$no_start" ] || [ -d /run/systemd/system ] || fail "systemd is not running: download $node/agent/muster-agent-linux-$arch and start it yourself"
 	read_token
 	work=$(mktemp -d)
 	enrolled=$(cat "$identity" 2>/dev/null) || :
 	find_bus
 	install_package
 	configure
-	if [ -n "$no_start" ]; then
-		systemctl -q --no-reload enable muster-agent
-		return
-	fi
-	start_agent
+	enable_service
+	[ -z "$no_start" ] || return 0
+	if [ "$init" = systemd ]; then start_unit; else start_init_script; fi
+	rm -f "$etc/token" # it could enrol other machines
 	if [ -n "$token" ] && [ -n "$enrolled" ] && [ "$enrolled" = "$(cat "$identity")" ]; then
 		echo "This machine was enrolled already, so the token was not used."
 	fi

@@ -16,6 +16,16 @@ import (
 //go:embed install.sh
 var script string
 
+// The definitions of the agent's service, which the script writes where no package has them.
+var (
+	//go:embed systemd/muster-agent.service
+	systemdUnit string
+	//go:embed init/openrc
+	openRCScript string
+	//go:embed init/sysv
+	sysVScript string
+)
+
 // downloadTimeout is enough for a package at 64 kbit/s.
 const downloadTimeout = 20 * time.Minute
 
@@ -56,7 +66,8 @@ func (i Installer) Script() (string, error) {
 	if i.Hubs {
 		bus = ""
 	}
-	return strings.NewReplacer("@NODE@", i.Node, "@BUS@", bus, "@CHECKSUMS@", i.checksums()).Replace(script), nil
+	return strings.NewReplacer("@NODE@", i.Node, "@BUS@", bus, "@CHECKSUMS@", i.checksums(),
+		"@SYSTEMD@\n", systemdUnit, "@OPENRC@\n", openRCScript, "@SYSV@\n", sysVScript).Replace(script), nil
 }
 
 // Line returns the shell command that downloads the script, checks it and runs it with the text of an enrolment token.
@@ -70,7 +81,7 @@ func (i Installer) Line(token string) (string, error) {
 		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
 	}
 	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
-		`{ echo "%x  $f" | sha256sum -c --status || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
+		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
 		`MUSTER_ENROL_TOKEN=%s sh "$f" --bus '%s')`,
 		flags, i.Node, sha256.Sum256([]byte(text)), token, strings.Join(i.Bus, "' --bus '")), nil
 }

@@ -16,7 +16,7 @@ import (
 const (
 	// logDelay is how long a program may take to log what it did. Logs that were read later than that are used again, for cacheTime.
 	logDelay  = 250 * time.Millisecond
-	cacheTime = 5 * time.Second
+	cacheTime = time.Second
 	// maxOwn is how many periods of the agent's own work are remembered.
 	maxOwn = 64
 	// maxText is the length of a cause in characters.
@@ -87,7 +87,7 @@ func (f *Finder) Find(ctx context.Context, d Drift) string {
 		return ""
 	}
 	s := f.newSearch(d)
-	s.logs = f.logsAfter(ctx, cmp.Or(d.Event, s.moment))
+	s.logs = f.logsAfter(ctx, slices.MaxFunc([]time.Time{d.Since, d.Event, s.moment}, time.Time.Compare))
 	record := s.byRecord()
 	var parts []string
 	if transaction := s.byTransaction(); transaction != "" {

@@ -51,6 +51,8 @@ Usage:
       execute one and print its document. Nothing is sent.
   muster-agent guard
       Undo a risky change that is not confirmed in time. The agent starts this by itself.
+  muster-agent providers [-o table|json]
+      Show which tools manage packages, services and accounts on this machine, and why.
   muster-agent version
       Print the version.
 
@@ -86,6 +88,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = runCommand(ctx, args[1:], stderr)
 	case "status", "doctor":
 		err = statusCommand(ctx, args[0], args[1:], stdout, stderr)
+	case "providers":
+		err = providersCommand(ctx, args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
 	case "guard":
@@ -103,7 +107,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, resume, inventory, plugin, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, resume, inventory, plugin, providers, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -20,6 +20,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/sdnotify"
@@ -31,6 +33,9 @@ const defaultMemory = 96 << 20
 
 // trialRun is how long a binary on trial keeps running after it has reached the bus, so that an early crash shows.
 const trialRun = time.Second
+
+// causeTimeout is how long an alert waits for the systemd journal.
+const causeTimeout = time.Second
 
 type runFlags struct {
 	urls      list
@@ -181,13 +186,19 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 		return err
 	}
 	defer closeCollections()
+	logProviders(ctx, log, collections)
+	logs, err := sys.New(sys.Options{Root: f.root})
+	if err != nil {
+		return fmt.Errorf("open the machine: %w", err)
+	}
+	defer logs.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	guard, err := newGuard(f.root, false)
 	if err != nil {
 		return err
 	}
-	machine, stopFacts, err := f.withPluginFacts(ctx, f.machine(), log)
+	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), collections}, log)
 	if err != nil {
 		return err
 	}
@@ -196,7 +207,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine,
+		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

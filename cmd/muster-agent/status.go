@@ -168,6 +168,8 @@ func (s status) printChecks(w io.Writer) {
 	}
 	if s.Running {
 		fmt.Fprintln(w, "The agent is running.")
+	} else if _, err := os.Stat("/etc/init.d/muster-agent"); err == nil {
+		fmt.Fprintln(w, "The agent is not running. Start it with: /etc/init.d/muster-agent start")
 	} else {
 		fmt.Fprintln(w, "The agent is not running. Start it with: systemctl start muster-agent")
 	}

@@ -51,6 +51,7 @@ func FactName(name string) (canonical string, known bool) {
 	}
 	for _, p := range [...]struct{ given, canonical string }{
 		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."}, {"macaddress_", "mac."}, {"macaddress.", "mac."},
+		{"provider.", "provider."}, {"providerReason.", "providerReason."},
 	} {
 		if device, ok := strings.CutPrefix(name, p.given); ok {
 			return p.canonical + device, true

@@ -120,7 +120,7 @@ func (g *Guest) boot(dir, base string, o Options) error {
 		argv = append(argv, "--network-namespace-path="+path, "--capability=CAP_NET_ADMIN")
 	}
 	if o.Init != Systemd {
-		argv = append(argv, "/sbin/init")
+		argv = append(argv, "--hostname="+hostname, "/sbin/init")
 	}
 	if err := g.start(dir, argv); err != nil {
 		return err

@@ -1,0 +1,64 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/journal"
+)
+
+// changeTimes narrows down when a resource changed.
+type changeTimes struct {
+	known       time.Time // when its reported state was last seen
+	checked     time.Time // the start of its latest check
+	first, last time.Time // of the events since known
+}
+
+// lastActive returns when an earlier run of the agent last wrote its journal. Drift that it had seen by then was reported.
+func lastActive(stateDir string) time.Time {
+	info, err := os.Stat(filepath.Join(stateDir, journal.FileName))
+	if err != nil {
+		return time.Now()
+	}
+	return info.ModTime()
+}
+
+func (w *watch) updateTimes(id string, update func(*changeTimes)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	t := w.times[id]
+	update(&t)
+	w.times[id] = t
+}
+
+// onEvent schedules a check of a resource that may have changed.
+func (w *watch) onEvent(id string) {
+	w.updateTimes(id, func(t *changeTimes) {
+		if t.last = time.Now(); t.first.IsZero() {
+			t.first = t.last
+		}
+	})
+	w.scheduleCheck(id, debounce)
+}
+
+func (t *changeTimes) beginCheck() { t.checked = time.Now() }
+
+// reported records that the outcome of the latest check needs no further alert.
+func (t *changeTimes) reported() {
+	t.known, t.first = t.checked, time.Time{}
+	if t.last.After(t.checked) {
+		t.first = t.last
+	}
+}
+
+// likelyCause returns the likely cause of the latest change of a resource, or "".
+func (w *watch) likelyCause(ctx context.Context, id string) string {
+	w.mu.Lock()
+	t := w.times[id]
+	w.mu.Unlock()
+	return w.a.causes.Find(ctx, cause.Drift{Collection: w.c.Name(), ID: id, Since: cmp.Or(t.known, w.a.lastActive), Event: t.first})
+}

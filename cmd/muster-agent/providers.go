@@ -1,0 +1,85 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"text/tabwriter"
+
+	"github.com/muster-hq/muster/agent/inventory"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// choice is the provider of a collection.
+type choice struct {
+	Collection string `json:"collection"`
+	resource.Provider
+}
+
+func listProviders(ctx context.Context, all []resource.Collection) (choices []choice) {
+	for _, c := range all {
+		if d, ok := c.(resource.Detector); ok {
+			p := d.Provider(ctx)
+			p.Name = cmp.Or(p.Name, "none")
+			choices = append(choices, choice{c.Name(), p})
+		}
+	}
+	return choices
+}
+
+func logProviders(ctx context.Context, log *slog.Logger, all []resource.Collection) {
+	for _, c := range listProviders(ctx, all) {
+		log.Info("chose a provider", "collection", c.Collection, "provider", c.Name, "reason", c.Reason)
+	}
+}
+
+// withProviders adds the providers of collections to the facts of a machine.
+type withProviders struct {
+	inventory.Machine
+	collections []resource.Collection
+}
+
+// Facts implements inventory.Machine.
+func (m withProviders) Facts() map[string]any {
+	facts := m.Machine.Facts()
+	for _, c := range listProviders(context.Background(), m.collections) {
+		facts["provider."+c.Collection] = c.Name
+		facts["providerReason."+c.Collection] = model.PlainText(c.Reason)
+	}
+	return facts
+}
+
+// providersCommand prints the provider of each collection that has a choice.
+func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	var f runFlags
+	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)
+	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
+	form := fs.String("o", "table", "`FORMAT` of the output: table or json")
+	if err := parseWithConfig(fs, args, stderr); err != nil {
+		return needsRoot(err)
+	}
+	if *form != "table" && *form != "json" {
+		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
+	}
+	all, closeAll, err := collections(f.root, f.state, nil)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	if *form == "json" {
+		out := json.NewEncoder(stdout)
+		out.SetIndent("", "  ")
+		return out.Encode(listProviders(ctx, all))
+	}
+	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "COLLECTION\tPROVIDER\tREASON")
+	for _, c := range listProviders(ctx, all) {
+		fmt.Fprintf(table, "%s\t%s\t%s\n", c.Collection, c.Name, c.Reason)
+	}
+	return table.Flush()
+}
