@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -271,6 +272,8 @@ func (w *twoOrganizations) settle(list []testCaller) {
 // ask calls the handler directly, without network.
 func (w *twoOrganizations) ask(p testCaller, method, path, body string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "/api"+path, strings.NewReader(body))
+	// Each caller has an address, since failed sign-ins from one address are slowed down.
+	r.RemoteAddr = fmt.Sprintf("192.0.2.%d:1234", 2+slices.IndexFunc(w.callers, func(c testCaller) bool { return c.role == p.role }))
 	r.Header.Set("Content-Type", "application/json")
 	for i := 0; i < len(p.headers); i += 2 {
 		if p.headers[i+1] != "" {
