@@ -94,6 +94,7 @@ func (w *watch) hold(id string) {
 
 // release ends one hold. After the last, id is checked at once, or at the next interval if it has just been checked.
 func (w *watch) release(id string, check bool) {
+	check = check || w.a.journal.LastAlert(w.c.Name(), id) != "" // a new description may end drift without changing the machine
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.held[id]--; w.held[id] > 0 {

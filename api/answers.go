@@ -22,7 +22,7 @@ func answerEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			doc := answer.DescribeWaiver(tx, w)
-			c.summary = doc.Resource + " of " + doc.Host + " is " + w.String()
+			c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
 			return doc, nil
 		})),
 		"host.compliance.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
@@ -31,7 +31,7 @@ func answerEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			doc := answer.DescribeWaiver(tx.Before(), w)
-			c.summary = "revoke the waiver for " + doc.Resource + " of " + doc.Host
+			c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 			return doc, nil
 		})),
 		"host.compliance.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
@@ -40,7 +40,7 @@ func answerEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			doc := answer.DescribeQuestion(tx, q)
-			c.summary = "ask about " + doc.Resource + " of " + doc.Host
+			c.summary = "asked about " + doc.Resource + " of " + doc.Host
 			return doc, nil
 		})),
 		"waivers.list":   reading(auth.SeeName, marksSecrets, listWaivers),
@@ -179,6 +179,6 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	if err := p.Apply(); err != nil {
 		return nil, err
 	}
-	c.adoption, c.summary = &p.Adoption, "adopt "+p.Resource+" from "+at.host.Name
+	c.adoption, c.summary = &p.Adoption, "adopted the drift of "+p.Resource+" from "+at.host.Name
 	return p.Adoption, nil
 }

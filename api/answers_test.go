@@ -196,7 +196,7 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 
 	_, accept = s.propose("site.conf")
 	adoption := s.write("PUT", compliance+"_adopt?batch=1", accept)
-	if got := s.lastOf("acme").Message; !strings.Contains(got, "adopt applications/web/files/site.conf from h00") {
+	if got := s.lastOf("acme").Message; !strings.Contains(got, "adopted the drift of applications/web/files/site.conf from h00") {
 		t.Errorf("audit record: %s", got)
 	}
 	s.expect(adoption, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 2})

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
@@ -141,8 +142,9 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	_, attributes := e.Apply()
 	was := *e
 	d, builtIn := collection.Get(e.Collection)
+	statable := func(name string) bool { return attributes[name] != nil || builtIn && hasAttribute(d, name) }
 	if p.isMissing() {
-		if attributes["ensure"] == nil && !(builtIn && hasEnsure(d)) {
+		if !statable("ensure") {
 			p.remove(e)
 			return nil
 		}
@@ -154,7 +156,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		isTemplate := slices.ContainsFunc(was.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
 		switch {
-		case d.IsSecret(name) || !builtIn && attributes[name] == nil || string(p.observed[name]) == "null":
+		case d.IsSecret(name) || !statable(name) || string(p.observed[name]) == "null":
 			return errNotStatable(name)
 		case isTemplate:
 			if err := p.editTemplatedAttribute(attributes, name); err != nil {
@@ -178,10 +180,11 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	return nil
 }
 
-// hasEnsure reports whether resources of a collection can be described as absent.
-func hasEnsure(d collection.Definition) bool {
-	_, ok := reflect.TypeOf(d.New()).Elem().FieldByName("Ensure")
-	return ok
+// hasAttribute reports whether a built-in collection has an attribute.
+func hasAttribute(d collection.Definition, name string) bool {
+	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeOf(d.New()).Elem()), func(f reflect.StructField) bool {
+		return strings.HasPrefix(f.Tag.Get("json")+",", name+",")
+	})
 }
 
 // editTemplatedAttribute carries an observed value into the template of an attribute, or into its settings.

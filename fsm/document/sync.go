@@ -73,11 +73,18 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		return out
 	}
 	rebuild := "muster compliance rebuild --wait " + host.Flags()
+	repair, enforced := rebuild, enforcedResources(r, h)
+	if len(state.Keys[model.WaiverRow](r, model.ObjectsOf(h.ID))) > 0 { // a rebuild would undo what is waived
+		repair = "muster compliance fix --wait " + host.Flags()
+	}
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {
-			res.Command = rebuild
+			res.Command = repair
+		}
+		if enforced[res.ID] {
+			res.Message += "; its drift mode is enforce"
 		}
 		out.Resources = append(out.Resources, res)
 	}
@@ -112,6 +119,15 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Sync, b.Sync), cmp.Compare(a.Message, b.Message))
 	})
 	return out
+}
+
+// enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.
+func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
+	ids, drifted := map[string]bool{}, len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(h.ID))) > 0
+	for _, res := range agents.Enforcement(r, h, drifted).Resources {
+		ids[res.ID] = res.Drift == model.DriftEnforce
+	}
+	return ids
 }
 
 // EventNote returns the note of an event about a host that is not in sync, for model.ParseEventNote.

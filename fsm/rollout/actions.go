@@ -61,7 +61,7 @@ func kinds() map[string]kind {
 		"label":     {title: "Label {labels}", run: (*target).label, reversible: true, noAgent: true},
 		"reapply":   {title: "Reapply", run: (*target).reapply, machine: true},
 		"fix":       {title: "Repair drift", run: (*target).fix, machine: true},
-		"waive":     {title: "Waive drift", run: (*target).waive, machine: true, noAgent: true},
+		"waive":     {title: "Waive drift ({reason})", run: (*target).waive, machine: true, noAgent: true},
 		"revoke":    {title: "Revoke the waiver", run: (*target).revoke, machine: true, noAgent: true},
 		"ask":       {title: "Ask about drift", run: (*target).ask, machine: true, noAgent: true},
 		"handler":   {title: "Run handler {handler} of {application}", run: (*target).handler, machine: true},

@@ -147,7 +147,7 @@ func describe(a *model.HostAction) (string, error) {
 	}
 	for _, field := range [][2]string{
 		{"application", a.Application}, {"key", a.Key}, {"environment", a.Environment}, {"labels", strings.Join(labels, ",")},
-		{"handler", a.Handler}, {"name", a.Name}, {"verb", a.Verb}, {"for", a.For},
+		{"handler", a.Handler}, {"name", a.Name}, {"verb", a.Verb}, {"for", a.For}, {"reason", a.Reason},
 	} {
 		placeholder := "{" + field[0] + "}"
 		if field[1] == "" && strings.Contains(k.title, placeholder) {

@@ -28,8 +28,8 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	for _, resource := range []string{"clerk", "links/current", "note", "t/page"} {
 		r.muster("drift", "adopt", host, resource, "--yes", "--wait")
 	}
-	r.muster("host", "reapply", host, "--wait")
 	r.waitDrift(0)
+	r.muster("host", "reapply", host, "--wait")
 	r.expect("cat /etc/shop.conf /srv/t/page; readlink /srv/current; getent passwd clerk | cut -d: -f7; test ! -e /etc/note; ! systemctl is-active shop",
 		"port 81\nsize 8\nhome ${HOME}\nnew\n2\n/bin/bash\ninactive")
 
@@ -42,6 +42,7 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	r.waitSh("test -e /srv/t/page")
 	r.expect("stat -c %a /etc/shop.conf; readlink /srv/current", "600\n3")
 	r.contains(r.muster("drift"), "admin asks ops: Keep it?", "waived by admin until", "a trial")
+	r.contains(r.muster("compliance", "list", "--host", host), "Keep it?", "a trial", "its drift mode is enforce")
 
 	t.Log(r.muster("drift", "answer", host, "conf", "reapply", "--wait"), r.muster("drift", "questions", "--all"))
 	r.expect("stat -c %a /etc/shop.conf", "644")

@@ -96,7 +96,7 @@ function Handling({ path, found }) {
     ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
     ${likelyCause && html`<p class="anywhere">Likely cause: ${likelyCause}</p>`}
     <p class="anywhere ${correction ? "removed" : "muted"}">
-      Mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}${obstacle && `Not corrected: ${obstacle}.`}
+      Drift mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}${obstacle && `Not corrected: ${obstacle}.`}
     </p>
   `;
 }
