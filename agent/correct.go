@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -49,6 +50,10 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 	defer a.causes.Working()()
 	release := a.holdChecks(steps)
 	defer release(-1, true)
+	if slices.ContainsFunc(repairs, func(r repair) bool { return r.risky != nil }) {
+		a.correctRisky(ctx, repairs)
+		return
+	}
 	for i, r := range repairs {
 		if _, ordered := a.journal.Next(); ordered || ctx.Err() != nil {
 			return
@@ -99,7 +104,11 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		return true
 	}
 	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
-	d, err := caller{log: a.log, c: w.c, limit: a.stepTimeout}.apply(ctx, r.id, x.Want)
+	var d resource.Diff
+	err = a.runRepair(ctx, r, x.Want, func(call caller) (err error) {
+		d, err = call.apply(ctx, r.id, x.Want)
+		return err
+	})
 	end(!d.Empty(), err)
 	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", err)
 	if a.inventory != nil && r.collection == packagesCollection {
@@ -113,13 +122,14 @@ func (a *Agent) restartCorrected(ctx context.Context, r repair) {
 	if !a.enforcer.restartDue(r) {
 		return
 	}
-	if err := a.restartIfRunning(ctx, r.id); err != nil {
+	if err := a.restartIfRunning(ctx, r); err != nil {
 		a.log.Warn("a service did not restart after its files were corrected", "error", err)
 	}
 }
 
 // restartIfRunning makes the pending restart of a service. The caller holds its lock.
-func (a *Agent) restartIfRunning(ctx context.Context, service string) error {
+func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
+	service := r.id
 	defer a.enforcer.restarted(service)
 	x, watched := a.store.get(servicesCollection, service)
 	c, err := a.collection(servicesCollection)
@@ -129,7 +139,10 @@ func (a *Agent) restartIfRunning(ctx context.Context, service string) error {
 	call := caller{log: a.log, c: c, limit: a.stepTimeout}
 	st, err := call.read(ctx, service)
 	if err == nil && st["running"] == true {
-		_, err = call.act(ctx, service, resource.Action{Verb: "restart"})
+		err = a.runRepair(ctx, r, nil, func(call caller) error {
+			_, err := call.act(ctx, service, resource.Action{Verb: "restart"})
+			return err
+		})
 	}
 	if err != nil {
 		return fmt.Errorf("restart %s: %w", service, err)

@@ -223,6 +223,8 @@ type repair struct {
 	collection, id string
 	apply          bool     // false for a service that at most needs a restart
 	restarts       []string // services that depend on it
+	risky          *wire.Risky
+	trial          *riskyCorrection // nil unless this repair or one beside it is risky
 }
 
 func (r repair) key() string { return journal.Key(r.collection, r.id) }
@@ -246,7 +248,7 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 	for _, g := range groups {
 		isService := g.Collection == servicesCollection
 		for _, id := range g.Resources {
-			r := repair{collection: g.Collection, id: id}
+			r := repair{collection: g.Collection, id: id, risky: g.Risky}
 			found := e.findings[r.key()]
 			if found == foundTransition && !isService {
 				return out

@@ -76,9 +76,14 @@ func (l *link) answer(nonce string) bool {
 // reachBus returns nil once the orchestrator has answered over a new connection. The old one proves nothing, since it survives a stateful
 // firewall and a broken resolver.
 func (a *Agent) reachBus(ctx context.Context) error {
+	a.link.redial()
+	return a.askBus(ctx, reachTimeout)
+}
+
+// askBus returns nil once the orchestrator has signed an answer to a new question.
+func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
-	l.redial()
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nonce, answered := rand.Text(), false
 	l.mu.Lock()

@@ -14,10 +14,20 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// recoverTrial undoes a risky change that the agent left pending, unless its order can continue.
+// recoverTrial undoes a risky change that the agent left pending, unless its order can continue. A correction that
+// lacks only its confirmation gets it now: it may have restarted the agent.
 func (a *Agent) recoverTrial(ctx context.Context) error {
 	next, _ := a.journal.Next()
-	return a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, next.Order.ID) })
+	id := next.Order.ID
+	last, _ := risky.ReadRecord(a.stateDir)
+	correction := last.Pending() && strings.HasPrefix(last.ID, correctionTrial) && !a.enforcer.restartsPending()
+	if correction {
+		id = last.ID
+	}
+	if err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) }); err != nil || !correction {
+		return err
+	}
+	return a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 }
 
 // openTrial gives an order with risky steps its trial.

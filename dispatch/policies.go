@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"reflect"
 	"sync"
 	"time"
 
@@ -201,7 +202,10 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 			g.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
 			out.enforces = true
 		}
-		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts {
+		if mark := plan.RiskyOf(&a.Document, res); mark != nil {
+			g.Risky = &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
+		}
+		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts || !reflect.DeepEqual(last.Risky, g.Risky) {
 			out.groups = append(out.groups, g)
 			last = &out.groups[len(out.groups)-1]
 		}

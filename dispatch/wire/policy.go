@@ -31,6 +31,7 @@ type RuleGroup struct {
 	Collection string   `json:"collection"`
 	Resources  []string `json:"resources"`
 	Restarts   bool     `json:"restarts,omitempty"` // a correction restarts the services of the application
+	Risky      *Risky   `json:"risky,omitempty"`
 }
 
 // Rule limits the corrections of a resource. With the zero value drift is only reported.

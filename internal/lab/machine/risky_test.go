@@ -111,3 +111,18 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 	r.contains(r.sh("! muster-agent apply /alone.json"), "was undone: the check `false` did not pass", "1 failed")
 	r.sh("test ! -e /srv/alone")
 }
+
+func TestRiskyCorrectionIsUndone(t *testing.T) {
+	r := start(t)
+	r.install(`{"name":"app","drift":"enforce","files":[{"name":"conf","path":"/srv/conf"}],
+		"resources":[{"collection":"firewall","name":"app","attributes":{"policy":{"input":"drop"}}}]}`, "conf", "described")
+	r.waitSh("grep -q firewall /var/lib/muster-agent/policy*")
+	r.sh("nft 'add chain inet muster cut { type filter hook output priority 0; policy drop; }'")
+	r.waitSh("muster-agent status --timeout 1s | grep -q 'correction .* was kept'")
+
+	r.setRisky("app", `{"timeout":5,"check":["grep","rescue","/srv/conf"]}`)
+	r.waitSh("grep -q rescue /var/lib/muster-agent/policy*")
+	r.write("/srv/conf", "rescue")
+	t.Log(r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"}, "gave up", "undone: the check"))
+	r.expect("cat /srv/conf", "rescue")
+}
