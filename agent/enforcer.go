@@ -42,9 +42,12 @@ type attempts struct {
 	Count     int       `json:"count"`
 	Next      time.Time `json:"next"`
 	Applied   bool      `json:"applied,omitempty"` // the last one has begun, and no check has reported its effect
+	Undone    bool      `json:"undone,omitempty"`  // the last one was risky and was undone, so none follows
 	Error     string    `json:"error,omitempty"`
 	CalmSince time.Time `json:"calmSince,omitzero"` // zero while the resource differs
 }
+
+func (at attempts) exhausted(limit int) bool { return at.Count >= limit || at.Undone }
 
 // corrections is the format of correctionsFile.
 type corrections struct {
@@ -166,7 +169,7 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 		}
 	} else {
 		is.CalmSince = time.Time{}
-		if gaveUp := is.Count >= limit; alert.Enforced && (gaveUp || is.Error != "") {
+		if gaveUp := is.exhausted(limit); alert.Enforced && (gaveUp || is.Error != "") {
 			alert.Correction = wire.Correction{Attempts: is.Count, Error: is.Error, GaveUp: gaveUp}
 		}
 	}
@@ -192,7 +195,7 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	defer e.mu.Unlock()
 	pending := len(e.stored.Restarts) > 0
 	for key := range e.findings {
-		pending = pending || e.stored.Attempts[key].Count < e.rules[key].Attempts
+		pending = pending || !e.stored.Attempts[key].exhausted(e.rules[key].Attempts)
 	}
 	if !pending {
 		return nil, 0
@@ -268,7 +271,7 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 // mayAttempt reports whether the rule of a resource allows an attempt now. The caller holds mu.
 func (e *enforcer) mayAttempt(r repair) bool {
 	at := e.stored.Attempts[r.key()]
-	return at.Count < e.rules[r.key()].Attempts && !e.a.clock.now().Before(at.Next) && !e.suspended(r)
+	return !at.exhausted(e.rules[r.key()].Attempts) && !e.a.clock.now().Before(at.Next) && !e.suspended(r)
 }
 
 // begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt must not be

@@ -90,10 +90,7 @@ func (e *enforcer) undone(repairs []repair, report string, giveUp bool) {
 	summary, _, _ := strings.Cut(report, "\n") // the rest may quote secrets
 	for _, r := range repairs {
 		at := e.stored.Attempts[r.key()]
-		at.Applied, at.Error = false, cmp.Or(at.Error, summary)
-		if giveUp {
-			at.Count = max(at.Count, e.rules[r.key()].Attempts)
-		}
+		at.Applied, at.Undone, at.Error = false, giveUp, cmp.Or(at.Error, summary)
 		e.stored.Attempts[r.key()] = at
 		for _, service := range r.restarts {
 			delete(e.stored.Restarts, service)

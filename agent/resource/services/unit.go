@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,15 +24,16 @@ type unit struct {
 	fragment, source string // the unit file, and the file that it was generated from
 	result           string
 	exitStatus       int32
-	stale            bool   // the unit file changed since it was read
-	skipped          bool   // a condition prevented the last start
-	wanted           bool   // another unit starts it
-	oneshot          bool   // it does its work and becomes inactive
-	hasRun           bool   // since the boot
-	activeSince      uint64 // Unix microseconds
-	changedAt        uint64 // Unix microseconds
-	job              uint32 // 0: none
-	restarts         uint32 // automatic ones
+	dropIns          []string // paths of the drop-ins that systemd has read
+	stale            bool     // the unit file changed since it was read
+	skipped          bool     // a condition prevented the last start
+	wanted           bool     // another unit starts it
+	oneshot          bool     // it does its work and becomes inactive
+	hasRun           bool     // since the boot
+	activeSince      uint64   // Unix microseconds
+	changedAt        uint64   // Unix microseconds
+	job              uint32   // 0: none
+	restarts         uint32   // automatic ones
 	restartDelay     time.Duration
 	startDuration    time.Duration
 	triggers         []string // the sockets, timers and paths that start it
@@ -79,7 +81,7 @@ func (u *unit) read(p map[string]dbus.Variant) {
 		*to = value[string](p, key)
 	}
 	u.activeSince, u.changedAt = value[uint64](p, "ActiveEnterTimestamp"), value[uint64](p, "StateChangeTimestamp")
-	u.stale = value[bool](p, "NeedDaemonReload")
+	u.stale, u.dropIns = value[bool](p, "NeedDaemonReload"), value[[]string](p, "DropInPaths")
 	u.exitStatus = value[int32](p, "ExecMainStatus")
 	u.skipped = value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
 	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0
@@ -131,13 +133,22 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 // inspectReloaded is inspect after systemd has read its unit files again, if they changed or the unit is unknown.
 func (s systemd) inspectReloaded(ctx context.Context, b *bus, name string) (unit, error) {
 	u, err := s.inspect(ctx, b, name)
-	if err != nil || !u.stale && u.load == "loaded" {
+	if err != nil || !u.stale && u.load == "loaded" && !s.hasNewDropIn(u) {
 		return u, err
 	}
 	if err := b.reload(ctx); err != nil {
 		return u, err
 	}
 	return s.inspect(ctx, b, name)
+}
+
+// hasNewDropIn reports whether the unit has a drop-in that systemd has not read. systemd does not look for new directories of drop-ins.
+func (s systemd) hasNewDropIn(u unit) bool {
+	dir := "/etc/systemd/system/" + u.id + ".d"
+	names, _ := s.sys.ReadDir(dir) // most units have none
+	return slices.ContainsFunc(names, func(name string) bool {
+		return path.Ext(name) == ".conf" && !slices.Contains(u.dropIns, path.Join(dir, name))
+	})
 }
 
 // ranDir has an empty file for each one-shot unit that the agent has run since the boot. systemd forgets an inactive unit to which no

@@ -24,9 +24,11 @@ func (r *rig) waitUnguarded() {
 
 func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	r := start(t)
-	const network = "[Match]\nName=eth0\n[Network]\nAddress=%s/24\n"
-	r.install(`{"name":"net","risky":{"timeout":150},"files":[{"name":"conf","path":"/etc/systemd/network/10-eth0.network"}],
-		"services":[{"name":"systemd-networkd","enabled":true}]}`, "conf", fmt.Sprintf(network, r.guest.Address))
+	const network = "address add %s/24 dev eth0\n"
+	r.write("/etc/systemd/system/addresses.service", "[Service]\nType=oneshot\nRemainAfterExit=yes\n"+
+		"ExecStart=ip address flush dev eth0\nExecStart=ip -batch /etc/addresses\n[Install]\nWantedBy=multi-user.target\n")
+	r.install(`{"name":"net","risky":{"timeout":150},"files":[{"name":"conf","path":"/etc/addresses"}],
+		"services":[{"name":"addresses","enabled":true}]}`, "conf", fmt.Sprintf(network, r.guest.Address))
 	r.contains(r.sh("muster-agent status"), "was kept")
 
 	r.setRisky("net", `{"timeout":5}`)
@@ -34,9 +36,8 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...), "risky: undone unless the agent reaches the bus again within 5 s")
 	const why = "undone: the agent did not reach the bus again within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
-	t.Log(out)
-	r.contains(out, why, "put back: /etc/systemd/network/10-eth0.network", "restart service systemd-networkd")
-	r.contains(r.sh("cat /etc/systemd/network/10-eth0.network"), r.guest.Address)
+	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
+	r.contains(r.sh("cat /etc/addresses"), r.guest.Address)
 	r.contains(r.muster("host", "show", host), "ERROR", why, "not applied: content changed")
 	r.contains(r.muster("host", "timeline", host), why)
 	r.contains(r.sh("muster-agent status"), why)
@@ -81,11 +82,16 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
 	r.waitUnguarded()
 
+	app := r.create(`{"name":"unit","risky":{"timeout":5},"services":[{"name":"muster-agent","enabled":true}],
+		"files":[{"name":"d","path":"/etc/systemd/system/muster-agent.service.d/d.conf"}]}`, "d", "[Service]\nExecStart=\nExecStart=sleep infinity\n")
+	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the agent stopped")
+	r.waitUnguarded()
+
 	r.setRisky("agent", `{"timeout":3600}`)
 	r.muster(r.uploadArgs("agent", "worse: 1")...)
 	r.waitSh("journalctl -u muster-agent | grep -q worse")
 	r.guest.Reboot(t)
-	r.waitMuster([]string{"host", "show", host}, "undone: the machine was restarted")
+	r.waitMuster([]string{"host", "timeline", host}, "undone: the machine was restarted")
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
 	r.waitUnguarded()
 }
@@ -123,6 +129,6 @@ func TestRiskyCorrectionIsUndone(t *testing.T) {
 	r.setRisky("app", `{"timeout":5,"check":["grep","rescue","/srv/conf"]}`)
 	r.waitSh("grep -q rescue /var/lib/muster-agent/policy*")
 	r.write("/srv/conf", "rescue")
-	t.Log(r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"}, "gave up", "undone: the check"))
+	r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"}, "gave up", "undone: the check")
 	r.expect("cat /srv/conf", "rescue")
 }
