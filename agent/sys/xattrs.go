@@ -24,12 +24,15 @@ const (
 func ReadXattrs(f *os.File) (Xattrs, error) { return readXattrs(int(f.Fd())) }
 
 func readXattrs(fd int) (Xattrs, error) {
-	at := "/proc/self/fd/" + strconv.Itoa(fd)                    // fd may have O_PATH
-	if n, err := unix.Listxattr(at, nil); err != nil || n == 0 { // the file system may have none
+	at := "/proc/self/fd/" + strconv.Itoa(fd) // fd may have O_PATH
+	if n, err := unix.Listxattr(at, nil); unsupported(err) || err == nil && n == 0 {
 		return nil, nil
 	}
 	x, size, buf := Xattrs{}, 0, make([]byte, maxXattr)
-	n, _ := unix.Listxattr(at, buf) // too many names count as none
+	n, err := unix.Listxattr(at, buf)
+	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) { // with too many names, or without /proc, there are none
+		return nil, fmt.Errorf("list the extended attributes: %w", err)
+	}
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
 		if name == "" || strings.HasPrefix(name, "user.") && size > maxXattr ||
 			strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName {
