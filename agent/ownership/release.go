@@ -91,6 +91,9 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	})
 	if err == nil {
 		c.effects[k], c.inUse[k] = p.Effect, p.InUse
+		for _, name := range p.Files {
+			c.effects[keyOf("files", name)] = resource.Removed
+		}
 		for _, id := range p.Also {
 			c.effects[keyOf(k.Collection, id)] = resource.Removed
 		}

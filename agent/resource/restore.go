@@ -115,6 +115,8 @@ type Plan struct {
 	Detail string // for people: what is restored, or why the resource stays
 	// Also lists other resources of the collection that are removed with this one.
 	Also []string
+	// Files lists the files that are deleted with the resource, so that their directories count as empty.
+	Files []string
 	// InUse says that the resource should be removed, but is still needed. The agent keeps its record.
 	InUse bool
 	// Running says that the resource keeps running, so that it must be restarted if its files change.

@@ -148,6 +148,15 @@ func TestReleaseKeepsLaterEdits(t *testing.T) {
 	}
 }
 
+func TestUndoBringsBackDeletedFile(t *testing.T) {
+	r, want := newRig(t, ""), `{"path":"/f","line":"x"}`
+	must(t, os.Remove(r.root+"/f"))
+	installed, snapshot := r.Install(t, "lines", "x", want), r.Install(t, "lines", "x", want)
+	installed.Release(t)
+	snapshot.Undo(t)
+	r.expect(t, "x\n")
+}
+
 func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
 	r := newRig(t, "")
 	hasXattrs := unix.Setxattr(r.root+"/f", "user.a", []byte("b"), 0) == nil

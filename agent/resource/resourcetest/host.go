@@ -95,6 +95,13 @@ func (r Installed) Release(t *testing.T) {
 	}
 }
 
+// Undo is like Release, for a risky change.
+func (r Installed) Undo(t *testing.T) {
+	t.Helper()
+	r.release.Undo = true
+	r.Release(t)
+}
+
 // Purge is like Release, and also removes what Install found.
 func (r Installed) Purge(t *testing.T) {
 	t.Helper()

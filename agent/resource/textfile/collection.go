@@ -220,6 +220,7 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	if err != nil {
 		return resource.Plan{}, err
 	}
+	var deleted []string
 	differs, saved := now != r.Live, make([]savedPart, len(parts))
 	for i, p := range parts {
 		if saved[i] = r.Parts[i]; purge {
@@ -229,11 +230,15 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		if err != nil {
 			return resource.Plan{}, err
 		}
-		restored, err := p.restore(f, saved[i])
+		parts[i].Disposable = p.Disposable || release.Undo && !f.Exists // the change that is undone has deleted it
+		restored, err := parts[i].restore(f, saved[i])
 		if err != nil {
 			return resource.Plan{}, err
 		}
 		differs = differs || !restored.equal(f)
+		if f.Exists && !restored.Exists && !p.Private {
+			deleted = append(deleted, p.Path)
+		}
 	}
 	do := func(ctx context.Context) error {
 		if live, ok := c.kind.(Live); ok {
@@ -245,7 +250,7 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	case differs && existed:
 		return resource.Plan{Effect: resource.Restored, Detail: "as it was found", Do: do}, nil
 	case differs:
-		return resource.Plan{Effect: resource.Removed, Do: do}, nil
+		return resource.Plan{Effect: resource.Removed, Files: deleted, Do: do}, nil
 	case existed:
 		return resource.Unchanged(), nil
 	}

@@ -38,7 +38,7 @@ type Part struct {
 	Perm uint32
 	// Owner, unless it is nil, gets a new file.
 	Owner *sys.User
-	// Disposable says that the file is deleted with its last line.
+	// Disposable says that the file is deleted with its last line, and created again when lines are restored.
 	Disposable bool
 	// Private says that the file is a note of the agent, and Path is relative to their directory.
 	Private bool
