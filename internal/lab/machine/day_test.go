@@ -59,7 +59,7 @@ func (r *rig) describeDay() []*subject {
 		harmless:   []string{"systemctl restart daemon", "dpkg -i /srv/repo/daemon_1_all.deb; dpkg -i /srv/repo/daemon_2_all.deb"},
 	}
 	service.partner = &subject{
-		id: "daemon/files/conf", onMachine: "/etc/daemon.conf", described: "grep -x described /etc/daemon.conf; grep -x described /run/loaded",
+		id: "daemon/files/conf", onMachine: "/etc/daemon.conf", described: "grep -x described /etc/daemon.conf; grep -x described /run/loaded; systemctl is-active daemon",
 		deviations: []string{"echo edited >/run/loaded; sed -i s/described/edited/ /etc/daemon.conf"}, harmless: service.harmless, partner: service,
 	}
 	all := []*subject{service, service.partner}

@@ -42,3 +42,15 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 	r.muster("host", "uninstall", host, "daemon", "--wait")
 	r.sh("test ! -e /lib/systemd/system/daemon.service")
 }
+
+func TestDriftModesSurviveExportAndImport(t *testing.T) {
+	r := startNode(t)
+	r.muster("host", "create", host, "--drift", "report-only")
+	r.muster("drift", "mode", "--attempts", "77")
+	r.muster("drift", "mode", "--backoff", "88s", "-E", "")
+	r.contains(r.musterFails("drift", "mode", "enforce", "--host", ""), "--host is empty")
+	r.contains(r.musterFails("drift", "mode", host), "is no mode")
+	r.muster("organization", "export", r.site.Org, "--file", "all.muster")
+	r.muster("organization", "import", "all.muster", "--name", "copy")
+	r.contains(r.muster("drift", "mode", "--host", host, "-O", "copy", "-E", r.site.Env), "report-only", "77", "88")
+}
