@@ -224,7 +224,7 @@ func TestNamesThatAgentsRefuseAreInvalid(t *testing.T) {
 	long := strings.Repeat("x", 256)
 	for doc, valid := range map[string]bool{
 		`"packages":[{"name":"libstdc++6:i386"},{"name":"g++"},{"name":"python3.11"}]`: true,
-		`"packages":[{"name":"Nginx"}]`: false, `"packages":[{"name":"a_b"}]`: false, `"packages":[{"name":"nginx-"}]`: false,
+		`"packages":[{"name":"Nginx"}]`: true, `"packages":[{"name":"a_b"}]`: true, `"packages":[{"name":"nginx-"}]`: false,
 		`"packages":[{"name":"a~b"}]`: false, `"packages":[{"name":"a@b"}]`: false, `"packages":[{"name":"` + long + `"}]`: false,
 		`"services":[{"name":"getty@tty1"},{"name":"dev-disk\\x2d1.mount"}]`: true, `"services":[{"name":"a+b"}]`: false,
 		`"users":[{"name":"_apt","groups":["www-data","33"],"loginGroup":"adm"}]`: true, `"users":[{"name":"1st"}]`: false,

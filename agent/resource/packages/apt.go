@@ -2,14 +2,15 @@ package packages
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 const (
@@ -19,10 +20,16 @@ const (
 	exactNames = "-oAPT::Cmd::Pattern-Only=true"
 )
 
+// aptGet is the provider for Debian.
+type aptGet struct {
+	sys      System
+	lockWait time.Duration
+}
+
 // query returns the output of apt-cache or apt-mark. It retries while dpkg is replacing the files that they read ("out of sync").
-func (c *Collection) query(ctx context.Context, argv ...string) (string, error) {
+func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 	for try := 1; ; try++ {
-		r, err := c.sys.Run(ctx, sys.Command{Argv: argv, Limit: listLimit})
+		r, err := p.sys.Run(ctx, sys.Command{Argv: argv, Limit: listLimit})
 		if err != nil || r.ExitCode == 0 || strings.Contains(r.Stderr, "E: No packages found") {
 			return r.Stdout, err
 		}
@@ -38,8 +45,8 @@ func (c *Collection) query(ctx context.Context, argv ...string) (string, error) 
 }
 
 // candidate returns the version that apt would install, or "".
-func (c *Collection) candidate(ctx context.Context, name string) (string, error) {
-	text, err := c.query(ctx, "apt-cache", "policy", exactNames, "--", name)
+func (p aptGet) candidate(ctx context.Context, name string) (string, error) {
+	text, err := p.query(ctx, "apt-cache", "policy", exactNames, "--", name)
 	return parseCandidate(text, name), err
 }
 
@@ -56,8 +63,8 @@ func parseCandidate(text, name string) string {
 }
 
 // providers returns the packages of the same architecture that provide a virtual package.
-func (c *Collection) providers(ctx context.Context, name string) ([]string, error) {
-	text, err := c.query(ctx, "apt-cache", "showpkg", exactNames, "--", name)
+func (p aptGet) providers(ctx context.Context, name string) ([]string, error) {
+	text, err := p.query(ctx, "apt-cache", "showpkg", exactNames, "--", name)
 	return parseProviders(text, name), err
 }
 
@@ -78,41 +85,6 @@ func parseProviders(text, name string) []string {
 	return slices.Compact(names)
 }
 
-// notAvailableError says that the package index lacks a package or a version, or names a file that cannot be fetched.
-type notAvailableError struct{ text string }
-
-// Error implements error.
-func (e *notAvailableError) Error() string { return e.text }
-
-// findAvailable returns the package to install for a name: that package, or the only provider of a virtual one. It returns an error unless
-// the package index has it, in the given version if any.
-func (c *Collection) findAvailable(ctx context.Context, name, version string) (string, error) {
-	missing := &notAvailableError{"it does not exist in the machine's package sources; check the name and the architecture, or add the repository that has it"}
-	if version != "" {
-		text, err := c.query(ctx, "apt-cache", "madison", exactNames, "--", name)
-		switch have := parseMadison(text, name); {
-		case err != nil || slices.Contains(have, version):
-			return name, err
-		case len(have) > 0:
-			missing.text = fmt.Sprintf("the machine's package sources do not have version %s; they have %s", version, strings.Join(have, ", "))
-		}
-		return "", missing
-	}
-	if newest, err := c.candidate(ctx, name); err != nil || newest != "" {
-		return name, err
-	}
-	providers, err := c.providers(ctx, name)
-	switch {
-	case err != nil:
-		return "", err
-	case len(providers) == 0:
-		return "", missing
-	case len(providers) > 1:
-		return "", fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
-	}
-	return providers[0], nil
-}
-
 // parseMadison returns the versions of a package from lines "name | version | source".
 func parseMadison(text, name string) []string {
 	var have []string
@@ -128,41 +100,66 @@ func parseMadison(text, name string) []string {
 	return have
 }
 
-// waitForLock waits until no package manager runs, such as one that the agent started before its restart. apt-get would wait, too, but
-// then act on a machine that differs from the simulated one.
-func (c *Collection) waitForLock(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.lockWait)
-	defer cancel()
-	for apt.Busy(c.sys) {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("another package manager holds the lock of dpkg; try again when it has ended: %w", ctx.Err())
-		case <-time.After(retryPause):
-		}
-	}
-	return nil
+func (p aptGet) versions(ctx context.Context, name string) ([]string, error) {
+	text, err := p.query(ctx, "apt-cache", "madison", exactNames, "--", name)
+	return parseMadison(text, name), err
 }
 
-// change makes a package as wanted. It completes a dpkg run that was interrupted.
-func (c *Collection) change(ctx context.Context, id string, w Want) error {
-	args, err := c.plan(ctx, id, w)
-	if err != nil {
-		return err
+func (p aptGet) watch(ctx context.Context, changed func()) error {
+	return p.sys.Watch(ctx, []string{pkgmgr.DpkgStatus}, func(string) { changed() })
+}
+
+func (p aptGet) refresh(ctx context.Context) error {
+	return apt.Update(ctx, p.sys, p.lockWait, "-o", "APT::Update::Error-Mode=any")
+}
+
+func (p aptGet) hold(ctx context.Context, s status, on bool) error {
+	verb := "unhold"
+	if on {
+		verb = "hold"
 	}
-	argv := append(apt.Get(c.lockWait), args...)
-	r, err := apt.Run(ctx, c.sys, argv...)
-	if err != nil {
-		return err
+	_, err := pkgmgr.Change(ctx, p.sys, "apt-mark", verb, exactNames, "--", s.name)
+	return err
+}
+
+func (aptGet) arguments(t transaction) []string {
+	var options []string
+	switch {
+	case t.orphans:
+		return append([]string{"--auto-remove", "remove", "--"}, t.remove...)
+	case t.purge:
+		return append([]string{"purge", "--"}, t.remove...)
+	case t.install == "":
+		return append([]string{"remove", "--"}, t.remove...)
+	case t.from.state == configFiles: // dpkg would not bring back configuration files that were deleted after the removal
+		options = []string{"-o", "Dpkg::Options::=--force-confmiss"}
+	case t.from.state == halfInstalled:
+		options = []string{"--reinstall"}
 	}
-	if r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
-		if err := c.configurePending(ctx); err != nil {
-			return err
-		}
-		if r, err = apt.Run(ctx, c.sys, argv...); err != nil {
-			return err
+	if t.version != "" {
+		options = append(options, "--allow-downgrades")
+	}
+	return append(options, "install", "--", t.target("="))
+}
+
+// commit also completes a dpkg run that was interrupted.
+func (p aptGet) commit(ctx context.Context, t transaction) error {
+	argv := apt.Get(p.lockWait)
+	if t.install != "" && len(t.removed) == 0 { // another program may install a conflicting package after the simulation
+		argv = append(argv, "--no-remove")
+	}
+	argv = append(argv, p.arguments(t)...)
+	r, err := apt.Run(ctx, p.sys, argv...)
+	if err == nil && r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
+		if err = p.configurePending(ctx); err == nil {
+			r, err = apt.Run(ctx, p.sys, argv...)
 		}
 	}
 	switch {
+	case err != nil:
+		return err
+	case r.ExitCode == 0 && t.from.incomplete(): // apt does not run pending triggers if it has nothing else to do
+		return p.configurePending(ctx)
 	case r.ExitCode == 0:
 		return nil
 	case strings.Contains(r.Stderr, "E: Failed to fetch"):
@@ -172,26 +169,71 @@ func (c *Collection) change(ctx context.Context, id string, w Want) error {
 }
 
 // configurePending completes what dpkg has begun. A package that fails is not an error, since it may be the one to remove or reinstall.
-func (c *Collection) configurePending(ctx context.Context) error {
-	_, err := apt.Run(ctx, c.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
+func (p aptGet) configurePending(ctx context.Context) error {
+	_, err := apt.Run(ctx, p.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
 	return err
 }
 
-// changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be updated matters only
-// if no other source has the package.
-func (c *Collection) changeOrUpdate(ctx context.Context, id string, w Want) error {
-	err := c.change(ctx, id, w)
-	if !notAvailable(err) {
-		return err
+// simulate returns the packages that apt-get would remove.
+func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
+	args := p.arguments(t)
+	if t.install == "" {
+		args = append([]string{"--ignore-hold", "--allow-change-held-packages"}, args...)
 	}
-	updateErr := apt.Update(ctx, c.sys, c.lockWait, "-o", "APT::Update::Error-Mode=any")
-	if err = c.change(ctx, id, w); notAvailable(err) && updateErr != nil {
-		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
+	r, err := p.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args)})
+	if err != nil {
+		return nil, err
 	}
-	return err
+	if r.ExitCode == 0 {
+		return parseRemoved(r.Stdout), nil
+	}
+	if held := parseSection(r.Stdout, "held packages will be changed:"); held != "" {
+		return nil, heldError(pkgname.Apt, held)
+	}
+	if removed := parseSection(r.Stdout, "will be REMOVED:"); removed != "" {
+		return nil, fmt.Errorf("this would remove %s, and apt refuses: %s", removed, apt.ErrorText(r))
+	}
+	return nil, fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r))
 }
 
-func notAvailable(err error) bool {
-	var missing *notAvailableError
-	return errors.As(err, &missing)
+// parseRemoved returns the packages that a simulation removes and does not install again.
+func parseRemoved(text string) []string {
+	var names []string
+	for line := range strings.Lines(text) {
+		switch f := strings.Fields(line); {
+		case len(f) < 2:
+		case f[0] == "Remv" || f[0] == "Purg":
+			names = append(names, f[1])
+		case f[0] == "Inst":
+			names = without(names, f[1:2])
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// parseSection returns the indented words below a heading of apt-get.
+func parseSection(text, heading string) string {
+	_, rest, _ := strings.Cut(text, heading+"\n")
+	var words []string
+	for line := range strings.Lines(rest) {
+		if !strings.HasPrefix(line, " ") {
+			break
+		}
+		words = append(words, strings.Fields(line)...)
+	}
+	return strings.Join(words, " ")
+}
+
+// dependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be removed
+// with them: a server may bring a plugin, which in turn depends on the server.
+func (p aptGet) dependencies(ctx context.Context, names []string) ([]string, error) {
+	tree, err := p.query(ctx, append([]string{"apt-cache", "depends", exactNames, "--recurse", "--installed", "--no-suggests", "--no-conflicts",
+		"--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
+	if err != nil {
+		return nil, err
+	}
+	automatic, err := p.query(ctx, "apt-mark", "showauto")
+	lines := strings.Split(tree, "\n") // each package of the tree has a line with only its name
+	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool { return !slices.Contains(lines, name) }), err
 }

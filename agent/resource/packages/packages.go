@@ -1,5 +1,5 @@
-// Package packages manages Debian packages with dpkg and apt. The id is the package's name, with ":arch" if
-// needed.
+// Package packages manages packages with apt, dnf or yum, zypper, pacman and apk. The id is the package's name, with its architecture if
+// needed, in the format of pkgname.ID.
 package packages
 
 import (
@@ -7,19 +7,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/apt"
-	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 // System is the part of the machine that the collection uses.
 type System interface {
-	apt.Locks
-	Confined() bool
-	Run(ctx context.Context, c sys.Command) (sys.Result, error)
+	pkgmgr.System
+	pkgmgr.Locks
+	pkgmgr.Editor
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 }
 
@@ -27,14 +27,17 @@ type System interface {
 type Options struct {
 	// LockWait is how long to wait for another package manager; 0 means 10 minutes.
 	LockWait time.Duration
+	// Manager is the package manager to use; "" chooses by looking at the machine.
+	Manager string
 }
 
 // Collection implements resource.Collection, resource.Previewer, resource.Watcher and resource.Lister.
 // Changes run one at a time.
 type Collection struct {
 	sys      System
-	lockWait time.Duration
-	apt      chan struct{} // held during a change
+	options  Options
+	rpm      *rpmDatabase
+	changing chan struct{} // held during a change
 }
 
 // New returns the collection for a machine.
@@ -42,7 +45,7 @@ func New(s System, o Options) *Collection {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute
 	}
-	return &Collection{sys: s, lockWait: o.LockWait, apt: make(chan struct{}, 1)}
+	return &Collection{sys: s, options: o, rpm: &rpmDatabase{sys: s}, changing: make(chan struct{}, 1)}
 }
 
 // Name returns "packages".
@@ -60,28 +63,17 @@ const (
 type Want struct {
 	// Ensure is "present", "absent", "latest" or "purged".
 	Ensure string `json:"ensure"`
-	// Version is exact, as dpkg writes it; "" is any. It requires "present".
+	// Version is as the package manager writes it; "" is any. It requires "present".
 	Version string `json:"version"`
+	// Hold says whether upgrades of the machine skip the package. If it is not stated, a package on hold is not changed.
+	Hold *bool `json:"hold"`
 }
 
 func (w Want) removes() bool { return w.Ensure == resource.Absent || w.Ensure == Purged }
 
-// A trailing "-" would make apt remove the package.
-var (
-	nameForm    = regexp.MustCompile(`^[a-z0-9]([a-z0-9+.-]*[a-z0-9+.])?(:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
-	versionForm = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+:~-]*$`)
-)
-
-func checkName(id string) error {
-	if len(id) > 255 || !nameForm.MatchString(id) {
-		return fmt.Errorf("%q cannot be the name of a package; use small letters, digits and + - . (Debian policy 5.6.1)", id)
-	}
-	return nil
-}
-
-func parse(id string, raw json.RawMessage) (Want, error) {
+func parse(id, manager string, raw json.RawMessage) (Want, error) {
 	var w Want
-	if err := checkName(id); err != nil {
+	if err := checkName(id, manager); err != nil {
 		return w, err
 	}
 	if err := resource.Decode(raw, &w); err != nil {
@@ -94,49 +86,48 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	if w.Version != "" && w.Ensure != resource.Present {
 		return w, fmt.Errorf("version is stated with ensure %q; it goes with %q only", w.Ensure, resource.Present)
 	}
-	if w.Version != "" && !versionForm.MatchString(w.Version) {
-		return w, fmt.Errorf("%q cannot be the version of a package; state one exactly as dpkg writes it", w.Version)
+	if w.removes() && w.Hold != nil && *w.Hold {
+		return w, fmt.Errorf("hold is stated with ensure %q; only an installed package can be on hold", w.Ensure)
+	}
+	if w.Version != "" {
+		return w, pkgname.CheckVersion(w.Version)
 	}
 	return w, nil
 }
 
-func (c *Collection) want(id string, raw json.RawMessage) (Want, error) {
-	if c.sys.Confined() {
-		return Want{}, fmt.Errorf("package %s: %w", id, resource.ErrUnavailable)
+func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, err error) {
+	if m, err = c.manager(); err == nil {
+		w, err = parse(id, m.name, raw)
 	}
-	w, err := parse(id, raw)
 	if err != nil {
-		return w, fmt.Errorf("package %s: %w", id, err)
+		return m, w, fmt.Errorf("package %s: %w", id, err)
 	}
-	return w, nil
+	return m, w, nil
 }
 
-// Read returns "installed" and, for an installed package, "version" and "architecture".
+// Read returns "installed" and, for an installed package, "version", "hold" and "architecture".
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
-	if _, err := c.want(id, nil); err != nil {
+	m, _, err := c.want(id, nil)
+	if err != nil {
 		return nil, err
 	}
-	db, err := c.readDatabase(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("package %s: %w", id, err)
-	}
-	s, err := c.status(ctx, db, id)
+	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return nil, fmt.Errorf("package %s: %w", id, err)
 	}
 	if !s.installed() {
 		return resource.State{"installed": false, "status": s.state}, nil
 	}
-	return resource.State{"installed": true, "version": s.version, "architecture": s.arch}, nil
+	return resource.State{"installed": true, "version": s.version, "architecture": s.arch, "hold": db.held(s.name)}, nil
 }
 
-// Check compares with dpkg's status and, for "latest", with apt's current index, which it does not update.
+// Check compares with the database and, for "latest", with the current index, which it does not update.
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	w, err := c.want(id, raw)
+	m, w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
 	}
-	d, err := c.compare(ctx, id, w)
+	d, err := m.compare(ctx, id, w)
 	if err != nil {
 		return d, fmt.Errorf("package %s: %w", id, err)
 	}
@@ -150,24 +141,126 @@ const (
 	settleIncomplete = 30 * time.Second // between two runs of dpkg
 )
 
-func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	busy := apt.Busy(c.sys) // before and after reading, since a package manager may end or start meanwhile
-	db, err := c.readDatabase(ctx)
+// Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the index, and an earlier
+// step may add a repository.
+func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
+	m, w, err := c.want(id, raw)
+	if err != nil {
+		return err
+	}
+	d, err := m.compare(ctx, id, w)
+	if err == nil && needsTransaction(d) {
+		_, err = m.plan(ctx, id, w)
+	}
+	if err == nil || notAvailable(err) || errors.Is(err, errShared) {
+		return nil
+	}
+	return fmt.Errorf("package %s: %w", id, err)
+}
+
+// Apply installs, upgrades, downgrades (only to a stated version) or removes the package. Changed configuration
+// files are kept. Names and versions that the index lacks are an error. So is a change
+// that would remove other packages, unless resource.PeersFrom lists them as removed.
+func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+	m, w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Diff{}, err
 	}
-	s, err := c.status(ctx, db, id)
+	select {
+	case c.changing <- struct{}{}:
+		defer func() { <-c.changing }()
+	case <-ctx.Done():
+		return resource.Diff{}, fmt.Errorf("package %s: wait for another change of packages: %w", id, ctx.Err())
+	}
+	d, err := m.apply(ctx, id, w)
+	if errors.Is(err, errShared) {
+		return resource.Diff{}, nil
+	} else if err != nil {
+		return resource.Diff{}, fmt.Errorf("package %s: %w", id, err)
+	}
+	return d, nil
+}
+
+// needsTransaction reports whether more than the hold differs.
+func needsTransaction(d resource.Diff) bool {
+	return len(d.Expected) > 1 || !d.Empty() && d.Expected["hold"] == nil
+}
+
+func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	// Most tools would wait, too, but then act on a machine that differs from the simulated one.
+	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
+		return resource.Diff{}, err
+	}
+	d, err := m.compare(ctx, id, w)
+	if err != nil || d.Empty() {
+		return d, err
+	}
+	if needsTransaction(d) {
+		var own []string
+		if w.Hold != nil {
+			own = []string{id}
+		}
+		err = m.withoutHolds(ctx, own, func() error { return m.changeOrUpdate(ctx, id, w) })
+	}
+	if err == nil && w.Hold != nil && !w.removes() {
+		err = m.setHold(ctx, id, *w.Hold)
+	}
+	if err != nil {
+		return d, err
+	}
+	left, err := m.compare(ctx, id, w)
+	if err == nil && !left.Empty() {
+		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v", m.name, left.Observed, left.Expected)
+	}
+	return d, err
+}
+
+// Watch reports every id whenever the package manager has changed anything.
+func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
+	m, err := c.manager()
+	if err != nil {
+		return fmt.Errorf("packages: %w", err)
+	}
+	return m.watch(ctx, func() {
+		for _, id := range ids {
+			changed(id)
+		}
+	})
+}
+
+// List returns the names of the installed packages.
+func (c *Collection) List(ctx context.Context) ([]string, error) {
+	m, err := c.manager()
+	if err != nil {
+		return nil, fmt.Errorf("packages: %w", err)
+	}
+	db, err := m.read(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list of packages: %w", err)
+	}
+	var names []string
+	for _, s := range db.packages {
+		if s.installed() {
+			names = append(names, s.name)
+		}
+	}
+	return names, nil
+}
+
+func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
+	busy := pkgmgr.Lock(m.sys, m.name) != "" // before and after reading, since a package manager may end or start meanwhile
+	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return resource.Diff{}, err
 	}
-	if name := db.aptName(id); w.removes() && s.name != name {
+	if name := m.canonical(db, id); w.removes() && s.name != name {
 		// The agent installs a provider only if it is the only one, so it removes no other.
-		if providers, err := c.providers(ctx, name); err != nil || len(providers) != 1 {
+		if providers, err := m.providers(ctx, name); err != nil || len(providers) != 1 {
 			return resource.Diff{}, err
 		}
 	}
-	d, err := c.diff(ctx, s, w)
-	switch busy = busy || apt.Busy(c.sys); {
+	d, err := m.diff(ctx, db, s, w)
+	switch busy = busy || pkgmgr.Lock(m.sys, m.name) != ""; {
 	case d.Empty():
 	case busy && s.incomplete():
 		d.Settle = settleUpgrade
@@ -179,7 +272,7 @@ func (c *Collection) compare(ctx context.Context, id string, w Want) (resource.D
 	return d, err
 }
 
-func (c *Collection) diff(ctx context.Context, s status, w Want) (resource.Diff, error) {
+func (m manager) diff(ctx context.Context, db database, s status, w Want) (resource.Diff, error) {
 	var d resource.Diff
 	if w.removes() {
 		if s.present() {
@@ -192,11 +285,16 @@ func (c *Collection) diff(ctx context.Context, s status, w Want) (resource.Diff,
 	if !s.installed() {
 		d.Add("installed", true, false)
 	}
+	if held := db.held(s.name); w.Hold != nil && s.installed() && held != *w.Hold {
+		d.Add("hold", *w.Hold, held)
+	}
+	// rpm installs several versions of a kernel.
+	stated := func(other status) bool { return other.name == s.name && m.matches(w.Version, other.version) }
 	switch {
-	case w.Version != "" && w.Version != s.version:
+	case w.Version != "" && !slices.ContainsFunc(db.packages, stated):
 		d.Add("version", w.Version, s.version)
 	case w.Ensure == Latest && s.installed():
-		newest, err := c.candidate(ctx, s.name)
+		newest, err := m.candidate(ctx, s.name)
 		if err != nil {
 			return d, err
 		}
@@ -205,100 +303,4 @@ func (c *Collection) diff(ctx context.Context, s status, w Want) (resource.Diff,
 		}
 	}
 	return d, nil
-}
-
-// Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the index, and an earlier
-// step may add a repository.
-func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
-	w, err := c.want(id, raw)
-	if err != nil {
-		return err
-	}
-	d, err := c.compare(ctx, id, w)
-	if err == nil && !d.Empty() {
-		_, err = c.plan(ctx, id, w)
-	}
-	if err == nil || notAvailable(err) || errors.Is(err, errShared) {
-		return nil
-	}
-	return fmt.Errorf("package %s: %w", id, err)
-}
-
-// Apply installs, upgrades, downgrades (only to a stated version) or removes the package. Changed configuration
-// files are kept. Names and versions that apt does not know are an error, since apt would guess. So is a change
-// that would remove other packages, unless resource.PeersFrom lists them as removed.
-func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	w, err := c.want(id, raw)
-	if err != nil {
-		return resource.Diff{}, err
-	}
-	d, err := c.apply(ctx, id, w)
-	if err != nil {
-		return resource.Diff{}, fmt.Errorf("package %s: %w", id, err)
-	}
-	return d, nil
-}
-
-func (c *Collection) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	select {
-	case c.apt <- struct{}{}:
-		defer func() { <-c.apt }()
-	case <-ctx.Done():
-		return resource.Diff{}, fmt.Errorf("wait for another change of packages: %w", ctx.Err())
-	}
-	if err := c.waitForLock(ctx); err != nil {
-		return resource.Diff{}, err
-	}
-	d, err := c.compare(ctx, id, w)
-	if err != nil || d.Empty() {
-		return d, err
-	}
-	if err := c.changeOrUpdate(ctx, id, w); errors.Is(err, errShared) {
-		return resource.Diff{}, nil
-	} else if err != nil {
-		return d, err
-	}
-	left, err := c.compare(ctx, id, w)
-	if err == nil && left.Settle > 0 { // apt does not run pending triggers if it has nothing else to do
-		if err = c.configurePending(ctx); err == nil {
-			left, err = c.compare(ctx, id, w)
-		}
-	}
-	if err == nil && !left.Empty() {
-		err = fmt.Errorf("apt ended without an error, but the package is not as wanted: %v instead of %v", left.Observed, left.Expected)
-	}
-	return d, err
-}
-
-// statusFile is replaced by dpkg at each step of each package.
-const statusFile = "/var/lib/dpkg/status"
-
-// Watch reports every id whenever dpkg has changed anything.
-func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
-	if c.sys.Confined() {
-		return fmt.Errorf("packages: %w", resource.ErrUnavailable)
-	}
-	return c.sys.Watch(ctx, []string{statusFile}, func(string) {
-		for _, id := range ids {
-			changed(id)
-		}
-	})
-}
-
-// List returns the names of the installed packages.
-func (c *Collection) List(ctx context.Context) ([]string, error) {
-	if c.sys.Confined() {
-		return nil, fmt.Errorf("packages: %w", resource.ErrUnavailable)
-	}
-	db, err := c.readDatabase(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list of packages: %w", err)
-	}
-	var names []string
-	for _, s := range db.packages {
-		if s.installed() {
-			names = append(names, s.name)
-		}
-	}
-	return names, nil
 }

@@ -22,15 +22,21 @@ var (
 	_ resource.Lister  = (*packages.Collection)(nil)
 )
 
+// debian is a machine on which apt and its database exist.
+type debian struct{ packages.System }
+
+func (debian) Locked(string) bool                           { return false }
+func (debian) Confined() bool                               { return false }
+func (debian) Lstat(string) (sys.Info, error)               { return sys.Info{Size: 1}, nil }
+func (debian) OpenContent(string) (*os.File, string, error) { return nil, "", os.ErrNotExist }
+
 // scripted answers commands by prefix and records them.
 type scripted struct {
-	packages.System
+	debian
 	answers map[string]sys.Result
 	ran     []string
 }
 
-func (*scripted) Locked(string) bool { return false }
-func (*scripted) Confined() bool     { return false }
 func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 	line := strings.Join(c.Argv, " ")
 	s.ran = append(s.ran, line)
@@ -143,16 +149,14 @@ func TestChangesRunOneAtATime(t *testing.T) {
 
 // blocking answers that everything is installed once leave is closed.
 type blocking struct {
-	packages.System
+	debian
 	entered, leave chan struct{}
 }
 
-func (*blocking) Locked(string) bool { return false }
-func (*blocking) Confined() bool     { return false }
 func (b *blocking) Run(context.Context, sys.Command) (sys.Result, error) {
 	b.entered <- struct{}{}
 	<-b.leave
-	return sys.Result{Stdout: "x\tinstalled\t1\tall\t\n"}, nil
+	return sys.Result{Stdout: "x\tinstalled\t1\tall\t\tinstall\n"}, nil
 }
 
 func TestApt(t *testing.T) {

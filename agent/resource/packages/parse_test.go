@@ -5,11 +5,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 func TestParseDatabaseNamesForeignArchitecturesOnly(t *testing.T) {
-	got := parseDatabase("a\tinstalled\t1\ti386\tv (= 1), w\na\tconfig-files\t2\tarm64\tv\nb\tnot-installed\t\tall\t\nrubbish\ndpkg\tunpacked\t3\tarm64\t\n")
-	want := database{native: "arm64", packages: []status{
+	got := parseDatabase("a\tinstalled\t1\ti386\tv (= 1), w\thold\na\tconfig-files\t2\tarm64\tv\t\nb\tnot-installed\t\tall\t\t\nrubbish\ndpkg\tunpacked\t3\tarm64\t\t\n")
+	want := database{native: "arm64", holds: []string{"a:i386"}, packages: []status{
 		{"a:i386", "installed", "1", "i386", []string{"v:i386", "w:i386"}},
 		{"a", "config-files", "", "arm64", nil},
 		{"dpkg", "unpacked", "3", "arm64", nil},
@@ -35,7 +37,7 @@ func TestParseCandidateAndMadison(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add("Package: x\nReverse Provides: \ny 1\nRemv y [1]\n")
-	f.Add("x:\nx\tinstalled\t1\tamd64\tv\n x | 2 | a\n  Candidate: 1\n")
+	f.Add("x:\nx\tinstalled\t1\tamd64\tv\thold\n x | 2 | a\n  Candidate: 1\n")
 	f.Add("\t\t\n|||\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, s := range parseDatabase(text).packages {
@@ -58,10 +60,11 @@ func FuzzWant(f *testing.F) {
 	f.Add("nginx", []byte(`{"ensure":"present","version":"1.0"}`))
 	f.Add("-o", []byte(`{"ensure":"latest"}`))
 	f.Fuzz(func(t *testing.T, id string, want []byte) {
-		w, err := parse(id, want)
+		w, err := parse(id, pkgname.Apt, want)
 		if err != nil {
 			return
 		}
+		id = pkgname.For(id, pkgname.Apt)
 		// apt takes every accepted name as a package.
 		if word := id + "=" + w.Version; strings.ContainsAny(word, " \t\n/*?;&|$`'\"\\") || id[0] == '-' || id[len(id)-1] == '-' {
 			t.Errorf("%q was let through", word)

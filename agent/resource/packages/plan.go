@@ -8,71 +8,113 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/apt"
-	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 // errShared says that a package is not removed because an application declares it under another name.
 var errShared = errors.New("another application declares the package")
 
-// plan returns the arguments of apt-get that make a package as wanted. It simulates them, and returns an error if they would remove a
-// package that nobody asked to remove.
-func (c *Collection) plan(ctx context.Context, id string, w Want) ([]string, error) {
-	db, err := c.readDatabase(ctx)
+// plan returns the transaction that makes a package as wanted. It simulates it, and returns an error if it would remove a package that
+// nobody asked to remove, or change one that somebody else has put on hold.
+func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, err error) {
+	db, s, err := m.find(ctx, id)
 	if err != nil {
-		return nil, err
+		return t, err
 	}
-	s, err := c.status(ctx, db, id)
-	if err != nil {
-		return nil, err
+	asked, kept, err := m.peers(ctx, db, id)
+	switch {
+	case err != nil:
+		return t, err
+	case w.removes() && slices.Contains(kept, s.name):
+		return t, errShared
+	case db.held(s.name) && w.Hold == nil:
+		return t, heldError(m.name, s.name)
+	case w.removes():
+		t, asked = transaction{remove: []string{s.name}, purge: w.Ensure == Purged}, append(asked, s.name)
+	case db.held(s.name): // a dry run: the simulation would fail because of the hold that Apply ends first
+		return m.findAvailable(ctx, s, w.Version)
+	default:
+		if t, err = m.findAvailable(ctx, s, w.Version); err != nil {
+			return t, err
+		}
 	}
-	asked, kept, err := c.peers(ctx, db, id)
-	if err != nil {
-		return nil, err
+	t.kept = kept
+	if t.removed, err = m.simulate(ctx, t); err != nil {
+		return t, err
 	}
-	if w.removes() && slices.Contains(kept, s.name) {
-		return nil, errShared
+	for _, name := range without(t.removed, asked) {
+		if db.held(name) {
+			return t, heldError(m.name, name)
+		}
 	}
-	args, err := c.arguments(ctx, s, w)
-	if err != nil {
-		return nil, err
+	roots := asked
+	if m.name != pkgname.Apt { // only apt leaves out what a person installed; elsewhere only packages that need each other go together
+		roots = t.remove
 	}
-	removed, err := c.simulate(ctx, args)
-	if err != nil {
-		return nil, err
-	}
-	if len(removed) == 0 && !w.removes() { // another program may install a conflicting package after the simulation
-		return append([]string{"--no-remove"}, args...), nil
-	}
-	if w.removes() {
-		asked = append(asked, s.name)
-	}
-	if len(asked) > 0 && len(without(removed, asked)) > 0 {
-		dependencies, err := c.automaticDependencies(ctx, asked)
+	if len(roots) > 0 && len(without(t.removed, asked)) > 0 {
+		dependencies, err := m.dependencies(ctx, roots)
 		if err != nil {
-			return nil, err
+			return t, err
 		}
 		asked = append(asked, dependencies...)
 	}
-	if others := without(removed, without(asked, kept)); len(others) > 0 {
+	if others := without(t.removed, without(asked, kept)); len(others) > 0 {
 		verb, advice := "installing", "choose a package or version without this conflict"
 		if w.removes() {
 			verb, advice = "removing", "keep this package"
 		}
-		return nil, fmt.Errorf("%s it would also remove %s; remove that first if it is not needed, or %s", verb, strings.Join(others, ", "), advice)
+		return t, fmt.Errorf("%s it would also remove %s; remove that first if it is not needed, or %s", verb, strings.Join(others, ", "), advice)
 	}
-	return args, nil
+	return t, nil
+}
+
+// findAvailable returns the transaction that installs a package, or the only provider of a virtual one. It returns an error unless the
+// package index has it, in the stated version if any: the tools would guess.
+func (m manager) findAvailable(ctx context.Context, s status, stated string) (transaction, error) {
+	t := transaction{install: s.name, from: s}
+	have, err := m.versions(ctx, s.name)
+	if err != nil || stated == "" && (len(have) > 0 || s.present()) {
+		return t, err
+	}
+	if len(have) > 0 {
+		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(stated, v) })
+		if len(matching) == 0 {
+			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s", stated, strings.Join(have, ", "))}
+		}
+		t.version = slices.MaxFunc(matching, compareVersions)
+		return t, nil
+	}
+	providers, err := m.providers(ctx, s.name)
+	switch {
+	case err != nil:
+		return t, err
+	case len(providers) == 0:
+		return t, &notAvailableError{"it does not exist in the machine's package sources; check the name and the architecture, or add the repository that has it"}
+	case len(providers) > 1 || stated != "":
+		return t, fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
+	}
+	t.install = providers[0]
+	return t, nil
+}
+
+// change installs or removes a package.
+func (m manager) change(ctx context.Context, id string, w Want) error {
+	t, err := m.plan(ctx, id, w)
+	if err != nil {
+		return err
+	}
+	return m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) })
 }
 
 func without(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
 }
 
-// peers returns apt's names of the other packages that the change removes, and of those that must stay.
-func (c *Collection) peers(ctx context.Context, db database, id string) (removed, kept []string, err error) {
+// peers returns the names of the other packages that the change removes, and of those that must stay.
+func (m manager) peers(ctx context.Context, db database, id string) (removed, kept []string, err error) {
 	peers := resource.PeersFrom(ctx)
 	for _, peer := range without(slices.Concat(peers.Removed, peers.Declared), []string{id}) {
-		s, err := c.status(ctx, db, peer)
+		s, err := m.status(ctx, db, peer)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -85,86 +127,27 @@ func (c *Collection) peers(ctx context.Context, db database, id string) (removed
 	return removed, kept, nil
 }
 
-func (c *Collection) arguments(ctx context.Context, s status, w Want) ([]string, error) {
-	switch w.Ensure {
-	case resource.Absent:
-		return []string{"remove", "--", s.name}, nil
-	case Purged:
-		return []string{"purge", "--", s.name}, nil
+// changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be updated matters only
+// if no other source has the package.
+func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
+	err := m.change(ctx, id, w)
+	if !notAvailable(err) {
+		return err
 	}
-	name, err := c.findAvailable(ctx, s.name, w.Version)
-	if err != nil {
-		return nil, err
+	updateErr := m.refresh(ctx)
+	if err = m.change(ctx, id, w); notAvailable(err) && updateErr != nil {
+		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
 	}
-	var options []string
-	switch s.state {
-	case configFiles: // dpkg would not bring back configuration files that were deleted after the removal
-		options = []string{"-o", "Dpkg::Options::=--force-confmiss"}
-	case halfInstalled:
-		options = []string{"--reinstall"}
-	}
-	if w.Version != "" {
-		return append(options, "--allow-downgrades", "install", "--", name+"="+w.Version), nil
-	}
-	return append(options, "install", "--", name), nil
+	return err
 }
 
-// simulate returns the packages that apt-get would remove.
-func (c *Collection) simulate(ctx context.Context, args []string) ([]string, error) {
-	r, err := c.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: slices.Concat(apt.Get(c.lockWait), []string{"--simulate"}, args)})
-	if err != nil {
-		return nil, err
-	}
-	if r.ExitCode == 0 {
-		return parseRemoved(r.Stdout), nil
-	}
-	if held := parseSection(r.Stdout, "held packages will be changed:"); held != "" {
-		return nil, fmt.Errorf("this would change packages that are on hold; to allow it, run apt-mark unhold %s on the machine", held)
-	}
-	if removed := parseSection(r.Stdout, "will be REMOVED:"); removed != "" {
-		return nil, fmt.Errorf("this would remove %s, and apt refuses: %s", removed, apt.ErrorText(r))
-	}
-	return nil, fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r))
-}
+// notAvailableError says that the package index lacks a package or a version, or names a file that cannot be fetched.
+type notAvailableError struct{ text string }
 
-// parseRemoved returns the packages that a simulation removes and does not install again.
-func parseRemoved(text string) []string {
-	var names []string
-	for line := range strings.Lines(text) {
-		switch f := strings.Fields(line); {
-		case len(f) < 2:
-		case f[0] == "Remv" || f[0] == "Purg":
-			names = append(names, f[1])
-		case f[0] == "Inst":
-			names = without(names, f[1:2])
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
+// Error implements error.
+func (e *notAvailableError) Error() string { return e.text }
 
-// parseSection returns the indented words below a heading of apt-get.
-func parseSection(text, heading string) string {
-	_, rest, _ := strings.Cut(text, heading+"\n")
-	var words []string
-	for line := range strings.Lines(rest) {
-		if !strings.HasPrefix(line, " ") {
-			break
-		}
-		words = append(words, strings.Fields(line)...)
-	}
-	return strings.Join(words, " ")
-}
-
-// automaticDependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be removed
-// with them: a server may bring a plugin, which in turn depends on the server.
-func (c *Collection) automaticDependencies(ctx context.Context, names []string) ([]string, error) {
-	tree, err := c.query(ctx, append([]string{"apt-cache", "depends", exactNames, "--recurse", "--installed", "--no-suggests", "--no-conflicts",
-		"--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
-	if err != nil {
-		return nil, err
-	}
-	automatic, err := c.query(ctx, "apt-mark", "showauto")
-	lines := strings.Split(tree, "\n") // each package of the tree has a line with only its name
-	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool { return !slices.Contains(lines, name) }), err
+func notAvailable(err error) bool {
+	var missing *notAvailableError
+	return errors.As(err, &missing)
 }

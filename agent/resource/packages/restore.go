@@ -9,22 +9,27 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/apt"
 )
+
+// original is a package as the agent found it.
+type original struct {
+	Version  string
+	Held     bool `json:",omitempty"`
+	Replaced bool `json:",omitempty"` // the application stated a version or absence
+}
 
 // Record implements resource.Restorer. A package exists if it is half installed or provided by another one. For a missing package, the
 // copy lists all others, so that the dependencies that it brings can be told from those that were there.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
-	if _, err := c.want(id, nil); err != nil {
+func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage, copies resource.Copies) (resource.Original, error) {
+	m, w, err := c.want(id, raw)
+	if err != nil {
 		return resource.Original{}, err
 	}
-	var s status
-	db, err := c.readDatabase(ctx)
-	if err == nil {
-		s, err = c.status(ctx, db, id)
-	}
-	o := resource.Original{Exists: s.present()}
-	if err == nil && !o.Exists {
+	var o resource.Original
+	db, s, err := m.find(ctx, id)
+	if err == nil && s.present() {
+		o, err = resource.Found(original{Version: s.version, Held: db.held(s.name), Replaced: w.Version != "" || w.removes()})
+	} else if err == nil {
 		var names []string
 		for _, other := range db.packages {
 			if other.present() {
@@ -39,131 +44,178 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, c
 	return o, nil
 }
 
-// Restore implements resource.Restorer. A package that was there stays at its present version. One that was added is removed with the
+// Restore implements resource.Restorer. A package that was there stays. One that was added is removed with the
 // dependencies that it brought and that nothing needs any more. It is an error if the removal would take other packages along.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	if !r.Added && !r.Purge {
-		return resource.Unchanged(), nil
-	}
-	if _, err := c.want(id, nil); err != nil {
+	m, _, err := c.want(id, nil)
+	if err != nil {
 		return resource.Plan{}, err
 	}
-	p, w, verb := resource.Plan{Effect: resource.Removed}, Want{Ensure: resource.Absent}, "remove"
-	if r.Purge {
-		p.Detail, w.Ensure, verb = "with its configuration", Purged, "purge"
+	if !r.Added && !r.Purge {
+		return c.toOriginal(ctx, m, id, r)
 	}
-	once, err := r.Change.Once("packages", func() (any, error) { return c.planRemoval(ctx, w, r.Change.Unwanted(c.Name())) })
+	p, w := resource.Plan{Effect: resource.Removed}, Want{Ensure: resource.Absent}
+	if r.States("hold") {
+		w.Hold = new(bool)
+	}
+	if r.Purge {
+		p.Detail, w.Ensure = "with its configuration", Purged
+	}
+	once, err := r.Change.Once("packages", func() (any, error) { return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name())) })
 	if err != nil {
 		return p, fmt.Errorf("package %s: %w", id, err)
 	}
-	m := once.(*removal)
-	if !slices.Contains(m.ids, id) {
+	all := once.(*removal)
+	if !slices.Contains(all.ids, id) {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 	var along []string
-	if !m.exact {
-		if along, err = c.removedWith(ctx, id, w); errors.Is(err, errShared) {
+	if !all.exact {
+		if along, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
 		} else if err != nil {
 			return p, fmt.Errorf("package %s: %w", id, err)
 		}
 	}
-	brought := m.claim(id, r)
-	p.Also = without(append(without(along, brought), brought...), m.ids)
+	brought := all.claim(id, r)
+	p.Also = without(append(without(along, brought), brought...), all.ids)
 	p.Do = func(ctx context.Context) error {
-		if err := resource.Applying(c, id, resource.State{"ensure": w.Ensure})(ctx); err != nil || len(brought) == 0 {
+		if err := resource.Applying(c, id, resource.State{"ensure": w.Ensure, "hold": w.Hold})(ctx); err != nil || len(brought) == 0 {
 			return err
 		}
-		return c.removeDependencies(ctx, append([]string{verb, "--"}, brought...), m)
+		return m.removeDependencies(ctx, transaction{remove: brought, purge: r.Purge}, all)
 	}
 	return p, nil
+}
+
+// toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold. Upgrades stay.
+func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r resource.Release) (resource.Plan, error) {
+	var was original
+	if err := r.Decode(&was); err != nil || !was.Replaced && !r.States("hold") {
+		return resource.Unchanged(), err
+	}
+	db, s, err := m.find(ctx, id)
+	if err != nil || !s.present() && !was.Replaced {
+		return resource.Plan{Effect: resource.Missing}, err
+	}
+	p, want := resource.Unchanged(), resource.State{}
+	var changes []string
+	if was.Replaced && s.version != was.Version {
+		switch have, err := m.versions(ctx, s.name); {
+		case err != nil:
+			return p, err
+		case slices.Contains(have, was.Version):
+			want["version"], changes = was.Version, []string{"version " + was.Version}
+		case s.present():
+			p.Detail += ", in version " + was.Version + ", which is no longer available"
+		case len(have) == 0:
+			return resource.Plan{Effect: resource.Missing, Detail: "the machine's package sources no longer have it"}, nil
+		default:
+			changes = []string{"the available version"}
+		}
+	}
+	if r.States("hold") {
+		if want["hold"] = was.Held; db.held(s.name) != was.Held {
+			changes = append(changes, "hold")
+		}
+	}
+	if len(changes) == 0 {
+		return p, nil
+	}
+	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: resource.Applying(c, id, want)}, nil
 }
 
 // removal is the simulated removal of all unwanted packages of a change. One simulation for each would make a dry run too slow.
 type removal struct {
 	ids     []string          // of the packages that are still to be removed
-	names   []string          // the same, as apt calls them
-	exact   bool              // apt removes these ids and nothing else
+	names   []string          // the same, as the database has them
+	exact   bool              // these ids go and nothing else, and none is on hold
 	unused  []string          // their dependencies that nothing else needs
 	claimed map[string]string // id with which an unused dependency goes
 }
 
-func (c *Collection) planRemoval(ctx context.Context, w Want, unwanted []string) (*removal, error) {
-	m := &removal{claimed: map[string]string{}}
-	db, err := c.readDatabase(ctx)
+func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*removal, error) {
+	all := &removal{claimed: map[string]string{}}
+	db, err := m.read(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, id := range unwanted {
-		d, err := c.compare(ctx, id, w)
-		s, statusErr := c.status(ctx, db, id)
+		d, err := m.compare(ctx, id, w)
+		s, statusErr := m.status(ctx, db, id)
 		if err = errors.Join(err, statusErr); err != nil {
 			return nil, err
 		}
 		if !d.Empty() {
-			m.ids, m.names = append(m.ids, id), append(m.names, s.name)
+			all.ids, all.names = append(all.ids, id), append(all.names, s.name)
 		}
 	}
-	_, kept, err := c.peers(ctx, db, "")
-	if err != nil || len(m.names) == 0 {
-		return m, err
+	_, kept, err := m.peers(ctx, db, "")
+	if err != nil || len(all.names) == 0 {
+		return all, err
 	}
-	args := append([]string{"remove", "--"}, m.names...)
-	removed, err := c.simulate(ctx, args)
-	if err != nil { // the package that apt refuses reports it
-		return m, nil
+	removed, err := m.simulate(ctx, transaction{remove: all.names})
+	if err != nil { // the package that is refused reports it
+		return all, nil
 	}
-	m.exact = len(without(removed, without(m.ids, kept))) == 0
-	dependencies, err := c.automaticDependencies(ctx, m.names)
-	if err != nil || len(dependencies) == 0 || len(without(removed, without(slices.Concat(m.names, dependencies), kept))) > 0 {
-		return m, err
+	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.held)
+	dependencies, err := m.dependencies(ctx, all.names)
+	if err != nil || len(dependencies) == 0 || len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
+		return all, err
 	}
-	unneeded, _ := c.simulate(ctx, append([]string{"--auto-remove"}, args...)) // if apt refuses, the dependencies stay
-	m.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), m.names, kept))
-	// apt considers a declared package unneeded if it came as a dependency. What that one needs must stay, too.
-	if others := without(unneeded, slices.Concat(m.names, m.unused)); len(others) > 0 {
-		dependencies, err = c.automaticDependencies(ctx, others)
-		m.unused = without(m.unused, dependencies)
+	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true}) // after a refusal, the dependencies stay
+	all.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), all.names, kept))
+	all.unused = slices.DeleteFunc(all.unused, db.held)
+	// A declared package counts as unneeded if it came as a dependency. What that one needs must stay, too.
+	if others := without(unneeded, slices.Concat(all.names, all.unused)); len(others) > 0 {
+		dependencies, err = m.dependencies(ctx, others)
+		all.unused = without(all.unused, dependencies)
 	}
-	return m, err
+	return all, err
 }
 
 // claim returns the unused dependencies that were not there before a package, unless they go with another one.
-func (m *removal) claim(id string, r resource.Release) (brought []string) {
+func (all *removal) claim(id string, r resource.Release) (brought []string) {
 	before, err := r.Copies.Copy(r.Copy)
 	if err != nil { // the package was there, or its record is damaged
 		return nil
 	}
-	for _, name := range without(m.unused, strings.Fields(string(before))) {
-		if by := m.claimed[name]; by == "" || by == id {
-			m.claimed[name], brought = id, append(brought, name)
+	for _, name := range without(all.unused, strings.Fields(string(before))) {
+		if by := all.claimed[name]; by == "" || by == id {
+			all.claimed[name], brought = id, append(brought, name)
 		}
 	}
 	return brought
 }
 
-// removedWith returns what apt removes for one package, or the refusal.
-func (c *Collection) removedWith(ctx context.Context, id string, w Want) ([]string, error) {
-	if d, err := c.compare(ctx, id, w); err != nil || d.Empty() { // it went with an earlier one
+// removedWith returns what is removed for one package, or the refusal.
+func (m manager) removedWith(ctx context.Context, id string, w Want) ([]string, error) {
+	if d, err := m.compare(ctx, id, w); err != nil || d.Empty() { // it went with an earlier one
 		return nil, err
 	}
-	args, err := c.plan(ctx, id, w)
-	if err != nil {
-		return nil, err
-	}
-	return c.simulate(ctx, args)
+	t, err := m.plan(ctx, id, w)
+	return t.removed, err
 }
 
-// removeDependencies runs apt-get, unless that would remove a package that the change does not remove anyway.
-func (c *Collection) removeDependencies(ctx context.Context, args []string, m *removal) error {
-	removed, err := c.simulate(ctx, args)
-	others := slices.DeleteFunc(without(removed, m.names), func(name string) bool { return m.claimed[name] != "" })
+// removeDependencies commits a removal, unless that would remove a package that the change does not remove anyway.
+func (m manager) removeDependencies(ctx context.Context, t transaction, all *removal) error {
+	db, err := m.read(ctx)
+	t.remove = slices.DeleteFunc(slices.Clone(t.remove), func(name string) bool { // some have gone with the package
+		return !slices.ContainsFunc(db.packages, func(s status) bool { return s.name == name })
+	})
+	if err != nil || len(t.remove) == 0 {
+		return err
+	}
+	if _, t.kept, err = m.peers(ctx, db, ""); err != nil {
+		return err
+	}
+	t.removed, err = m.simulate(ctx, t)
+	others := slices.DeleteFunc(without(t.removed, all.names), func(name string) bool { return all.claimed[name] != "" })
 	if err != nil || len(others) > 0 {
 		return err
 	}
-	r, err := apt.Run(ctx, c.sys, append(apt.Get(c.lockWait), args...)...)
-	if err == nil && r.ExitCode != 0 {
-		err = fmt.Errorf("apt-get could not remove the dependencies that the package brought: %s", apt.ErrorText(r))
+	if err := m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) }); err != nil {
+		return fmt.Errorf("remove the dependencies that the package brought: %w", err)
 	}
-	return err
+	return nil
 }

@@ -1,0 +1,215 @@
+package packages
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+)
+
+// apk is the provider for Alpine, with apk-tools 2 or 3. apk keeps exactly the packages that its file "world" lists, and their
+// dependencies. A hold is an entry with a version.
+type apk struct{ sys System }
+
+const apkWorld = "/etc/apk/world"
+
+// world returns the entries, such as "x@edge=1.0-r0", by name.
+func (p apk) world() (map[string]string, error) {
+	text, err := pkgmgr.ReadFile(p.sys, apkWorld)
+	entries := map[string]string{}
+	for _, entry := range strings.Fields(text) {
+		name, _, _ := strings.Cut(bareName(entry), "@")
+		entries[name] = entry
+	}
+	return entries, err
+}
+
+func (p apk) read(context.Context) (db database, err error) {
+	world, err := p.world()
+	if err != nil {
+		return db, err
+	}
+	for name, entry := range world {
+		if constraint := entry[len(bareName(entry)):]; constraint != "" && constraint[0] != '>' {
+			db.holds = append(db.holds, name)
+		}
+	}
+	err = pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, db.addApkLine)
+	return db, err
+}
+
+func (db *database) addApkLine(line string) {
+	key, value, _ := strings.Cut(line, ":")
+	if key == "P" {
+		db.packages = append(db.packages, status{name: value, state: installedWord})
+	}
+	if len(db.packages) == 0 {
+		return
+	}
+	switch s := &db.packages[len(db.packages)-1]; key {
+	case "V":
+		s.version = value
+	case "A":
+		s.arch = value
+	case "f":
+		if strings.ContainsAny(value, "fs") { // a file or a script has failed
+			s.state = halfInstalled
+		}
+	case "p":
+		for _, provided := range strings.Fields(value) {
+			s.provides = append(s.provides, bareName(provided))
+		}
+	}
+}
+
+func (p apk) watch(ctx context.Context, changed func()) error {
+	return p.sys.Watch(ctx, []string{pkgmgr.ApkInstalled, apkWorld}, func(string) { changed() })
+}
+
+func (p apk) change(ctx context.Context, args ...string) error {
+	_, err := pkgmgr.Change(ctx, p.sys, append([]string{"apk", "--wait=600"}, args...)...)
+	return err
+}
+
+// hold edits the entry itself, as apk-world(5) allows: apk add could change other packages.
+func (p apk) hold(_ context.Context, s status, on bool) error {
+	world, err := p.world()
+	if err != nil {
+		return err
+	}
+	entry := bareName(cmp.Or(world[s.name], s.name))
+	if on {
+		entry += "=" + s.version
+	}
+	return pkgmgr.Edit(p.sys, apkWorld, func(text string) string {
+		entries := append(without(strings.Fields(text), []string{world[s.name]}), entry)
+		return strings.Join(sorted(entries), "\n") + "\n"
+	})
+}
+
+func (p apk) refresh(ctx context.Context) error { return p.change(ctx, "update") }
+
+// search returns the versions of the packages that have or provide a name.
+func (p apk) search(ctx context.Context, name string) (map[string][]string, error) {
+	r, err := pkgmgr.Query(ctx, p.sys, "apk", "search", "--all", "--exact", "--", name)
+	found := map[string][]string{}
+	for line := range strings.SplitSeq(r.Stdout, "\n") {
+		if name, version := pkgmgr.CutVersion(line); name != "" && !strings.Contains(line, " ") {
+			found[name] = append(found[name], version)
+		}
+	}
+	return found, err
+}
+
+func (p apk) versions(ctx context.Context, name string) ([]string, error) {
+	found, err := p.search(ctx, name)
+	return sorted(found[name]), err
+}
+
+func (p apk) providers(ctx context.Context, name string) ([]string, error) {
+	found, err := p.search(ctx, name)
+	return slices.Sorted(maps.Keys(found)), err
+}
+
+var (
+	apkPurged   = regexp.MustCompile(`\) Purging ([^\s@]+)`)
+	apkUpgraded = regexp.MustCompile(`\) Upgrading ([^\s@]+)\S* \(\S+ -> (\S+)\)`)
+)
+
+func (p apk) candidate(ctx context.Context, name string) (string, error) {
+	text, _, err := p.dryRun(ctx, transaction{install: name, from: status{state: installedWord}})
+	for _, match := range apkUpgraded.FindAllStringSubmatch(text, -1) {
+		if match[1] == name {
+			return match[2], err
+		}
+	}
+	return "", err
+}
+
+func (apk) arguments(t transaction, world map[string]string) []string {
+	if t.install == "" {
+		return append([]string{"del", "--rdepends", "--"}, t.remove...)
+	}
+	t.install = bareName(cmp.Or(world[t.install], t.install)) // with the tag of its repository
+	if t.from.installed() && t.version == "" {
+		return []string{"add", "--upgrade", "--", t.install}
+	}
+	return []string{"add", "--", t.target("=")}
+}
+
+func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[string]string, err error) {
+	if world, err = p.world(); err != nil {
+		return "", nil, err
+	}
+	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"apk", "--simulate"}, p.arguments(t, world)...)...)
+	if strings.Contains(r.Stdout+r.Stderr, "B in ") { // it came to its summary; the status counts broken packages
+		err = nil
+	}
+	return r.Stdout, world, err
+}
+
+// simulate leaves out unneeded dependencies unless they are asked for: apk always removes them.
+func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
+	text, world, err := p.dryRun(ctx, t)
+	purged := sorted(captures(apkPurged, text))
+	if err != nil || t.orphans {
+		return purged, err
+	}
+	db, err := p.read(ctx)
+	var removed []string
+	for _, s := range db.packages {
+		wanted := slices.ContainsFunc(append(s.provides, s.name), func(name string) bool { return world[name] != "" })
+		if slices.Contains(purged, s.name) && (wanted || slices.Contains(t.remove, s.name)) {
+			removed = append(removed, s.name)
+		}
+	}
+	return removed, err
+}
+
+func (p apk) commit(ctx context.Context, t transaction) error {
+	text, world, err := p.dryRun(ctx, t)
+	if err != nil {
+		return err
+	}
+	for _, name := range captures(apkPurged, text) {
+		if slices.Contains(t.kept, name) { // it came as a dependency, and stays only with an entry
+			if err := p.hold(ctx, status{name: name}, false); err != nil {
+				return err
+			}
+		}
+	}
+	args := p.arguments(t, world)
+	switch {
+	case t.purge:
+		args = append([]string{"--purge"}, args...)
+	case t.from.incomplete() && (t.version == "" || t.version == t.from.version):
+		args = []string{"fix", "--", t.install}
+	}
+	err = p.change(ctx, args...)
+	if t.version != "" { // a version alone is no hold
+		if world, worldErr := p.world(); worldErr != nil || world[t.install] != "" {
+			err = errors.Join(err, p.hold(ctx, status{name: t.install}, false))
+		}
+	}
+	return outdatedIf(err, "apk update", "No such file", "404")
+}
+
+func (p apk) dependencies(_ context.Context, names []string) ([]string, error) {
+	g, name := newGraph(), ""
+	err := pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, func(line string) {
+		switch key, value, _ := strings.Cut(line, ":"); key {
+		case "P":
+			name, g.provides[value] = value, nil
+		case "p":
+			g.provides[name] = strings.Fields(value)
+		case "D":
+			g.needs[name] = strings.Fields(value)
+		}
+	})
+	return g.dependencies(names), err
+}

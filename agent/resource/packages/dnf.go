@@ -1,0 +1,155 @@
+package packages
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+)
+
+// dnf is the provider for dnf 4, dnf5 and yum, with only the commands that all three have. dnf5 does not accept "--".
+type dnf struct {
+	sys     System
+	rpm     *rpmDatabase
+	program string
+}
+
+// holds returns the excluded packages. Locking versions would need a plugin that most machines lack.
+func (p dnf) holds() holdList {
+	l := holdList{"/etc/dnf/dnf.conf", "main", []string{"exclude", "excludepkgs"}}
+	if p.program == "yum" {
+		l.file = "/etc/yum.conf"
+	}
+	return l
+}
+
+func (p dnf) read(ctx context.Context) (db database, err error) {
+	if db.packages, err = p.rpm.read(ctx); err == nil {
+		db.holds, err = p.holds().read(p.sys)
+	}
+	return db, err
+}
+
+func (p dnf) watch(ctx context.Context, changed func()) error {
+	return p.rpm.watch(ctx, p.holds().file, changed)
+}
+
+func (p dnf) hold(_ context.Context, s status, on bool) error {
+	return p.holds().set(p.sys, s.name, on)
+}
+
+func (p dnf) command(args ...string) []string {
+	return append([]string{p.program, "--setopt=*.skip_if_unavailable=1"}, args...)
+}
+
+const dnfIgnoreHolds = "--setopt=disable_excludes=main"
+
+var dnfFoundNothing = regexp.MustCompile(`(?i)no match|no enabled repo`)
+
+// search returns the output of a command that fails if it finds nothing.
+func (p dnf) search(ctx context.Context, args ...string) (string, error) {
+	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("-y", dnfIgnoreHolds), args...)...)
+	if r.ExitCode == 1 && dnfFoundNothing.MatchString(r.Stderr+r.Stdout) {
+		return "", nil
+	}
+	return r.Stdout, err
+}
+
+func (p dnf) versions(ctx context.Context, name string) ([]string, error) {
+	text, err := p.search(ctx, "list", "--showduplicates", name)
+	return parseDnfList(text, name), err
+}
+
+var (
+	dnfListRow  = regexp.MustCompile(`(?m)^(\S+\.\w+)\s+(?:0:)?(\S+-\S+)`) // yum breaks long rows
+	dnfProvider = regexp.MustCompile(`(?m)^(?:\d+:)?(\S+)-[^-\s]+-[^-\s]+\.\w+ +:`)
+)
+
+func parseDnfList(text, name string) (versions []string) {
+	for _, row := range dnfListRow.FindAllStringSubmatch(text, -1) {
+		if rpmName(row[1]) == name {
+			versions = append(versions, row[2])
+		}
+	}
+	return sorted(versions)
+}
+
+func (p dnf) providers(ctx context.Context, name string) ([]string, error) {
+	text, err := p.search(ctx, "provides", name)
+	return sorted(captures(dnfProvider, text)), err
+}
+
+func (p dnf) candidate(ctx context.Context, name string) (string, error) {
+	installed, _, err := p.resolve(ctx, dnfIgnoreHolds, "upgrade", name)
+	return installed[name], err
+}
+
+func (p dnf) refresh(ctx context.Context) error {
+	if _, err := pkgmgr.Change(ctx, p.sys, p.program, "clean", "expire-cache"); err != nil {
+		return err
+	}
+	_, err := pkgmgr.Change(ctx, p.sys, p.program, "-y", "--setopt=*.skip_if_unavailable=0", "makecache")
+	return err
+}
+
+func (p dnf) arguments(t transaction) []string {
+	switch {
+	case t.install == "":
+		return append([]string{dnfIgnoreHolds, fmt.Sprint("--setopt=clean_requirements_on_remove=", t.orphans), "remove"}, t.remove...)
+	case t.from.installed() && t.version == "":
+		return []string{"upgrade", t.install}
+	case t.from.installed() && p.program == "yum" && compareVersions(t.version, t.from.version) < 0:
+		return []string{"downgrade", rpmTarget(t)}
+	}
+	return []string{"install", rpmTarget(t)}
+}
+
+// resolve returns the transaction that a command proposes.
+func (p dnf) resolve(ctx context.Context, args ...string) (installed map[string]string, removed []string, err error) {
+	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("--assumeno"), args...)...)
+	table, _, proposed := strings.Cut(r.Stdout, "\nTransaction Summary")
+	if !proposed || r.ExitCode > 1 {
+		return nil, nil, err
+	}
+	installed, removed = parseDnfTransaction(table)
+	return installed, removed, nil
+}
+
+// dnfRow matches a heading, a row with name, architecture and version, or the package that a row replaces.
+var dnfRow = regexp.MustCompile(`(?m)^(?:(\w.*):$| (\S+)\s+(\w+)\s+(?:0:)?(\S+-\S+)| +replacing +(\S+))`)
+
+func parseDnfTransaction(text string) (installed map[string]string, removed []string) {
+	installed = map[string]string{}
+	heading := ""
+	for _, row := range dnfRow.FindAllStringSubmatch(text, -1) {
+		switch name := rpmName(row[2] + "." + row[3]); {
+		case row[1] != "":
+			heading = row[1]
+		case row[5] != "":
+			removed = append(removed, rpmName(row[5]))
+		case strings.HasPrefix(heading, "Removing"):
+			removed = append(removed, name)
+		case !strings.HasPrefix(heading, "Skip"):
+			installed[name] = row[4]
+		}
+	}
+	return installed, sorted(without(removed, slices.Collect(maps.Keys(installed))))
+}
+
+func (p dnf) simulate(ctx context.Context, t transaction) ([]string, error) {
+	_, removed, err := p.resolve(ctx, p.arguments(t)...)
+	return removed, err
+}
+
+func (p dnf) commit(ctx context.Context, t transaction) error {
+	_, err := pkgmgr.Change(ctx, p.sys, append(p.command("-y"), p.arguments(t)...)...)
+	return outdatedIf(err, "Error downloading", "Failed to download", "Error opening", "incorrect checksum")
+}
+
+func (p dnf) dependencies(ctx context.Context, names []string) ([]string, error) {
+	return p.rpm.dependencies(ctx, names)
+}

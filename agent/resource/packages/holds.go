@@ -1,0 +1,129 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pkgname"
+)
+
+// held reports whether a package is on hold.
+func (db database) held(name string) bool {
+	return slices.ContainsFunc(db.holds, func(pattern string) bool {
+		matches, _ := path.Match(pattern, name) // a malformed pattern holds nothing
+		return matches
+	})
+}
+
+// heldError returns the refusal to change a package that is on hold.
+func heldError(manager, name string) error {
+	advice := map[string]string{
+		pkgname.Apt:    "run apt-mark unhold %s",
+		pkgname.Dnf:    "take %s out of exclude in dnf.conf or yum.conf",
+		pkgname.Zypper: "run zypper removelock %s",
+		pkgname.Pacman: "take %s out of IgnorePkg in pacman.conf",
+		pkgname.Apk:    "run apk add %s",
+	}
+	return fmt.Errorf("this would change packages that are on hold; to allow it, state hold in the application, or "+advice[manager]+" on the machine", name)
+}
+
+// setHold puts a package on hold or ends that, unless it is so already.
+func (m manager) setHold(ctx context.Context, id string, on bool) error {
+	db, s, err := m.find(ctx, id)
+	if err != nil || db.held(s.name) == on {
+		return err
+	}
+	if err := m.hold(ctx, s, on); err != nil {
+		return err
+	}
+	if db, err = m.read(ctx); err == nil && !on && db.held(s.name) {
+		return fmt.Errorf("it stays on hold by a pattern that may cover other packages; change that on the machine: %s", strings.Join(db.holds, " "))
+	}
+	return err
+}
+
+// withoutHolds ends the holds of packages and calls change. If that fails, it puts them back.
+func (m manager) withoutHolds(ctx context.Context, ids []string, change func() error) (err error) {
+	db, err := m.read(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if s, err := m.status(ctx, db, id); err != nil {
+			return err
+		} else if !db.held(s.name) {
+			continue
+		}
+		defer func() {
+			if err != nil {
+				err = errors.Join(err, m.setHold(context.WithoutCancel(ctx), id, true))
+			}
+		}()
+		if err := m.setHold(ctx, id, false); err != nil {
+			return err
+		}
+	}
+	return change()
+}
+
+// holdList is a setting in an INI file that lists the packages on hold.
+type holdList struct {
+	file, section string
+	keys          []string // the name of the setting, then its aliases
+}
+
+// parse returns the key and the names of a line of the setting. For other lines, key is "".
+func (l holdList) parse(line string) (key string, names []string) {
+	key, value, ok := strings.Cut(line, "=")
+	if !ok || !slices.Contains(l.keys, strings.TrimSpace(key)) {
+		return "", nil
+	}
+	value, _, _ = strings.Cut(value, "#")
+	return key, strings.Fields(strings.ReplaceAll(value, ",", " "))
+}
+
+func (l holdList) read(s System) (all []string, err error) {
+	text, err := pkgmgr.ReadFile(s, l.file)
+	_, section, _ := pkgmgr.CutSection(text, l.section)
+	for line := range strings.Lines(section) {
+		_, names := l.parse(line)
+		all = append(all, names...)
+	}
+	return all, err
+}
+
+func (l holdList) set(s System, name string, on bool) error {
+	return pkgmgr.Edit(s, l.file, func(text string) string { return l.edit(text, name, on) })
+}
+
+// edit adds a name to the last line of the setting, which is the one that counts for dnf, or takes it out of all.
+func (l holdList) edit(text, name string, on bool) string {
+	before, section, after := pkgmgr.CutSection(text, l.section)
+	if section == "" {
+		section = "[" + l.section + "]\n"
+	}
+	lines, missing := slices.Collect(strings.Lines(section)), on
+	for i, line := range slices.Backward(lines) {
+		key, names := l.parse(line)
+		switch {
+		case key != "" && missing:
+			names, missing = append(names, name), false
+		case !on && slices.Contains(names, name):
+			names = without(names, []string{name})
+		default:
+			continue
+		}
+		if lines[i] = ""; len(names) > 0 {
+			lines[i] = key + "=" + strings.Join(names, " ") + "\n"
+		}
+	}
+	if missing {
+		lines = append(lines, l.keys[0]+"="+name+"\n")
+	}
+	return before + strings.Join(lines, "") + after
+}

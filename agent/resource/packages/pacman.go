@@ -1,0 +1,239 @@
+package packages
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+)
+
+// pacman is the provider for Arch Linux.
+type pacman struct{ sys System }
+
+// pacmanCache has the only older versions: a repository has one version of each package.
+const pacmanCache = "/var/cache/pacman/pkg"
+
+func (pacman) holds() holdList { return holdList{pkgmgr.PacmanConf, "options", []string{"IgnorePkg"}} }
+
+func (p pacman) read(context.Context) (db database, err error) {
+	entries, err := p.sys.ReadDir(pkgmgr.PacmanLocal)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return db, err
+	}
+	for _, entry := range sorted(entries) {
+		s := status{state: halfInstalled} // until pacman has written the description
+		if s.name, s.version = pkgmgr.CutVersion(entry); s.name == "" {
+			continue
+		}
+		field := ""
+		err := pkgmgr.Lines(p.sys, path.Join(pkgmgr.PacmanLocal, entry, "desc"), func(line string) {
+			switch {
+			case field == "" || line == "":
+				s.state, field = installedWord, line
+			case field == "%ARCH%":
+				s.arch = line
+			case field == "%PROVIDES%":
+				s.provides = append(s.provides, bareName(line))
+			}
+		})
+		if err != nil {
+			return db, err
+		}
+		db.packages = append(db.packages, s)
+	}
+	db.holds, err = p.holds().read(p.sys)
+	return db, err
+}
+
+func (p pacman) watch(ctx context.Context, changed func()) error {
+	return p.sys.Watch(ctx, []string{pkgmgr.PacmanLock, pkgmgr.PacmanConf}, func(string) { changed() })
+}
+
+func (p pacman) hold(_ context.Context, s status, on bool) error {
+	return p.holds().set(p.sys, s.name, on)
+}
+
+func (p pacman) refresh(ctx context.Context) error {
+	_, err := pkgmgr.Change(ctx, p.sys, "pacman", "--noconfirm", "-Syy")
+	return err
+}
+
+// pacmanInfo is a package in the output of pacman -Si.
+type pacmanInfo struct {
+	target, name, version      string
+	provides, conflicts, needs []string
+}
+
+func parsePacmanInfo(text string) (all []pacmanInfo) {
+	for paragraph := range strings.SplitSeq(text, "\n\n") {
+		values := map[string]string{}
+		for line := range strings.Lines(paragraph) {
+			if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(value) != "None" {
+				values[strings.TrimRight(key, " ")] = strings.TrimSpace(value)
+			}
+		}
+		if name := values["Name"]; name != "" {
+			all = append(all, pacmanInfo{
+				target: values["Repository"] + "/" + name, name: name, version: values["Version"],
+				provides: strings.Fields(values["Provides"]), conflicts: strings.Fields(values["Conflicts With"]), needs: strings.Fields(values["Depends On"]),
+			})
+		}
+	}
+	return all
+}
+
+func (p pacman) info(ctx context.Context, names []string) ([]pacmanInfo, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"pacman", "-Si", "--"}, names...)...)
+	return parsePacmanInfo(r.Stdout), err
+}
+
+// search returns at least the packages that have or provide a name, in the order of the repositories.
+func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
+	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Ssq", "--", "^"+regexp.QuoteMeta(name)+"$")
+	if nothing := r.ExitCode == 1 && (!strings.Contains(r.Stderr, "error:") || strings.Contains(r.Stderr, "no usable package")); err != nil && !nothing {
+		return nil, err
+	}
+	return p.info(ctx, sorted(strings.Fields(r.Stdout)))
+}
+
+// offers returns the versions of a package in the repositories, and then those in the cache.
+func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
+	all, err := p.search(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	files, err := p.sys.ReadDir(pacmanCache)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, file := range files {
+		if match := pacmanArchive.FindStringSubmatch(file); match != nil {
+			all = append(all, pacmanInfo{target: path.Join(pacmanCache, file), name: match[1], version: match[2]})
+		}
+	}
+	return slices.DeleteFunc(all, func(i pacmanInfo) bool { return i.name != name }), nil
+}
+
+var pacmanArchive = regexp.MustCompile(`^(.+)-([^-]+-[^-]+)-\w+\.pkg\.tar\.(zst|xz|gz)$`)
+
+func (p pacman) versions(ctx context.Context, name string) (versions []string, err error) {
+	offers, err := p.offers(ctx, name)
+	for _, i := range offers {
+		versions = append(versions, i.version)
+	}
+	return sorted(versions), err
+}
+
+func (p pacman) providers(ctx context.Context, name string) (names []string, err error) {
+	found, err := p.search(ctx, name)
+	for _, i := range found {
+		if i.name == name || slices.ContainsFunc(i.provides, func(provided string) bool { return bareName(provided) == name }) {
+			names = append(names, i.name)
+		}
+	}
+	return sorted(names), err
+}
+
+func (p pacman) candidate(ctx context.Context, name string) (string, error) {
+	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Qu", "--", name)
+	if f := strings.Fields(r.Stdout); len(f) >= 4 { // NAME OLD -> NEW
+		return f[3], nil
+	}
+	if r.ExitCode == 1 && !strings.Contains(r.Stderr, "error:") {
+		return "", nil
+	}
+	return "", err
+}
+
+func (p pacman) arguments(ctx context.Context, t transaction) ([]string, error) {
+	switch {
+	case t.orphans:
+		return append([]string{"-R", "--recursive", "--"}, t.remove...), nil
+	case t.install == "":
+		return append([]string{"-R", "--"}, t.remove...), nil
+	case t.version == "":
+		return []string{"-S", "--", t.install}, nil
+	}
+	offers, err := p.offers(ctx, t.install)
+	switch i := slices.IndexFunc(offers, func(i pacmanInfo) bool { return i.version == t.version }); {
+	case i < 0:
+		return nil, cmp.Or[error](err, &notAvailableError{"version " + t.version + " is no longer available"})
+	case path.IsAbs(offers[i].target):
+		return []string{"-U", "--", offers[i].target}, nil
+	default:
+		return []string{"-S", "--", offers[i].target}, nil
+	}
+}
+
+func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
+	args, err := p.arguments(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	if t.install == "" {
+		args = append([]string{"--cascade"}, args...)
+	}
+	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"pacman", "--print", "--print-format=%n"}, args...)...)
+	switch names := sorted(strings.Fields(r.Stdout)); {
+	case err != nil:
+		return nil, outdatedIf(err, "target not found", "could not find database")
+	case t.install == "":
+		return names, nil
+	case args[0] == "-S":
+		return p.conflicts(ctx, names)
+	}
+	return nil, nil
+}
+
+// conflicts returns the installed packages that new ones declare a conflict with, which --print ignores. pacman refuses other conflicts
+// when it runs.
+func (p pacman) conflicts(ctx context.Context, names []string) (found []string, err error) {
+	infos, err := p.info(ctx, names)
+	db, readErr := p.read(ctx)
+	for _, i := range infos {
+		for _, s := range db.packages {
+			if slices.Contains(i.conflicts, s.name) || len(without(s.provides, i.conflicts)) < len(s.provides) {
+				found = append(found, s.name)
+			}
+		}
+	}
+	return sorted(without(found, names)), errors.Join(err, readErr)
+}
+
+func (p pacman) commit(ctx context.Context, t transaction) error {
+	if len(t.removed) > 0 { // by name, so that no other package can go
+		argv := []string{"pacman", "--noconfirm", "-R"}
+		if t.purge {
+			argv = append(argv, "--nosave")
+		}
+		if _, err := pkgmgr.Change(ctx, p.sys, slices.Concat(argv, []string{"--"}, t.removed)...); err != nil {
+			return err
+		}
+	}
+	if t.install == "" {
+		return nil
+	}
+	args, err := p.arguments(ctx, t)
+	if err == nil {
+		_, err = pkgmgr.Change(ctx, p.sys, append([]string{"pacman", "--noconfirm"}, args...)...)
+	}
+	return outdatedIf(err, "failed retrieving file", "failed to retrieve")
+}
+
+func (p pacman) dependencies(ctx context.Context, names []string) ([]string, error) {
+	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Qi")
+	g := newGraph()
+	for _, i := range parsePacmanInfo(r.Stdout) {
+		g.provides[i.name], g.needs[i.name] = i.provides, i.needs
+	}
+	return g.dependencies(names), err
+}

@@ -1,0 +1,244 @@
+package packages
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/version"
+)
+
+// provider is a package manager. It makes no decisions: those are the same for all, and belong to manager.
+type provider interface {
+	// read returns the installed packages. It is cheap, needs no network, and causes no event of watch.
+	read(ctx context.Context) (database, error)
+	// watch calls changed when the result of read may have changed.
+	watch(ctx context.Context, changed func()) error
+	// versions returns the versions that the index has of the package with exactly this name.
+	versions(ctx context.Context, name string) ([]string, error)
+	// providers returns the packages in the index that provide a virtual name.
+	providers(ctx context.Context, name string) ([]string, error)
+	// candidate returns the version to which an installed package would be upgraded, or "".
+	candidate(ctx context.Context, name string) (string, error)
+	// refresh fetches the index.
+	refresh(ctx context.Context) error
+	// simulate returns the packages that commit would remove. A removal ignores holds.
+	simulate(ctx context.Context, t transaction) (removed []string, err error)
+	// dependencies returns the installed packages that the named ones need, also indirectly.
+	dependencies(ctx context.Context, names []string) ([]string, error)
+	// commit changes the machine. It returns a *notAvailableError if a new index may help.
+	commit(ctx context.Context, t transaction) error
+	// hold puts an installed package on hold, or ends that.
+	hold(ctx context.Context, s status, on bool) error
+}
+
+// transaction installs one package or removes some.
+type transaction struct {
+	install string
+	version string // from provider.versions; "" is the newest
+	from    status // the present state of install
+
+	remove  []string
+	purge   bool // with configuration files
+	orphans bool // with dependencies that nothing else needs; only simulated
+
+	kept    []string // packages that applications declare
+	removed []string // the result of the simulation, for commit
+}
+
+// target returns the package to install, with its version if one is stated.
+func (t transaction) target(separator string) string {
+	if t.version == "" {
+		return t.install
+	}
+	return t.install + separator + t.version
+}
+
+// manager compares and changes packages through the machine's provider.
+type manager struct {
+	provider
+	name     string
+	sys      System
+	lockWait time.Duration
+}
+
+func (c *Collection) detect() (pkgmgr.Manager, error) {
+	if c.sys.Confined() {
+		return pkgmgr.Manager{}, resource.ErrUnavailable
+	}
+	return pkgmgr.Detect(c.sys, c.options.Manager)
+}
+
+// Provider implements resource.Detector.
+func (c *Collection) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
+
+// Canonical implements resource.Aliaser. It returns the name that the package has on this machine.
+func (c *Collection) Canonical(_ context.Context, id string) string {
+	if found, err := c.detect(); err == nil {
+		return pkgname.For(id, found.Name)
+	}
+	return id
+}
+
+func (c *Collection) manager() (manager, error) {
+	found, err := c.detect()
+	m := manager{name: found.Name, sys: c.sys, lockWait: c.options.LockWait}
+	switch found.Name {
+	case pkgname.Apt:
+		m.provider = aptGet{c.sys, m.lockWait}
+	case pkgname.Dnf:
+		m.provider = dnf{c.sys, c.rpm, found.Program}
+	case pkgname.Zypper:
+		m.provider = zypper{c.sys, c.rpm}
+	case pkgname.Pacman:
+		m.provider = pacman{c.sys}
+	case pkgname.Apk:
+		m.provider = apk{c.sys}
+	}
+	return m, err
+}
+
+var (
+	notDebian = regexp.MustCompile(`[A-Z_@]`)
+	// The other tools would take such a name for a file or for a kind of object: "pattern:x".
+	notPlain = regexp.MustCompile(`:|\.(rpm|apk)$`)
+)
+
+func checkName(id, manager string) error {
+	name := pkgname.For(id, manager)
+	refused, advice := notPlain, "letters, digits and + - . _"
+	if manager == pkgname.Apt {
+		refused, advice = notDebian, "small letters, digits and + - ."
+	}
+	if !pkgname.Valid(name) || refused.MatchString(name) {
+		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names", name, manager, advice)
+	}
+	return nil
+}
+
+// matches reports whether a version is the stated one. Except with apt, that may leave out the epoch and the release.
+func (m manager) matches(stated, version string) bool {
+	if m.name == pkgname.Apt {
+		return stated == version
+	}
+	if _, rest, epoch := strings.Cut(version, ":"); epoch && !strings.Contains(stated, ":") {
+		version = rest
+	}
+	return strings.HasPrefix(version+"-", strings.TrimPrefix(stated, "0:")+"-")
+}
+
+// canonical returns the name that an id has in the database.
+func (m manager) canonical(db database, id string) string {
+	name := pkgname.For(id, m.name)
+	switch m.name {
+	case pkgname.Apt:
+		return db.aptName(name)
+	case pkgname.Dnf, pkgname.Zypper:
+		return rpmName(name)
+	}
+	return name
+}
+
+// status returns the package that an id stands for. For a virtual package, that is an installed provider if there is one.
+func (m manager) status(ctx context.Context, db database, id string) (status, error) {
+	own := status{name: m.canonical(db, id), state: notInstalled}
+	var provider status
+	for _, s := range db.packages {
+		if s.name == own.name {
+			own = s
+		} else if slices.Contains(s.provides, own.name) && !provider.installed() {
+			provider = s
+		}
+	}
+	if own.present() || provider.name == "" {
+		return own, nil
+	}
+	// A provider does not replace a real package of that name. Only apt can tell that cheaply enough for a check.
+	if m.name == pkgname.Apt {
+		if version, err := m.candidate(ctx, own.name); err != nil || version != "" {
+			return own, err
+		}
+	}
+	return provider, nil
+}
+
+// find reads the database, and returns it with the status of an id.
+func (m manager) find(ctx context.Context, id string) (database, status, error) {
+	db, err := m.read(ctx)
+	if err != nil {
+		return db, status{}, err
+	}
+	s, err := m.status(ctx, db, id)
+	return db, s, err
+}
+
+// sorted sorts names and drops repeated ones.
+func sorted(names []string) []string {
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// captures returns the first group of each match.
+func captures(form *regexp.Regexp, text string) (found []string) {
+	for _, match := range form.FindAllStringSubmatch(text, -1) {
+		found = append(found, match[1])
+	}
+	return found
+}
+
+// bareName returns the name in a dependency such as "x>=1".
+func bareName(dependency string) string {
+	if at := strings.IndexAny(dependency, "<=>~"); at >= 0 {
+		return dependency[:at]
+	}
+	return dependency
+}
+
+// outdatedIf returns err, as a *notAvailableError if it has one of the texts with which a tool reports a failed download.
+func outdatedIf(err error, texts ...string) error {
+	for _, text := range texts {
+		if err != nil && strings.Contains(err.Error(), text) {
+			return &notAvailableError{err.Error()}
+		}
+	}
+	return err
+}
+
+// States of a package, in dpkg's words.
+const (
+	installedWord = "installed"
+	halfInstalled = "half-installed"
+	configFiles   = "config-files"
+	notInstalled  = "not-installed"
+)
+
+// status is a package in the machine's database.
+type status struct {
+	name                 string // with ":arch" (apt) or ".arch" (rpm) only for a foreign architecture
+	state, version, arch string
+	provides             []string // names in the same form
+}
+
+func (s status) installed() bool { return s.state == installedWord }
+
+// present reports whether the package is installed, at least in part.
+func (s status) present() bool { return s.state != configFiles && s.state != notInstalled }
+
+// incomplete reports whether a change of the package is running, has failed or was interrupted.
+func (s status) incomplete() bool { return s.present() && !s.installed() }
+
+// database is the state of all packages at one moment.
+type database struct {
+	native   string // the machine's architecture, for apt
+	packages []status
+	holds    []string // names and patterns
+}
+
+// compareVersions orders versions as rpm does, which is close enough for the releases of pacman and apk.
+func compareVersions(a, b string) int { return version.Installed("rhel", a, b) }
