@@ -13,6 +13,7 @@ import (
 	"testing/fstest"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -138,10 +139,10 @@ func TestOnlyAllowedAndProtectedPluginsRun(t *testing.T) {
 
 func TestPackagesOfSeveralManagers(t *testing.T) {
 	_, m := newInventory(t)
-	writeFile(t, m.Root+dpkgStatus, "Package: a\nStatus: install ok installed\nVersion: 1:2-3\nDescription: x\n Version: 9\n\n"+
+	writeFile(t, m.Root+pkgmgr.DpkgStatus, "Package: a\nStatus: install ok installed\nVersion: 1:2-3\nDescription: x\n Version: 9\n\n"+
 		"Package: gone\nStatus: deinstall ok config-files\nVersion: 1\n\nPackage: a\nVersion: 1:2-3\n\nPackage: a\nVersion: 1:2-4")
-	writeFile(t, m.Root+apkInstalled, "P:musl\nV:1.2-r0\n")
-	writeFile(t, m.Root+pacmanLocal+"/linux-lts-6.1-2/desc", "")
+	writeFile(t, m.Root+pkgmgr.ApkInstalled, "P:musl\nV:1.2-r0\n")
+	writeFile(t, m.Root+pkgmgr.PacmanLocal+"/linux-lts-6.1-2/desc", "")
 	got, err := m.Packages(t.Context())
 	if want := map[string]string{"a": "1:2-3 1:2-4", "musl": "1.2-r0", "linux-lts": "6.1-2"}; err != nil || !maps.Equal(got, want) {
 		t.Errorf("packages %v, %v; want %v", got, err, want)

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
@@ -50,30 +51,15 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	return r, err
 }
 
-// The databases of package managers.
-const (
-	dpkgStatus   = "/var/lib/dpkg/status"
-	apkInstalled = "/lib/apk/db/installed"
-	pacmanLocal  = "/var/lib/pacman/local"
-)
-
-// rpmFiles returns the files of rpm's database that transactions change, in all its places and formats.
-func rpmFiles() (files []string) {
-	for _, dir := range []string{"/var/lib/rpm/", "/usr/lib/sysimage/rpm/"} {
-		files = append(files, dir+"rpmdb.sqlite", dir+"Packages", dir+"Packages.db")
-	}
-	return files
-}
-
 // PackagesStamp implements Machine.
 func (l Linux) PackagesStamp() string {
-	return l.stamp(append(rpmFiles(), dpkgStatus, apkInstalled, pacmanLocal))
+	return l.stamp(append(pkgmgr.RPMFiles(), pkgmgr.DpkgStatus, pkgmgr.ApkInstalled, pkgmgr.PacmanLocal))
 }
 
 func (l Linux) stamp(paths []string) string {
 	var stamp strings.Builder
 	for _, path := range paths {
-		if info, err := os.Stat(l.Root + path); err == nil {
+		if info, err := os.Stat(l.Root + path); err == nil && (info.Size() > 0 || !strings.HasSuffix(path, "-wal")) { // queries touch an empty log
 			fmt.Fprintln(&stamp, info.ModTime().UnixNano(), info.Size())
 		}
 	}
@@ -94,7 +80,7 @@ func (p packageList) add(name, version string) {
 // Packages implements Machine for dpkg, apk, pacman and rpm.
 func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 	all := packageList{}
-	for _, db := range []struct{ path, name, version string }{{dpkgStatus, "Package", "Version"}, {apkInstalled, "P", "V"}} {
+	for _, db := range []struct{ path, name, version string }{{pkgmgr.DpkgStatus, "Package", "Version"}, {pkgmgr.ApkInstalled, "P", "V"}} {
 		f, err := os.Open(l.Root + db.path)
 		if err == nil {
 			err = errors.Join(all.addStanzas(f, db.name, db.version), f.Close())
@@ -103,13 +89,11 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 			return nil, fmt.Errorf("read %s: %w", db.path, err)
 		}
 	}
-	entries, _ := os.ReadDir(l.Root + pacmanLocal) // most machines have none
+	entries, _ := os.ReadDir(l.Root + pkgmgr.PacmanLocal) // most machines have none
 	for _, e := range entries {
-		if parts := strings.Split(e.Name(), "-"); len(parts) >= 3 { // NAME-VERSION-RELEASE
-			all.add(strings.Join(parts[:len(parts)-2], "-"), strings.Join(parts[len(parts)-2:], "-"))
-		}
+		all.add(pkgmgr.CutVersion(e.Name()))
 	}
-	if l.stamp(rpmFiles()) == "" {
+	if l.stamp(pkgmgr.RPMFiles()) == "" {
 		return all, nil
 	}
 	return all, l.addRPMs(ctx, all)

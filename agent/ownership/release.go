@@ -104,7 +104,21 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 // WithPeers returns a context that has the resource.Peers of a collection.
 func (c *Change) WithPeers(ctx context.Context, collection string) context.Context {
 	return resource.WithPeers(ctx, func() resource.Peers {
-		return resource.Peers{Removed: c.Unwanted(collection), Declared: c.Recorded(collection)}
+		removed := slices.Clone(c.Unwanted(collection))
+		ids := slices.Clone(c.Recorded(collection))
+		for _, s := range c.steps { // a dry run has recorded nothing
+			if s.Collection == collection {
+				ids = append(ids, s.Resource)
+			}
+		}
+		for _, id := range ids {
+			var want struct{ Ensure string }
+			_ = json.Unmarshal(c.watched(collection, id), &want) // nil if it is not watched
+			if cmp.Or(c.Wanted(collection, id, "ensure"), want.Ensure) == resource.Absent {
+				removed = append(removed, id)
+			}
+		}
+		return resource.Peers{Removed: removed, Declared: c.Recorded(collection)}
 	})
 }
 
@@ -139,6 +153,9 @@ func (c *Change) Removed(ctx context.Context, collection string) (ids []string) 
 	c.planUnwanted(ctx, collection)
 	for k, effect := range c.effects {
 		if k.Collection == collection && effect == resource.Removed {
+			if aliaser, ok := c.collections.Get(collection).(resource.Aliaser); ok && collection == packages {
+				k.ID = aliaser.Canonical(ctx, k.ID)
+			}
 			ids = append(ids, k.ID)
 		}
 	}

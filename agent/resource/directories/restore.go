@@ -81,7 +81,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 // planRemoval plans to remove a directory unless it is needed.
 func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	owners, err := c.packages.Owners(r.Change, id)
+	owners, err := c.packages.Owners(ctx, r.Change, id)
 	if err != nil {
 		return resource.Plan{}, err
 	}

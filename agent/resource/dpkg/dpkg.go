@@ -1,9 +1,8 @@
 // Package dpkg finds the packages that files and directories belong to. It reads dpkg's database itself, since a program for each of
-// 10,000 files would take minutes. On a machine without dpkg nothing belongs to a package.
+// 10,000 files would take minutes. It adds the files of other package managers from pkgmgr.
 package dpkg
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -16,16 +15,14 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
 // System is the part of the machine that the package uses.
 type System interface {
-	apt.Runner
-	Confined() bool
-	Lstat(name string) (sys.Info, error)
+	pkgmgr.System
 	Open(name string) (*os.File, error)
-	ReadDir(name string) ([]string, error)
 }
 
 const (
@@ -39,6 +36,8 @@ type File struct {
 	Path     string // as the package names it
 	MD5      string // of the package's version; "" if unknown
 	Conffile bool
+	// Other is set for a file of another package manager. MD5 is then "", and a configuration file goes with its package.
+	Other *pkgmgr.File
 }
 
 // Removed reports whether a change removes the package.
@@ -54,26 +53,12 @@ type Database struct {
 	mu        sync.Mutex
 	status    sys.Info // of the file from which conffiles was read
 	conffiles map[string]File
+	stamp     string // of the databases from which others was read
+	others    map[string]pkgmgr.File
 }
 
 // New returns the database of a machine.
 func New(s System) *Database { return &Database{sys: s} }
-
-// lines calls f with each line of a file. A missing file has none.
-func (d *Database) lines(name string, f func(line string)) error {
-	file, err := d.sys.Open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer file.Close()
-	s := bufio.NewScanner(file)
-	for s.Buffer(nil, 1<<20); s.Scan(); {
-		f(s.Text())
-	}
-	return s.Err()
-}
 
 // Conffile returns the configuration file at a path, or the zero File. Those of a removed package count until it is purged: dpkg does not
 // write them again when the package returns.
@@ -88,12 +73,29 @@ func (d *Database) Conffile(name string) (File, error) {
 	defer d.mu.Unlock()
 	if status != d.status {
 		all := map[string]File{}
-		if err := d.lines(statusFile, statusParser(all)); err != nil {
+		if err := pkgmgr.Lines(d.sys, statusFile, statusParser(all)); err != nil {
 			return File{}, err
 		}
 		d.status, d.conffiles = status, all
 	}
 	return d.conffiles[name], nil
+}
+
+// OtherConffile returns the file below /etc of another package manager, or the zero File, also after an error: without it, uninstalling
+// restores what was found and not the package's newer version.
+func (d *Database) OtherConffile(ctx context.Context, name string) pkgmgr.File {
+	if !strings.HasPrefix(name, "/etc/") || d.sys.Confined() {
+		return pkgmgr.File{}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	stamp, err := pkgmgr.Stamp(d.sys, append(pkgmgr.RPMFiles(), pkgmgr.PacmanLocal, pkgmgr.ApkInstalled)...)
+	if err == nil && stamp != d.stamp {
+		if d.others, err = pkgmgr.Configuration(ctx, d.sys); err == nil {
+			d.stamp = stamp
+		}
+	}
+	return d.others[name]
 }
 
 // statusParser returns a function that takes the lines of the status file and adds their configuration files to all.
@@ -125,9 +127,9 @@ func merged(name string) string {
 }
 
 // Owners returns the packages that have a path which a change releases. It reads their lists once for each change.
-func (d *Database) Owners(c resource.Change, name string) ([]File, error) {
+func (d *Database) Owners(ctx context.Context, c resource.Change, name string) ([]File, error) {
 	all, err := c.Once("dpkg", func() (any, error) {
-		return d.owners(slices.Concat(c.Recorded("files"), c.Recorded("directories"), c.Unwanted("files"), c.Unwanted("directories")))
+		return d.owners(ctx, slices.Concat(c.Recorded("files"), c.Recorded("directories"), c.Unwanted("files"), c.Unwanted("directories")))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("find its package: %w", err)
@@ -135,7 +137,7 @@ func (d *Database) Owners(c resource.Change, name string) ([]File, error) {
 	return all.(map[string][]File)[merged(name)], nil
 }
 
-func (d *Database) owners(paths []string) (map[string][]File, error) {
+func (d *Database) owners(ctx context.Context, paths []string) (map[string][]File, error) {
 	all := map[string][]File{}
 	for _, p := range paths {
 		all[merged(p)] = nil
@@ -150,7 +152,7 @@ func (d *Database) owners(paths []string) (map[string][]File, error) {
 		if !ok {
 			continue
 		}
-		err := d.lines(path.Join(infoDir, list), func(line string) {
+		err := pkgmgr.Lines(d.sys, path.Join(infoDir, list), func(line string) {
 			if others, ok := all[merged(line)]; ok {
 				all[merged(line)] = append(others, File{Package: pkg, Path: line})
 			}
@@ -159,20 +161,24 @@ func (d *Database) owners(paths []string) (map[string][]File, error) {
 			return nil, err
 		}
 	}
-	return all, nil
+	return all, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
+		if others, ok := all[merged(f.Path)]; ok {
+			all[merged(f.Path)] = append(others, File{Package: f.Package, Path: f.Path, Conffile: strings.HasPrefix(f.Path, "/etc/"), Other: &f})
+		}
+	})
 }
 
 // File returns the package's file at a path which a change releases, or the zero File.
-func (d *Database) File(c resource.Change, name string) (File, error) {
+func (d *Database) File(ctx context.Context, c resource.Change, name string) (File, error) {
 	if f, err := d.Conffile(name); err != nil || f.Conffile {
 		return f, err
 	}
-	owners, err := d.Owners(c, name)
+	owners, err := d.Owners(ctx, c, name)
 	if len(owners) == 0 {
 		return File{}, err
 	}
 	f := owners[0]
-	err = d.lines(path.Join(infoDir, f.Package+".md5sums"), func(line string) {
+	err = pkgmgr.Lines(d.sys, path.Join(infoDir, f.Package+".md5sums"), func(line string) {
 		if sum, name, _ := strings.Cut(line, "  "); "/"+name == f.Path {
 			f.MD5 = sum
 		}
@@ -215,7 +221,7 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	return use(path.Join(dir, "tree", f.Path))
 }
 
-// RemovedPaths returns a function that reports whether dpkg will remove a path, with a package that the change has yet to remove.
+// RemovedPaths returns a function that reports whether a path will go with a package that the change has yet to remove.
 func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(name string) bool, error) {
 	all, err := r.Change.Once("dpkg removes", func() (any, error) {
 		paths := map[string]bool{}
@@ -228,7 +234,14 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 		for line := range strings.SplitSeq(list.Stdout, "\n") {
 			paths[merged(line)] = true
 		}
-		return paths, err
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return paths, err
+		}
+		return paths, pkgmgr.Contents(ctx, d.sys, removed, nil, func(f pkgmgr.File) {
+			if slices.Contains(removed, f.Package) {
+				paths[merged(f.Path)] = true
+			}
+		})
 	})
 	return func(name string) bool {
 		if !all.(map[string]bool)[merged(name)] {

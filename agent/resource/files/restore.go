@@ -1,6 +1,7 @@
 package files
 
 import (
+	"bytes"
 	"context"
 	"crypto/md5" //nolint:gosec // dpkg identifies contents by MD5
 	"encoding/hex"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/dpkg"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -66,7 +68,7 @@ func discard(r io.Reader) error {
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It keeps a copy of the content.
-func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
@@ -86,6 +88,10 @@ func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, cop
 		return resource.Original{}, fmt.Errorf("file %s: cannot keep a copy of the existing file: %w", id, err)
 	}
 	v.Packaged = conffile.Conffile && conffile.MD5 == v.MD5
+	if f := c.packages.OtherConffile(ctx, id); f.Digest != "" {
+		now, err := c.inspect(id, f.Verify)
+		v.Packaged = err == nil && now.MD5 == v.MD5
+	}
 	o, err := resource.Found(v)
 	o.Copy, o.Dir = digest, path.Dir(id)
 	return o, err
@@ -115,7 +121,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
 	}
-	owner, err := c.packages.File(r.Change, id)
+	owner, err := c.packages.File(ctx, r.Change, id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
@@ -198,12 +204,19 @@ func (r *restoration) write(v version, content []byte) error {
 
 // ofPackage plans the release of a file that belongs to a package.
 func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan {
-	if (!f.Conffile || r.Purge) && f.Removed(ctx, r.Change) {
+	if (!f.Conffile || r.Purge || f.Other != nil) && f.Removed(ctx, r.Change) {
 		p := resource.Plan{Effect: resource.Removed, Detail: "with package " + f.Package}
 		if r.Exists && r.there { // the package's scripts may need the file
 			p.Do = r.toOriginal().Do
 		}
 		return p
+	}
+	if f.Other != nil {
+		if f.MD5 = r.findPackaged(*f.Other); f.MD5 == "" && r.Exists {
+			return r.toOriginal()
+		} else if f.MD5 == "" {
+			return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + f.Package + "; reinstall that to get its version"}
+		}
 	}
 	packaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
 	upgraded := f.MD5 != "" && r.was.Packaged || !f.Conffile && packaged(r.is)
@@ -222,7 +235,25 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 	return p
 }
 
-// writePackaged writes the package's version. dpkg leaves it beside a changed configuration file; otherwise it comes from apt.
+// beside returns the paths at which package managers leave their version of a changed configuration file.
+func (r *restoration) beside() []string {
+	return []string{r.id + ".dpkg-dist", r.id + ".rpmnew", r.id + ".pacnew", r.id + ".apk-new"}
+}
+
+// findPackaged returns the MD5 of the package's version if the machine has that content, else "".
+func (r *restoration) findPackaged(f pkgmgr.File) string {
+	if original, err := r.Copies.Copy(r.Copy); err == nil && f.Verify(bytes.NewReader(original)) == nil {
+		return r.was.MD5
+	}
+	for _, name := range append(r.beside(), r.id) {
+		if v, err := r.inspect(name, f.Verify); err == nil {
+			return v.MD5
+		}
+	}
+	return ""
+}
+
+// writePackaged writes the package's version. It may lie beside a changed configuration file; otherwise it comes from apt.
 func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 	from := func(name string) error {
 		var content []byte
@@ -245,8 +276,10 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 	if f.MD5 != "" && r.is.MD5 == f.MD5 {
 		return from(r.id)
 	}
-	if dist := r.id + ".dpkg-dist"; f.Conffile && from(dist) == nil {
-		return r.sys.Remove(dist)
+	for _, dist := range r.beside() {
+		if f.Conffile && from(dist) == nil {
+			return r.sys.Remove(dist)
+		}
 	}
 	if err := r.packages.Unpack(ctx, f, from); err != nil {
 		return fmt.Errorf("it stays, since the version of package %s cannot be restored; make the installed version available to apt, then retry: %w", f.Package, err)

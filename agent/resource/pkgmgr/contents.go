@@ -4,9 +4,12 @@ import (
 	"bufio"
 	"compress/gzip"
 	"context"
+	"crypto/sha1" //nolint:gosec // apk identifies contents by SHA-1
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"path"
@@ -15,6 +18,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // System is the part of the machine that Contents uses.
@@ -28,7 +32,34 @@ type System interface {
 // File is a file or directory of an installed package.
 type File struct {
 	Package, Path string
-	Digest        string // MD5, SHA-1 or SHA-256 in hexadecimal; "" if unknown
+	Digest        string // in hexadecimal; "" if unknown
+}
+
+// Verify returns an error unless a content is the package's version.
+func (f File) Verify(content io.Reader) error {
+	long, short := sha256.New(), sha1.New()
+	if _, err := io.Copy(io.MultiWriter(long, short), content); err != nil {
+		return err
+	}
+	// apk 3 shortens SHA-256.
+	if f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest) || hex.EncodeToString(short.Sum(nil)) == f.Digest {
+		return nil
+	}
+	return fmt.Errorf("it is not the version of package %s", f.Package)
+}
+
+// Owner returns the package of any manager that has one of the paths, or "" if none is found.
+func Owner(ctx context.Context, s System, paths ...string) string {
+	r, _ := Query(ctx, s, append([]string{"dpkg-query", "--search", "--"}, paths...)...) // the machine may have no dpkg
+	owner, _, _ := strings.Cut(r.Stdout, ":")
+	if owner == "" {
+		_ = Contents(ctx, s, nil, paths, func(f File) {
+			if slices.Contains(paths, f.Path) {
+				owner = f.Package
+			}
+		})
+	}
+	return owner
 }
 
 // Contents calls each for the files of packages of rpm, pacman and apk. It covers at least the named packages and the owners of the paths.
@@ -38,6 +69,27 @@ func Contents(ctx context.Context, s System, packages, paths []string, each func
 	}
 	return errors.Join(rpmContents(ctx, s, "-q", packages, each), rpmContents(ctx, s, "-qf", paths, each),
 		pacmanContents(s, each), Lines(s, ApkInstalled, apkParser(each)))
+}
+
+// Configuration returns the configuration files of the packages of rpm, pacman and apk, by path.
+func Configuration(ctx context.Context, s System) (map[string]File, error) {
+	all := map[string]File{}
+	add := func(f File) {
+		if strings.HasPrefix(f.Path, "/etc/") {
+			all[f.Path] = f
+		}
+	}
+	database, err := firstFile(s, RPMFiles())
+	if database != "" && err == nil {
+		var r sys.Result
+		r, err = Query(ctx, s, "rpm", "-qa", "--configfiles", "--dump")
+		for line := range strings.Lines(r.Stdout) {
+			if f := strings.Fields(line); len(f) == 11 { // PATH SIZE TIME DIGEST ...
+				add(File{Path: f[0], Digest: f[3]})
+			}
+		}
+	}
+	return all, errors.Join(err, Contents(ctx, s, nil, nil, add))
 }
 
 func rpmContents(ctx context.Context, s System, query string, names []string, each func(File)) error {

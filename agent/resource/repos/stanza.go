@@ -45,6 +45,7 @@ func render(s aptsource.Source) []byte {
 type sourceFile struct {
 	location string // the sources, each in one line, without credentials
 	foreign  bool   // several sources in a file that was not written by this package
+	oldKey   bool   // a key file has changed since it was imported
 }
 
 // parseFile parses a file of sources, which may have been written by others.

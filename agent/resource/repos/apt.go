@@ -1,0 +1,119 @@
+package repos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/files"
+	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/pkgname"
+)
+
+const (
+	directory = "/etc/apt/sources.list.d"
+	sizeLimit = 1 << 20 // of a file written by others
+)
+
+// aptSources is the provider for apt. Each repository has its own file.
+type aptSources struct {
+	sys      System
+	lockWait time.Duration
+}
+
+func file(id string) string { return path.Join(directory, safeName(id)+".sources") }
+
+func (aptSources) file(id string) string            { return file(id) }
+func (aptSources) format(s aptsource.Source) string { return s.String() }
+
+func (aptSources) check(_ string, s aptsource.Source) error {
+	if strings.Contains(s.Option(aptsource.SignedBy), "https:") {
+		return errors.New("for apt, signed-by cannot be a URL; make the key a file of the application")
+	}
+	return checkOptions(s, pkgname.Apt, []string{aptsource.Architectures, aptsource.CheckValidUntil, aptsource.SignedBy, aptsource.Trusted})
+}
+
+func (p aptSources) add(ctx context.Context, id string, source aptsource.Source, create bool) error {
+	if err := p.sys.MkdirAll(directory); err != nil {
+		return fmt.Errorf("make the directory of apt's sources: %w", err)
+	}
+	if err := p.trySource(ctx, id, source, create); err != nil {
+		return err
+	}
+	return p.sys.WriteFile(file(id), render(source), readable)
+}
+
+func (p aptSources) remove(_ context.Context, id string) error { return removeFile(p.sys, file(id)) }
+
+// find reads the file of a repository.
+func (p aptSources) find(id string) (f sourceFile, there bool, err error) {
+	i, err := p.sys.Lstat(file(id))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return f, false, nil
+	case err != nil:
+		return f, false, err
+	case i.Type == fs.ModeSymlink:
+		return sourceFile{location: "(a link)"}, true, nil
+	}
+	r, err := p.sys.Open(file(id))
+	if err != nil {
+		return f, false, err
+	}
+	defer r.Close()
+	text, err := io.ReadAll(io.LimitReader(r, sizeLimit))
+	if err != nil {
+		return f, false, fmt.Errorf("read %s: %w", file(id), err)
+	}
+	f = parseFile(string(text))
+	return f, !f.foreign, nil
+}
+
+// trySource fetches the index of a source that is not yet visible to apt.
+func (p aptSources) trySource(ctx context.Context, id string, source aptsource.Source, create bool) (err error) {
+	trial := path.Join(directory, "."+path.Base(file(id))) // apt ignores hidden files
+	if err := p.sys.WriteFile(trial, render(source), readable); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, removeFile(p.sys, trial)) }()
+	alone := []string{"-o", "Dir::Etc::sourcelist=" + trial}
+	if create { // with the other sources: apt fails if two disagree about a repository
+		r, err := apt.Run(ctx, p.sys, append(append([]string{"apt-get"}, alone...), "indextargets")...)
+		if err != nil {
+			return err
+		}
+		if r.ExitCode != 0 {
+			return fmt.Errorf("apt cannot use it together with the machine's other sources: %s", apt.ErrorText(r))
+		}
+	}
+	alone = append(alone, "-o", "Dir::Etc::sourceparts=/dev/null", "-o", "APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any",
+		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
+	err = apt.Update(ctx, p.sys, p.lockWait, alone...)
+	switch {
+	case err == nil:
+		return nil
+	case strings.Contains(err.Error(), "GPG error"):
+		return fmt.Errorf("it is not added, since it is signed with another key than those that it may be signed with; "+
+			"name the file of its key before the URL, as [signed-by=/etc/apt/keyrings/NAME.asc]: %w", err)
+	}
+	return fmt.Errorf("it is not added, since apt cannot use it: %w", err)
+}
+
+func (p aptSources) record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error) {
+	return files.New(p.sys, files.Options{}).Record(ctx, file(id), nil, copies)
+}
+
+// restore leaves a file with several of the machine's own repositories, also when it is purged.
+func (p aptSources) restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	if f, _, err := p.find(id); err != nil || f.foreign {
+		return resource.Plan{Effect: resource.Stays, Detail: "its file holds other repositories"}, err
+	}
+	return files.New(p.sys, files.Options{}).Restore(ctx, file(id), r)
+}

@@ -1,0 +1,259 @@
+package repos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/pkgname"
+)
+
+// entries is the provider for all managers but apt. A repository is an entry in a file that may have others.
+type entries struct {
+	dialect
+	sys      System
+	manager  string
+	lockWait time.Duration
+}
+
+// dialect is what differs between these managers.
+type dialect interface {
+	// file returns the path of the file with a repository's entry.
+	file(id string) string
+	// cut splits that file around the entry.
+	cut(text, id string) (before, entry, after string)
+	// options lists the options of a location that the manager has.
+	options() []string
+	// render returns an entry. notes are comment lines to include.
+	render(id string, s aptsource.Source, notes string) string
+	// try fetches and verifies the index of an entry that the manager does not know yet. dir is an empty directory.
+	try(ctx context.Context, id, entry, dir string) error
+}
+
+// Comments in an entry.
+const (
+	noteSignedBy = "# signed-by="
+	noteDigest   = "# key-digest=" // of the key files when they were imported
+	noteImported = "# imported="   // keys that the machine trusts only because of Muster's repositories
+)
+
+// notes returns the words of all comments of a kind.
+func notes(text, kind string) (words []string) {
+	for line := range strings.Lines(text) {
+		if value, ok := strings.CutPrefix(line, kind); ok {
+			words = append(words, strings.Fields(value)...)
+		}
+	}
+	return words
+}
+
+func (e entries) check(id string, s aptsource.Source) error {
+	reserved := map[string]string{"main": pkgname.Dnf, "options": pkgname.Pacman, "local": pkgname.Pacman}
+	if reserved[id] == e.manager {
+		return fmt.Errorf("%s reserves this name; choose another one", e.manager)
+	}
+	if s.URL == "" {
+		return nil
+	}
+	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat || !slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
+		return fmt.Errorf(`its location is one for apt, but this machine uses %s; state a URL alone, or "managers": ["apt"] to skip it here`, e.manager)
+	}
+	for _, key := range strings.FieldsFunc(s.Option(aptsource.SignedBy), func(r rune) bool { return r == ',' }) {
+		if !path.IsAbs(key) && (e.manager != pkgname.Dnf || !strings.HasPrefix(key, "https:")) {
+			return fmt.Errorf("for %s, signed-by must be the path of a key file; make the key a file of the application", e.manager)
+		}
+	}
+	return checkOptions(s, e.manager, e.options())
+}
+
+func (entries) format(s aptsource.Source) string {
+	s.Options = slices.DeleteFunc(slices.Clone(s.Options), func(o aptsource.Option) bool { return o.Name == aptsource.Trusted && o.Value == "no" })
+	return strings.TrimSuffix(s.String(), " "+s.Suite)
+}
+
+func (e entries) entry(id string) (string, error) {
+	text, err := pkgmgr.ReadFile(e.sys, e.file(id))
+	_, entry, _ := e.cut(text, id)
+	return entry, err
+}
+
+func (e entries) find(id string) (f sourceFile, there bool, err error) {
+	entry, err := e.entry(id)
+	if err != nil || entry == "" {
+		return f, false, err
+	}
+	s := parseEntry(entry)
+	f.location = e.format(s)
+	if imported := notes(entry, noteDigest); len(imported) > 0 {
+		var digest string
+		digest, err = e.keyDigest(s)
+		f.oldKey = digest != imported[0]
+	}
+	return f, true, err
+}
+
+var entryURL = regexp.MustCompile(`^(@\w+ +)?([a-z]+:)?/`)
+
+// parseEntry reads an entry of any dialect. Settings that a location does not have appear as options, so that the two differ, and without
+// their values, which may be passwords.
+func parseEntry(entry string) (s aptsource.Source) {
+	options := map[string]string{}
+	var urls []string
+	for line := range strings.Lines(entry) {
+		line = strings.TrimSpace(line)
+		key, value, assigns := strings.Cut(line, "=")
+		key, value = strings.ToLower(strings.TrimSpace(key)), aptsource.Redact(strings.TrimSpace(value))
+		off := slices.Contains([]string{"0", "no", "false", "off", "never"}, strings.ToLower(value))
+		switch {
+		case entryURL.MatchString(line):
+			urls = append(urls, aptsource.Redact(line))
+		case key+"=" == noteSignedBy, key == "gpgkey":
+			options[aptsource.SignedBy] = strings.Join(strings.Fields(strings.ReplaceAll(value, "file://", "")), ",")
+		case !assigns, line[0] == '#', slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
+		case key == "baseurl", key == "server":
+			urls = append(urls, value)
+		case key == "mirrorlist", key == "metalink":
+			urls, options[aptsource.Mirrors] = append(urls, value), key
+		case off && (key == "gpgcheck" || key == "siglevel"):
+			options[aptsource.Trusted] = "yes"
+		case !off && (key == "gpgcheck" || key == "enabled"), key == "siglevel" && value == pacmanSigned:
+		case key == aptsource.Priority, key == "enabled", key == "siglevel":
+			options[key] = value
+		default:
+			options[key] = "***"
+		}
+	}
+	if strings.HasPrefix(entry, "[") && !signatureSetting.MatchString(entry) {
+		options[aptsource.Trusted] = "(the machine's default)"
+	}
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		s.Options = append(s.Options, aptsource.Option{Name: name, Value: options[name]})
+	}
+	s.URL = strings.Join(urls, " + ")
+	return s
+}
+
+var signatureSetting = regexp.MustCompile(`(?m)^\s*(gpgcheck|SigLevel)\s*=`)
+
+// others returns the texts of the files that may have other repositories than id, by path.
+func (e entries) others(id string) (map[string]string, error) {
+	own := e.file(id)
+	text, err := pkgmgr.ReadFile(e.sys, own)
+	before, _, after := e.cut(text, id)
+	texts := map[string]string{own: before + after}
+	if err != nil || path.Ext(own) != repoSuffix {
+		return texts, err
+	}
+	names, err := e.sys.ReadDir(path.Dir(own))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, name := range names {
+		if name = path.Join(path.Dir(own), name); name != own && path.Ext(name) == repoSuffix {
+			if texts[name], err = pkgmgr.ReadFile(e.sys, name); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return texts, nil
+}
+
+func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool) (err error) {
+	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
+		return err
+	}
+	others, err := e.others(id)
+	old, readErr := e.entry(id)
+	if err = errors.Join(err, readErr); err != nil {
+		return err
+	}
+	ours := notes(old, noteImported)
+	for name, text := range others {
+		if _, entry, _ := e.cut(text, id); entry != "" {
+			return fmt.Errorf("%s has a repository of this name already; give this one another name", name)
+		}
+		ours = append(ours, notes(text, noteImported)...)
+	}
+	comments, added, err := e.importKeys(ctx, s, ours)
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, e.deleteKeys(context.WithoutCancel(ctx), added))
+		}
+	}()
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("/var/tmp", "muster-repository-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	entry := e.render(id, s, comments)
+	if err := e.try(ctx, id, entry, dir); err != nil {
+		return fmt.Errorf("it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w", e.manager, err)
+	}
+	return e.put(ctx, id, entry)
+}
+
+func (e entries) remove(ctx context.Context, id string) error { return e.put(ctx, id, "") }
+
+// put replaces an entry. It first deletes the imported keys that only the old entry needs, since nothing remembers them afterwards.
+func (e entries) put(ctx context.Context, id, entry string) error {
+	others, err := e.others(id)
+	old, readErr := e.entry(id)
+	if err = errors.Join(err, readErr); err != nil {
+		return err
+	}
+	needed := notes(entry+strings.Join(slices.Collect(maps.Values(others)), "\n"), noteImported)
+	unneeded := slices.DeleteFunc(notes(old, noteImported), func(key string) bool { return slices.Contains(needed, key) })
+	if err := e.deleteKeys(ctx, unneeded); err != nil {
+		return err
+	}
+	name := e.file(id)
+	if entry+others[name] == "" && path.Ext(name) == repoSuffix {
+		return removeFile(e.sys, name)
+	}
+	return pkgmgr.Edit(e.sys, name, func(text string) string {
+		before, _, after := e.cut(text, id)
+		return before + entry + after
+	})
+}
+
+func (e entries) record(_ context.Context, id string, _ resource.Copies) (resource.Original, error) {
+	entry, err := e.entry(id)
+	if err != nil || entry == "" {
+		return resource.Original{}, err
+	}
+	return resource.Found(entry)
+}
+
+func (e entries) restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+	var was string
+	is, err := e.entry(id)
+	if err == nil && !r.Purge {
+		err = r.Decode(&was)
+	}
+	p := resource.Plan{Effect: resource.Restored, Detail: "location", Do: func(ctx context.Context) error { return e.put(ctx, id, was) }}
+	switch {
+	case err != nil || is+was == "":
+		return resource.Plan{Effect: resource.Missing}, err
+	case is == was:
+		return resource.Unchanged(), nil
+	case was == "":
+		p.Effect, p.Detail = resource.Removed, ""
+	case len(notes(was, noteImported)) > 0: // its keys may have been deleted
+		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(was), false) }
+	}
+	return p, nil
+}

@@ -1,0 +1,91 @@
+package repos
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/pkgname"
+)
+
+// provider keeps the repositories of a package manager.
+type provider interface {
+	// file returns the path of the file that has a repository.
+	file(id string) string
+	// check returns an error if the manager cannot have a source, which is zero if no location is stated.
+	check(id string, s aptsource.Source) error
+	// format returns a source as find would report it.
+	format(s aptsource.Source) string
+	// find reads a repository. It starts no program.
+	find(id string) (f sourceFile, there bool, err error)
+	// add creates or changes a repository, if its index can be fetched and verified.
+	add(ctx context.Context, id string, s aptsource.Source, create bool) error
+	remove(ctx context.Context, id string) error
+	record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error)
+	restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error)
+}
+
+func (c *Collection) detect() (pkgmgr.Manager, error) {
+	if c.sys.Confined() {
+		return pkgmgr.Manager{}, resource.ErrUnavailable
+	}
+	return pkgmgr.Detect(c.sys, c.options.Manager)
+}
+
+// Provider implements resource.Detector.
+func (c *Collection) Provider(context.Context) resource.Provider { return pkgmgr.Provider(c.detect()) }
+
+func (c *Collection) providerOf(m pkgmgr.Manager) provider {
+	e := entries{sys: c.sys, manager: m.Name, lockWait: c.options.LockWait}
+	switch m.Name {
+	case pkgname.Dnf:
+		e.dialect = dnf{sys: c.sys, program: m.Program}
+	case pkgname.Zypper:
+		e.dialect = zypper{sys: c.sys}
+	case pkgname.Pacman:
+		e.dialect = pacman{sys: c.sys}
+	case pkgname.Apk:
+		e.dialect = apk{c.sys}
+	default:
+		return aptSources{c.sys, c.options.LockWait}
+	}
+	return e
+}
+
+// request is a valid want with the machine's provider.
+type request struct {
+	provider
+	Want
+	source aptsource.Source
+	skip   bool // the repository is for other package managers
+}
+
+func (c *Collection) request(id string, raw json.RawMessage) (r request, err error) {
+	m, err := c.detect()
+	if err == nil {
+		r.Want, r.source, err = parse(id, raw)
+		r.provider, r.skip = c.providerOf(m), len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
+	}
+	if err == nil && !r.skip {
+		err = r.check(id, r.source)
+	}
+	if err != nil {
+		return r, fmt.Errorf("repository %s: %w", id, err)
+	}
+	return r, nil
+}
+
+func checkOptions(s aptsource.Source, manager string, known []string) error {
+	for _, o := range s.Options {
+		if !slices.Contains(known, o.Name) {
+			return fmt.Errorf("this machine uses %s, which has no option %s, only %s; remove it, or state the managers that the repository is for",
+				manager, o.Name, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}

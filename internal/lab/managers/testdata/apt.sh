@@ -1,0 +1,31 @@
+setup() {
+	echo ID=debian >/etc/os-release
+	rm -rf /etc/apt/sources.list* /etc/apt/apt.conf.d/* /var/lib/apt/lists/* /var/lib/dpkg/*
+	touch /var/lib/dpkg/status
+}
+
+build() {
+	mkdir DEBIAN
+	{
+		printf '%s\n' "Package: $name" "Version: $version" 'Architecture: all' 'Maintainer: test' 'Description: test'
+		field 'Depends: ' "$needs"
+		field 'Provides: ' "$provides"
+		field 'Conflicts: ' "$conflicts"
+	} >DEBIAN/control
+	echo "/etc/$name.conf" >DEBIAN/conffiles
+	printf '#!/bin/sh\n%s\n' "$script" >DEBIAN/postinst
+	chmod 755 DEBIAN/postinst
+	dpkg-deb -Zgzip -b . $repo
+}
+
+publish() {
+	cd $repo
+	apt-ftparchive packages . >Packages
+	apt-ftparchive release . >/tmp/Release
+	gpg -u right@example.com --clearsign -o InRelease /tmp/Release
+}
+
+by_hand() { apt-get -y install "$1"; }
+upgrade() { apt-get -y -o Dpkg::Options::=--force-confold upgrade; }
+listing() { dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\n' | sed -n 's/^installed //p'; }
+add_broken() { echo "deb $1 ./" >/etc/apt/sources.list.d/broken.list; }

@@ -1,0 +1,12 @@
+. ./rpm.sh
+
+setup() {
+	printf 'ID="rocky"\nID_LIKE="rhel centos fedora"\n' >/etc/os-release
+	setup_rpm
+	mkdir -p /etc/dnf/vars
+	echo 9 >/etc/dnf/vars/releasever
+}
+
+by_hand() { dnf -y install "$1"; }
+upgrade() { dnf -y upgrade; }
+add_broken() { printf "[broken]\nname=broken\nbaseurl=%s\nskip_if_unavailable=0\n" "$1" >/etc/yum.repos.d/broken.repo; }

@@ -1,0 +1,10 @@
+. ./rpm.sh
+
+setup() {
+	printf 'ID="opensuse-leap"\nID_LIKE="suse opensuse"\n' >/etc/os-release
+	setup_rpm
+}
+
+by_hand() { ZYPP_LOCK_TIMEOUT=60 zypper -n install "$1"; }
+upgrade() { zypper -n update; }
+add_broken() { zypper -n addrepo "$1" broken; }
