@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 // pacman is the provider for Arch Linux.
@@ -64,6 +65,31 @@ func (p pacman) refresh(ctx context.Context) error {
 	return err
 }
 
+var pacmanSection = regexp.MustCompile(`(?m)^\[(.+)\]`)
+
+// run runs pacman without the repositories whose index was never fetched, since it would refuse to install anything.
+func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Result, error) {
+	all, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
+	usable := all
+	for _, name := range without(captures(pacmanSection, all), []string{"options"}) {
+		if _, err := p.sys.Lstat("/var/lib/pacman/sync/" + name + ".db"); errors.Is(err, fs.ErrNotExist) {
+			before, _, after := pkgmgr.CutSection(usable, name)
+			usable = before + after
+		}
+	}
+	conf := pkgmgr.PacmanConf
+	if err == nil && usable != all {
+		conf = "/run/muster-pacman.conf"
+		err = writeSettings(p.sys, conf, usable)
+	}
+	if err != nil {
+		return sys.Result{}, err
+	}
+	c := pkgmgr.Command(append([]string{"pacman", "--noconfirm", "--config", conf}, args...)...)
+	c.OutlivesAgent = changes
+	return pkgmgr.Run(ctx, p.sys, c)
+}
+
 // pacmanInfo is a package in the output of pacman -Si.
 type pacmanInfo struct {
 	target, name, version      string
@@ -92,13 +118,13 @@ func (p pacman) info(ctx context.Context, names []string) ([]pacmanInfo, error) 
 	if len(names) == 0 {
 		return nil, nil
 	}
-	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"pacman", "-Si", "--"}, names...)...)
+	r, err := p.run(ctx, false, append([]string{"-Si", "--"}, names...)...)
 	return parsePacmanInfo(r.Stdout), err
 }
 
 // search returns at least the packages that have or provide a name, in the order of the repositories.
 func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
-	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Ssq", "--", "^"+regexp.QuoteMeta(name)+"$")
+	r, err := p.run(ctx, false, "-Ssq", "--", "^"+regexp.QuoteMeta(name)+"$")
 	if nothing := r.ExitCode == 1 && (!strings.Contains(r.Stderr, "error:") || strings.Contains(r.Stderr, "no usable package")); err != nil && !nothing {
 		return nil, err
 	}
@@ -144,7 +170,7 @@ func (p pacman) providers(ctx context.Context, name string) (names []string, err
 }
 
 func (p pacman) candidate(ctx context.Context, name string) (string, error) {
-	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Qu", "--", name)
+	r, err := p.run(ctx, false, "-Qu", "--", name)
 	if f := strings.Fields(r.Stdout); len(f) >= 4 { // NAME OLD -> NEW
 		return f[3], nil
 	}
@@ -182,10 +208,10 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if t.install == "" {
 		args = append([]string{"--cascade"}, args...)
 	}
-	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"pacman", "--print", "--print-format=%n"}, args...)...)
+	r, err := p.run(ctx, false, append([]string{"--print", "--print-format=%n"}, args...)...)
 	switch names := sorted(strings.Fields(r.Stdout)); {
 	case err != nil:
-		return nil, outdatedIf(err, "target not found", "could not find database")
+		return nil, outdatedIf(err, "target not found", "no usable package", "unable to satisfy")
 	case t.install == "":
 		return names, nil
 	case args[0] == "-S":
@@ -224,13 +250,13 @@ func (p pacman) commit(ctx context.Context, t transaction) error {
 	}
 	args, err := p.arguments(ctx, t)
 	if err == nil {
-		_, err = pkgmgr.Change(ctx, p.sys, append([]string{"pacman", "--noconfirm"}, args...)...)
+		_, err = p.run(ctx, true, args...)
 	}
 	return outdatedIf(err, "failed retrieving file", "failed to retrieve")
 }
 
 func (p pacman) dependencies(ctx context.Context, names []string) ([]string, error) {
-	r, err := pkgmgr.Query(ctx, p.sys, "pacman", "-Qi")
+	r, err := p.run(ctx, false, "-Qi")
 	g := newGraph()
 	for _, i := range parsePacmanInfo(r.Stdout) {
 		g.provides[i.name], g.needs[i.name] = i.provides, i.needs

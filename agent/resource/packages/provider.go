@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/pkgname"
 	"github.com/muster-hq/muster/internal/version"
 )
@@ -242,3 +243,8 @@ type database struct {
 
 // compareVersions orders versions as rpm does, which is close enough for the releases of pacman and apk.
 func compareVersions(a, b string) int { return version.Installed("rhel", a, b) }
+
+// writeSettings writes a modified copy of a tool's configuration, which may have passwords.
+func writeSettings(s System, name, text string) error {
+	return s.WriteFile(name, []byte(text), sys.Attr{Perm: 0o600, UID: -1, GID: -1})
+}

@@ -88,7 +88,7 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 		const conf = "/run/muster-zypp.conf"
 		text, err := pkgmgr.ReadFile(p.sys, "/etc/zypp/zypp.conf")
 		if err == nil {
-			err = pkgmgr.Edit(p.sys, conf, func(string) string { return text + "\n[main]\nlocksfile.apply = false\n" })
+			err = writeSettings(p.sys, conf, text+"\n[main]\nlocksfile.apply = false\n")
 		}
 		if err != nil {
 			return nil, err

@@ -118,17 +118,23 @@ func Change(ctx context.Context, r apt.Runner, argv ...string) (sys.Result, erro
 func Run(ctx context.Context, r apt.Runner, c sys.Command) (sys.Result, error) {
 	result, err := r.Run(ctx, c)
 	if err == nil && (result.ExitCode != 0 || result.Truncated) {
-		said := slices.Concat(lastLines(result.Stdout), lastLines(result.Stderr))
+		said := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
 		err = fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(said, "; "))
 	}
 	return result, err
 }
 
-func lastLines(text string) (lines []string) {
+// reasonLines returns the lines from the first error on, or the last ones.
+func reasonLines(text string) (lines []string) {
 	const keep = 6
 	for line := range strings.Lines(text) {
 		if words := strings.Fields(line); len(words) > 0 {
 			lines = append(lines, fmt.Sprintf("%.300s", strings.Join(words, " ")))
+		}
+	}
+	for i, line := range lines {
+		if strings.HasPrefix(strings.ToLower(line), "error:") {
+			return lines[i:min(len(lines), i+keep)]
 		}
 	}
 	return lines[max(0, len(lines)-keep):]
