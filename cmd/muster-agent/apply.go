@@ -53,7 +53,7 @@ Flags:
 `
 
 // parseApply parses the command line of apply or check. Flags may follow the argument.
-func parseApply(name string, args []string, stderr io.Writer) (o standalone.Options, root string, err error) {
+func parseApply(name string, args []string, manager *packageManager, stderr io.Writer) (o standalone.Options, root string, err error) {
 	fs := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.Usage = func() { fmt.Fprint(stderr, applyUsage); fs.PrintDefaults() }
@@ -65,6 +65,7 @@ func parseApply(name string, args []string, stderr io.Writer) (o standalone.Opti
 	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but handlers' programs run unconfined")
 	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
 	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
+	manager.define(fs)
 	var paths []string
 	for {
 		if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
@@ -134,7 +135,8 @@ func standaloneState(root string, stderr io.Writer) (string, error) {
 }
 
 func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
-	o, root, err := parseApply(name, args, stderr)
+	var manager packageManager
+	o, root, err := parseApply(name, args, &manager, stderr)
 	if err != nil {
 		return err
 	}
@@ -155,9 +157,9 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
 			return nil, nil, fmt.Errorf("--root: %w", err)
 		}
-		return collections(root, o.State, contents)
+		return collections(root, o.State, manager, contents)
 	}
-	if o.Guard, err = newGuard(root, true); err != nil {
+	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}
 	defer heap.Loading()() // most of what a run allocates is needed until it ends

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"slices"
@@ -24,11 +25,12 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/resource/users"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/pkgname"
 )
 
 // collections creates all collections of this agent for the machine, or for the directory root. The agent's own
 // state cannot be read through them.
-func collections(root, state string, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
+func collections(root, state string, manager packageManager, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: root != "" && os.Geteuid() != 0})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
@@ -46,11 +48,24 @@ func collections(root, state string, contents func(digest string) ([]byte, error
 		archives.New(m, state),
 		git.New(m),
 		plugin.New(m),
-		repos.New(m, repos.Options{}),
-		packages.New(m, packages.Options{}),
+		repos.New(m, repos.Options{Manager: string(manager)}),
+		packages.New(m, packages.Options{Manager: string(manager)}),
 		units,
 		users.New(m, users.Options{}),
 		groups.New(m, groups.Options{}),
 		executables.New(m, executables.Options{}),
 	}, entries.New(editor), system.New(editor, units)), func() { _ = m.Close() }, nil
+}
+
+// packageManager is the value of --package-manager.
+type packageManager string
+
+func (p *packageManager) define(fs *flag.FlagSet) {
+	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: chosen by looking at the machine"
+	fs.Func("package-manager", usage, func(name string) error {
+		if *p = packageManager(name); name == "" {
+			return nil
+		}
+		return pkgname.CheckManager(name)
+	})
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // newGuard describes the command that guards risky changes.
-func newGuard(root string, standalone bool) (*risky.Guard, error) {
+func newGuard(root string, manager packageManager, standalone bool) (*risky.Guard, error) {
 	program, err := os.Executable()
 	if err == nil && root != "" {
 		root, err = filepath.Abs(root)
@@ -27,7 +27,7 @@ func newGuard(root string, standalone bool) (*risky.Guard, error) {
 	system, err := sys.New(sys.Options{})
 	return &risky.Guard{
 		System: system, AtBoot: (root == "" || root == "/") && os.Geteuid() == 0,
-		Argv: []string{program, "guard", "--root=" + root, fmt.Sprint("--standalone=", standalone), "--state"},
+		Argv: []string{program, "guard", "--root=" + root, "--package-manager=" + string(manager), fmt.Sprint("--standalone=", standalone), "--state"},
 	}, err
 }
 
@@ -38,10 +38,12 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "state `DIR` of the agent")
 	fs.BoolVar(&m.Standalone, "standalone", false, "the change is one of muster-agent apply")
 	root := fs.String("root", "", "`DIR` that the agent is confined to")
+	var manager packageManager
+	manager.define(fs)
 	if err := parse(fs, args, stderr); err != nil {
 		return err
 	}
-	all, closeAll, err := collections(*root, m.State, agent.ReadContent(m.State))
+	all, closeAll, err := collections(*root, m.State, manager, agent.ReadContent(m.State))
 	if err != nil {
 		return err
 	}
@@ -49,7 +51,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	for _, c := range all {
 		m.Collections[c.Name()] = c
 	}
-	if m.Guard, err = newGuard(*root, m.Standalone); err != nil {
+	if m.Guard, err = newGuard(*root, manager, m.Standalone); err != nil {
 		return err
 	}
 	return m.RunGuard(ctx)

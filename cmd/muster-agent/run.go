@@ -38,6 +38,7 @@ const trialRun = time.Second
 const causeTimeout = time.Second
 
 type runFlags struct {
+	manager   packageManager
 	urls      list
 	proxy     string
 	tokenFile string
@@ -89,6 +90,7 @@ func (f *runFlags) defineState(fs *flag.FlagSet) {
 func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineConnection(fs)
 	f.definePluginDir(fs)
+	f.manager.define(fs)
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
@@ -181,7 +183,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	if err := enrol(ctx, f, state, log); err != nil {
 		return err
 	}
-	collections, closeCollections, err := collections(f.root, state.Dir, agent.ReadContent(state.Dir))
+	collections, closeCollections, err := collections(f.root, state.Dir, f.manager, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}
@@ -194,7 +196,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	defer logs.Close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	guard, err := newGuard(f.root, false)
+	guard, err := newGuard(f.root, f.manager, false)
 	if err != nil {
 		return err
 	}

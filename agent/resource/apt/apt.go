@@ -16,16 +16,6 @@ type Runner interface {
 	Run(ctx context.Context, c sys.Command) (sys.Result, error)
 }
 
-// Locks reports which files other programs have locked.
-type Locks interface {
-	Locked(name string) bool
-}
-
-// Busy reports whether a package manager is changing the machine.
-func Busy(l Locks) bool {
-	return l.Locked("/var/lib/dpkg/lock-frontend") || l.Locked("/var/lib/dpkg/lock")
-}
-
 // grace is the time between SIGTERM and SIGKILL.
 const grace = 20 * time.Second
 

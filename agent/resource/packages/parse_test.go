@@ -45,6 +45,12 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("a removed package provides %v", s.provides)
 			}
 		}
+		parseRPMs(text)
+		parseDnfList(text, "x")
+		parseDnfTransaction(text)
+		parseSolvables(text)
+		parsePacmanInfo(text)
+		new(database).addApkLine(text)
 		if slices.Contains(parseProviders(text, "x"), "") {
 			t.Errorf("a provider without a name from %q", text)
 		}
@@ -70,4 +76,21 @@ func FuzzWant(f *testing.F) {
 			t.Errorf("%q was let through", word)
 		}
 	})
+}
+
+func TestHoldsLeaveOtherSettingsAlone(t *testing.T) {
+	const text = "[main]\nexclude=kernel* xy\n# exclude=z\n\n[other]\nexclude=x\n"
+	list := dnf{}.holds()
+	held := list.edit(text, "x", true)
+	if held != strings.Replace(text, "xy", "xy x", 1) || list.edit(held, "x", false) != text {
+		t.Errorf("with the hold: %q; without: %q", held, list.edit(held, "x", false))
+	}
+}
+
+func TestForeignRPMArchitectureIsAnotherPackage(t *testing.T) {
+	got := parseRPMs("x i686 1-1 x v\ny noarch 2:1-1 y w\n")
+	want := []status{{"x.i686", "installed", "1-1", "i686", nil}, {"y", "installed", "2:1-1", "noarch", []string{"w"}}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("parseRPMs = %+v", got)
+	}
 }

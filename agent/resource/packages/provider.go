@@ -229,7 +229,9 @@ type status struct {
 func (s status) installed() bool { return s.state == installedWord }
 
 // present reports whether the package is installed, at least in part.
-func (s status) present() bool { return s.state != configFiles && s.state != notInstalled }
+func (s status) present() bool {
+	return s.state != "" && s.state != configFiles && s.state != notInstalled
+}
 
 // incomplete reports whether a change of the package is running, has failed or was interrupted.
 func (s status) incomplete() bool { return s.present() && !s.installed() }

@@ -127,6 +127,7 @@ func Run(ctx context.Context, r apt.Runner, c sys.Command) (sys.Result, error) {
 // reasonLines returns the lines from the first error on, or the last ones.
 func reasonLines(text string) (lines []string) {
 	const keep = 6
+	text, _, _ = strings.Cut(text, "Problem repository:") // dnf goes on with all settings, also passwords
 	for line := range strings.Lines(text) {
 		if words := strings.Fields(line); len(words) > 0 {
 			lines = append(lines, fmt.Sprintf("%.300s", strings.Join(words, " ")))

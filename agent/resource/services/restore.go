@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 )
 
 // original is the recorded state of a unit.
@@ -38,9 +38,7 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 	if name = strings.TrimPrefix(name, "/usr"); name == "" {
 		return ""
 	}
-	r, _ := c.sys.Run(ctx, sys.Command{Argv: []string{"dpkg-query", "--search", "--", name, "/usr" + name}}) // the machine may have no dpkg
-	pkg, _, _ := strings.Cut(r.Stdout, ":")
-	return pkg
+	return pkgmgr.Owner(ctx, c.sys, name, "/usr"+name)
 }
 
 // Restore implements resource.Restorer. A unit is stopped and disabled while its files are there, and enabled and started when they are

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
 // System is the part of the machine that the collection uses.
 type System interface {
-	apt.Locks
+	pkgmgr.Locks
+	pkgmgr.System
 	Confined() bool
 	Lstat(name string) (sys.Info, error)
 	OpenContent(name string) (f *os.File, real string, err error)
@@ -123,9 +124,9 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 			return resource.Diff{}, err
 		}
 		// A package may stop its service during an upgrade, which may begin or end while the service is read.
-		upgrading := apt.Busy(c.sys)
+		upgrading := pkgmgr.Busy(c.sys)
 		d, err := p.check(ctx, id, w)
-		if !d.Empty() && (upgrading || apt.Busy(c.sys)) {
+		if !d.Empty() && (upgrading || pkgmgr.Busy(c.sys)) {
 			d.Settle = max(d.Settle, settleJob)
 		}
 		return d, err

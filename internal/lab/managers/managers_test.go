@@ -119,6 +119,9 @@ func application(m machine) {
 	m.Log(m.sh("muster-agent apply /srv/a.json || test $? = 2"))
 	m.has("demo 1.0")
 	m.sh("muster-agent check /srv/a.json")
+	if m.manager != "apt" {
+		m.sh("muster-agent check --package-manager apt /srv/a.json 2>&1 | grep -E 'for apt|names apt'")
+	}
 	m.sh(`muster-agent inventory packages | grep '"demo": *"1.0'`)
 }
 
