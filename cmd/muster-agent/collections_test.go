@@ -9,7 +9,7 @@ import (
 )
 
 func TestAgentHasEveryDefinedCollection(t *testing.T) {
-	all, closeAll, err := collections(t.TempDir(), t.TempDir(), nil)
+	all, closeAll, err := collections(t.TempDir(), t.TempDir(), "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -55,6 +55,6 @@ func (c *checker) packageName(name string) {
 	case name == "":
 		c.fail("package: name is missing: give one")
 	case !pkgname.Valid(name):
-		c.fail("package: name %q cannot be used on a machine: use letters, digits and + - . _ @", name)
+		c.fail("package: name %q cannot be used on a machine: use letters, digits and + - . _", name)
 	}
 }

@@ -1,6 +1,7 @@
 package orchestrate_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -88,6 +89,20 @@ func TestRequestedVersionIsNotExpectedLater(t *testing.T) {
 		}
 		w.finish(h)
 	}
+}
+
+func TestPackageActionsCannotContradictTheApplication(t *testing.T) {
+	w := newWorld(t)
+	w.app(`{"name":"a","packages":[{"name":"fixed","version":"1"},{"name":"gone","ensure":"absent"}]}`)
+	h := w.host("h1", "a")
+	w.do(func(tx *state.Tx) error {
+		for _, name := range []string{"fixed", "gone"} {
+			if _, err := orchestrate.RunPackageAction(tx, w.org, h, "a", name, "update", ""); err == nil || !strings.Contains(err.Error(), "states") {
+				t.Errorf("update of %s: %v", name, err)
+			}
+		}
+		return nil
+	})
 }
 
 // A handler starts no service that is described as disabled, in the application or on the host, and restarts one without a description

@@ -28,7 +28,7 @@ func CheckManager(name string) error {
 
 // A trailing "-" would make apt remove the package.
 var (
-	nameForm    = regexp.MustCompile(`^\w([\w+.@-]*[\w+.])?(:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
+	nameForm    = regexp.MustCompile(`^\w([\w+.-]*[\w+.])?(:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
 	versionForm = regexp.MustCompile(`^[0-9A-Za-z][\w.+:~^-]*$`)
 )
 

@@ -18,6 +18,10 @@ type apk struct{ sys System }
 
 const apkWorld = "/etc/apk/world"
 
+// apkForNow is the operator with which the agent installs a version. It then drops the version from the entry. If it is interrupted before
+// that, the operator tells the entry from a hold.
+const apkForNow = "~"
+
 // world returns the entries, such as "x@edge=1.0-r0", by name.
 func (p apk) world() (map[string]string, error) {
 	text, err := pkgmgr.ReadFile(p.sys, apkWorld)
@@ -34,12 +38,15 @@ func (p apk) read(context.Context) (db database, err error) {
 	if err != nil {
 		return db, err
 	}
-	for name, entry := range world {
-		if constraint := entry[len(bareName(entry)):]; constraint != "" && constraint[0] != '>' {
-			db.holds = append(db.holds, name)
+	err = pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, db.addApkLine)
+	for i, s := range db.packages {
+		switch constraint := strings.TrimPrefix(world[s.name], bareName(world[s.name])); {
+		case constraint == apkForNow+s.version:
+			db.packages[i].state = "unfinished"
+		case constraint != "" && constraint[0] != '>':
+			db.holds = append(db.holds, s.name)
 		}
 	}
-	err = pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, db.addApkLine)
 	return db, err
 }
 
@@ -97,6 +104,9 @@ func (p apk) refresh(ctx context.Context) error { return p.change(ctx, "update")
 // search returns the versions of the packages that have or provide a name.
 func (p apk) search(ctx context.Context, name string) (map[string][]string, error) {
 	r, err := pkgmgr.Query(ctx, p.sys, "apk", "search", "--all", "--exact", "--", name)
+	if r.ExitCode == 1 && !strings.Contains(r.Stderr, "ERROR") { // apk 3 has found nothing
+		return nil, nil
+	}
 	found := map[string][]string{}
 	for line := range strings.SplitSeq(r.Stdout, "\n") {
 		if name, version := pkgmgr.CutVersion(line); name != "" && !strings.Contains(line, " ") {
@@ -139,7 +149,7 @@ func (apk) arguments(t transaction, world map[string]string) []string {
 	if t.from.installed() && t.version == "" {
 		return []string{"add", "--upgrade", "--", t.install}
 	}
-	return []string{"add", "--", t.target("=")}
+	return []string{"add", "--", t.target(apkForNow)}
 }
 
 func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[string]string, err error) {
@@ -187,7 +197,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	switch {
 	case t.purge:
 		args = append([]string{"--purge"}, args...)
-	case t.from.incomplete() && (t.version == "" || t.version == t.from.version):
+	case t.from.state == halfInstalled && (t.version == "" || t.version == t.from.version):
 		args = []string{"fix", "--", t.install}
 	}
 	err = p.change(ctx, args...)

@@ -42,8 +42,9 @@ func (p dnf) hold(_ context.Context, s status, on bool) error {
 	return p.holds().set(p.sys, s.name, on)
 }
 
+// command returns a command line. With obsoletes, dnf would install the successor of the named package.
 func (p dnf) command(args ...string) []string {
-	return append([]string{p.program, "--setopt=*.skip_if_unavailable=1"}, args...)
+	return append([]string{p.program, "--setopt=*.skip_if_unavailable=1", "--setopt=obsoletes=0"}, args...)
 }
 
 const dnfIgnoreHolds = "--setopt=disable_excludes=main"

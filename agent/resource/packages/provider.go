@@ -106,7 +106,7 @@ func (c *Collection) manager() (manager, error) {
 }
 
 var (
-	notDebian = regexp.MustCompile(`[A-Z_@]`)
+	notDebian = regexp.MustCompile(`[A-Z_]`)
 	// The other tools would take such a name for a file or for a kind of object: "pattern:x".
 	notPlain = regexp.MustCompile(`:|\.(rpm|apk)$`)
 )

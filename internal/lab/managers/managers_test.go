@@ -168,8 +168,9 @@ func uninstalling(m machine) {
 	m.has("demo 2.0")
 	m.sh("! grep -s ours /etc/app.conf*")
 
-	uninstall = m.install(step("packages", "app", `{}`), step("packages", "lib", `{}`))
-	uninstall(1)
+	uninstall = m.install(step("packages", "app", `{}`), step("packages", "demo", `{"version":"1.0"}`), step("packages", "lib", `{}`))
+	m.has("app 1.0 demo 1.0 lib 1.0")
+	uninstall(2)
 	m.has("demo 2.0 lib 1.0")
 }
 
@@ -199,7 +200,7 @@ func brokenRepository(m machine) {
 
 func packageSuite(m machine) {
 	c := resourcetest.Case{
-		ID: "demo", Want: `{"version":"1.0"}`, Other: `{"version":"2.0"}`, Absent: absent, Slow: true,
+		ID: "demo", Want: `{"version":"1.0"}`, Absent: absent, Slow: true,
 		Invalid:  map[string]string{`{"version":"1.*"}`: "version of a package", `{"ensure":"absent","hold":true}`: "hold"},
 		BadIDs:   map[string]string{"--all": "name of a package", "demo*": "name of a package"},
 		Snapshot: func(t *testing.T) string { return m.with(t).sh("listing | sort; cat /etc/apk/world 2>&1 || true") },

@@ -3,6 +3,7 @@
 setup() {
 	printf 'ID="rocky"\nID_LIKE="rhel centos fedora"\n' >/etc/os-release
 	setup_rpm
+	command -v dnf || ln -s dnf5 /usr/bin/dnf
 	mkdir -p /etc/dnf/vars
 	echo 9 >/etc/dnf/vars/releasever
 }

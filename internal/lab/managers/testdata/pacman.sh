@@ -1,6 +1,6 @@
 setup() {
 	echo ID=arch >/etc/os-release
-	rm -rf /var/lib/pacman
+	rm -rf /var/lib/pacman /etc/ld.so.conf # or each transaction runs ldconfig
 	mkdir -p /var/lib/pacman /var/cache/pacman/pkg
 	printf '[options]\nArchitecture = auto\n\n# Repositories follow.\n' >/etc/pacman.conf
 	keyring=$(pacman-conf GPGDir)
