@@ -59,6 +59,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
+	f.manager.define(fs)
 	form := fs.String("o", "table", "`FORMAT` of the output: table or json")
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return needsRoot(err)
@@ -66,7 +67,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if *form != "table" && *form != "json" {
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
-	all, closeAll, err := collections(f.root, f.state, nil)
+	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return err
 	}

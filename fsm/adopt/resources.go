@@ -68,6 +68,13 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.copyValues(map[string]any{
 			"uid": &r.UID, "group": &r.LoginGroup, "groups": &r.Groups, "dir": &r.Home, "shell": &r.Shell, "gecos": &r.FullName,
 		})
+	case *model.Package:
+		if r.Absent() {
+			r.Ensure = ""
+			p.describe("make %s in application %s present instead of absent", p.noun(), p.app.Name)
+			return nil
+		}
+		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
 		r.Components = nil // the observed location has them
 		return p.copyValues(map[string]any{"location": &r.Location})
