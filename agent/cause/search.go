@@ -38,7 +38,7 @@ func (f *Finder) newSearch(d Drift) *search {
 	if earliest := d.Event.Add(-eventDelay); earliest.After(d.Since) {
 		s.window.from = earliest
 	}
-	s.path, s.names = subject(d.Collection, d.ID)
+	s.path, s.names = f.subject(d.Collection, d.ID)
 	if s.path == "" {
 		return s
 	}
@@ -51,13 +51,27 @@ func (f *Finder) newSearch(d Drift) *search {
 }
 
 // subject returns the file of a resource, if it has one, and its names.
-func subject(collection, id string) (file string, names []string) {
-	first, _, _ := strings.Cut(id, "#")
+func (f *Finder) subject(collection, id string) (file string, names []string) {
+	first, rest, _ := strings.Cut(id, "#")
 	switch collection {
 	case "files", "directories", "links":
 		return id, nil
 	case "hosts":
 		return "/etc/hosts", nil
+	case "cron":
+		return "/etc/cron.d/muster-" + rest, nil
+	case "sudoers":
+		return "/etc/sudoers.d/" + id, nil
+	case "timezone":
+		return "/etc/localtime", nil
+	case "hostname":
+		return "", []string{"set-hostname", "/etc/hostname"}
+	case "sshkeys":
+		if home := f.homeOf(first); home != "" {
+			return path.Join(home, ".ssh/authorized_keys"), nil
+		}
+	case "users", "groups", "sysctl":
+		return "", []string{id}
 	case "services":
 		name := strings.TrimSuffix(id, ".service")
 		return "", []string{name, name + ".service"}
@@ -71,7 +85,17 @@ func subject(collection, id string) (file string, names []string) {
 	if path.IsAbs(first) {
 		return first, nil
 	}
-	return "", []string{first}
+	return "", nil
+}
+
+func (f *Finder) homeOf(user string) string {
+	all, _ := f.machine.Users() // without them there is no cause
+	for _, u := range all {
+		if u.Name == user {
+			return u.Home
+		}
+	}
+	return ""
 }
 
 // isNamedBy reports whether an argument of a command in a working directory is the resource or a directory above it.
