@@ -24,9 +24,9 @@ func (l *Ledger) Snapshot(ctx context.Context, collections resource.Set, collect
 	return r.Exists, nil
 }
 
-// Undo returns the Change whose steps release resources to their snapshots.
-func (l *Ledger) Undo(collections resource.Set, steps []*wire.Step) *Change {
-	c := l.Change(collections, func(string, string) json.RawMessage { return nil }, "", steps)
+// Undo returns the Change whose steps release resources to their snapshots. applied returns what the change has applied.
+func (l *Ledger) Undo(collections resource.Set, applied Watched, steps []*wire.Step) *Change {
+	c := l.Change(collections, applied, "", steps)
 	c.undo = true
 	return c
 }

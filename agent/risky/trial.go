@@ -49,6 +49,7 @@ type entry struct {
 	Risky      bool
 	Recorded   bool            // the ledger has a snapshot
 	Added      bool            // the resource did not exist
+	Want       json.RawMessage `json:",omitempty"`
 	Previous   json.RawMessage `json:",omitempty"` // the description before the change, if the resource matched it
 }
 
@@ -157,7 +158,7 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 
 // snapshot records the resource of a step.
 func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
-	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Risky: s.Risky != nil}
+	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 	}

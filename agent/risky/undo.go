@@ -3,6 +3,7 @@ package risky
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -106,8 +107,18 @@ func (u *undoing) load() error {
 			}
 		}
 	}
-	u.change = ledger.Undo(u.Collections, steps)
+	u.change = ledger.Undo(u.Collections, u.applied, steps)
 	return err
+}
+
+// applied implements ownership.Watched.
+func (u *undoing) applied(collection, id string) json.RawMessage {
+	for _, e := range u.entries {
+		if e.Resource == id && e.Collection == collection && e.Want != nil {
+			return e.Want
+		}
+	}
+	return nil
 }
 
 // holdsUndoProgram reports whether a step added the program of an undo command, or a directory above it. These are removed last.
@@ -119,13 +130,22 @@ func (u *undoing) holdsUndoProgram(e entry) bool {
 
 // undoAll puts the resources back in reverse order, and then makes them effective in the order of the change.
 func (u *undoing) undoAll(ctx context.Context) {
+	var again []entry // they may need what is put back later, as a directory needs its owner
 	for _, e := range slices.Backward(u.entries) {
 		switch {
 		case e.Collection == services:
 			u.try(ctx, e, u.stopService)
 		case e.Action.Verb == "" && !u.holdsUndoProgram(e):
-			u.try(ctx, e, u.restore)
+			u.try(ctx, e, func(ctx context.Context, e entry) error {
+				if u.restore(ctx, e) != nil {
+					again = append(again, e)
+				}
+				return nil
+			})
 		}
+	}
+	for _, e := range again {
+		u.try(ctx, e, u.restore)
 	}
 	for _, e := range u.entries {
 		if e.Collection == services {
@@ -204,6 +224,8 @@ func (u *undoing) restore(ctx context.Context, e entry) error {
 	switch c := u.Collections.Get(e.Collection); {
 	case e.Previous != nil && !matches(ctx, c, e.Resource, e.Previous):
 		_, err = resource.Apply(ctx, c, e.Resource, e.Previous)
+	case e.Previous != nil && !e.Recorded:
+		err = nil
 	case err != nil:
 	case p.InUse:
 		err = errors.New(p.Detail)

@@ -54,10 +54,11 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 
 func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 	r := start(t)
-	r.install(`{"name":"out","risky":{"timeout":150},"users":[{"name":"gate"}],"files":[{"name":"conf","path":"/srv/out/conf"}],"resources":[
+	r.install(`{"name":"out","risky":{"timeout":150},"users":[{"name":"gate"}],
+		"directories":[{"name":"d","path":"/srv/out","owner":"gate"}],"files":[{"name":"conf","path":"/srv/out/conf"}],"resources":[
 		{"collection":"firewall","name":"out","attributes":{"rules":[{"direction":"output","action":"accept","protocol":"tcp"}]}}]}`, "conf", "mine")
 	r.install(`{"name":"closed","resources":[{"collection":"firewall","name":"closed","attributes":{"policy":{"output":"drop"}}}]}`)
-	const show = "nft list table inet muster; id gate; cat /srv/out/conf; sort /var/lib/muster-agent/originals/records | uniq"
+	const show = "nft list table inet muster; stat -c %U /srv/out; cat /srv/out/conf; sort /var/lib/muster-agent/originals/records | uniq"
 	before := r.sh(show)
 
 	r.setRisky("out", `{"timeout":5}`) // the established connection survives the removal of the rule
