@@ -1,9 +1,11 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 
@@ -68,4 +70,15 @@ func (p *packageManager) define(fs *flag.FlagSet) {
 		}
 		return pkgname.CheckManager(name)
 	})
+}
+
+// loadFirewall loads the firewall rules after a boot, before they are watched.
+func loadFirewall(ctx context.Context, all []resource.Collection, log *slog.Logger) {
+	for _, c := range all {
+		if rules, ok := c.(*firewall.Collection); ok {
+			if err := rules.LoadAfterBoot(ctx); err != nil {
+				log.Error("could not load the firewall rules", "error", err)
+			}
+		}
+	}
 }

@@ -188,6 +188,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 		return err
 	}
 	defer closeCollections()
+	loadFirewall(ctx, collections, log)
 	logProviders(ctx, log, collections)
 	logs, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -27,9 +26,8 @@ import (
 const (
 	dir        = "/var/lib/muster-firewall"
 	scriptFile = dir + "/rules.nft"
-	maxListing = 16 << 20 // bytes
-	// bootSettle is how long the table may be missing when the agent starts: without systemd, the boot job may come later.
-	bootSettle = 30 * time.Second
+	bootFile   = dir + "/boot" // the id of the boot in which the agent last loaded the rules
+	maxListing = 16 << 20      // bytes
 )
 
 // The unit follows nftables.service, which deletes all tables.
@@ -54,7 +52,6 @@ type Collection struct {
 
 	mu              sync.Mutex // all sets share the table
 	script, listing string     // the last result of expected
-	seen            bool       // the table has existed since New
 }
 
 // New returns the collection for a machine.
@@ -107,7 +104,6 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	f := found{script: string(script), sets: parseScript(string(script))}
 	tables, err := c.run(ctx, "", "nft", "list", "tables", "inet")
 	if slices.Contains(linesOf(tables), table) {
-		c.seen = true
 		f.listing, err = c.run(ctx, "", "nft", "--stateless", "--numeric-protocol", "list "+table)
 	}
 	if err != nil {
@@ -177,9 +173,6 @@ func (c *Collection) differ(ctx context.Context, f found, id string, want *colle
 	}
 	if !stored || f.listing == "" {
 		d.Add("present", true, false)
-		if !c.seen {
-			d.Settle = bootSettle
-		}
 		return d, nil
 	}
 	if orderOf(is) != orderOf(*want) {
@@ -220,7 +213,6 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 	if _, err := c.run(ctx, cmp.Or(load, script), "nft", "-f", "-"); err != nil {
 		return err
 	}
-	c.seen = true
 	if len(all) == 0 {
 		if err := c.sys.DeleteBootJob(bootJob()); err != nil {
 			return err
@@ -230,7 +222,27 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 	if err := errors.Join(os.MkdirAll(dir, 0o700), c.sys.CreateBootJob(bootJob())); err != nil {
 		return err
 	}
+	if err := os.WriteFile(bootFile, []byte(sys.BootID()), 0o600); err != nil {
+		return err
+	}
 	return c.sys.WriteFile(scriptFile, []byte(script), sys.Attr{Perm: 0o600})
+}
+
+// LoadAfterBoot loads the stored rules if the table is missing at the first call after a boot. Without systemd, the boot job may come
+// after the agent, or never.
+func (c *Collection) LoadAfterBoot(ctx context.Context) error {
+	last, err := os.ReadFile(bootFile)
+	if err != nil || string(last) == sys.BootID() || c.sys.Confined() {
+		return nil // checks report a missing table
+	}
+	return c.with(ctx, func(f found) error {
+		if f.listing == "" {
+			if _, err := c.run(ctx, f.sets.script(), "nft", "-f", "-"); err != nil {
+				return err
+			}
+		}
+		return os.WriteFile(bootFile, []byte(sys.BootID()), 0o600)
+	})
 }
 
 // Record implements resource.Restorer. Its copy is the table as it is in force.

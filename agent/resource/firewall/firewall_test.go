@@ -69,6 +69,17 @@ func TestFirewallInGuest(t *testing.T) {
 		},
 	})
 	t.Run("edits are drift", func(t *testing.T) { testEdits(t, c) })
+	t.Run("loaded once after a boot", func(t *testing.T) {
+		apply(t, c, "base", `{"policy":{"input":"drop"}}`)
+		sh(t, "echo earlier > "+bootFile)
+		for _, want := range []bool{true, false} {
+			sh(t, "nft delete "+table)
+			err := c.LoadAfterBoot(t.Context())
+			if loaded := strings.Contains(sh(t, "nft list tables"), table); err != nil || loaded != want {
+				t.Errorf("loaded = %v, %v; want %v", loaded, err, want)
+			}
+		}
+	})
 	t.Run("traffic", func(t *testing.T) { testTraffic(t, c) })
 	if now := sh(t, "nft list table inet other"); now != other {
 		t.Errorf("another table became %s", now)

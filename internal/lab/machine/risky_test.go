@@ -65,10 +65,10 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 	r.contains(r.musterFails("host", "uninstall", host, "out", "--wait"), "undone: the agent did not reach the bus again", "firewall rule set out")
 	r.expect(show, before)
 
-	r.sh("systemctl stop muster-agent; systemctl enable nftables; nft delete table inet muster")
+	r.sh("systemctl disable --now muster-agent; systemctl enable nftables; nft delete table inet muster")
 	r.guest.Reboot(t)
 	r.expect(show, before)
-	r.sh("nft insert rule inet muster output udp dport 53 accept")
+	r.sh("systemctl start muster-agent; nft insert rule inet muster output udp dport 53 accept")
 	r.waitMuster([]string{"compliance", "list", "--host", host}, "udp dport 53")
 }
 
