@@ -137,6 +137,9 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	}
 	path := agents.ResourceOf(view, drift).ID
 	content, err := c.fetch(at, path)
+	if model.CodeOf(err) == model.NotFound {
+		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment", path)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -45,6 +45,7 @@ func (s *answerSite) report(resource, observed string) {
 		app, _ := state.Find[model.ApplicationRow](tx, model.ObjectNamed(s.orgID("acme"), "web"))
 		return agents.RecordAlert(tx, "h00", agents.Observation{
 			Origin: model.Origin{Application: "web", Type: kind, Name: name}, Collection: kind, Resource: app.Document.Resource(kind, name).Ref().Key,
+			Cause:    "a login of root",
 			Sequence: s.alerts, Compliant: observed == "", Expected: json.RawMessage(observed), Observed: json.RawMessage(observed),
 		}, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20})
 	})
@@ -129,9 +130,15 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	s.pass(time.Hour)
 	s.pass(time.Minute)
 	s.expectHost(model.HostError, 1, 3)
+	events, _, err := state.Events(s.db.Local(), state.EventsStart(s.db.Local()), 10, func(e *state.Event) bool { return e.Kind == "question.updated" })
+	if err != nil || len(events) != 1 || !strings.Contains(events[0].Note, "admin asks ops: keep?") {
+		t.Errorf("events of reminders: %v, %v", events, err)
+	}
 	const all = inAcme + "/questions/?all=true"
 	s.play([]exchange{
 		{"GET", inAcme + "/questions/?to=ops", "", 200, `"reminders":1`},
+		{"GET", driftedHost + "/sync", "", 200, "; admin asks ops: keep?; likely cause: a login of root"},
+		{"GET", inAcme + "/compliance/", "", 200, `"likelyCause":"a login of root"`},
 		{"PUT", compliance + "_waive", `{"resource": "site.conf", "for": "1h", "reason": "r"}`, 200, ""},
 		{"GET", all, "", 200, `"answer":"waive","answeredBy":"admin"`},
 		{"GET", inAcme + "/questions/", "", 200, `"count":0`},

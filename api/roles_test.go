@@ -29,8 +29,8 @@ func work(r spec.Route) string {
 		return "copy"
 	case verb == "reenrol", verb == "separate", r.Name == "host.instance.token": // the token gives the host's secrets
 		return "enrol"
-	case r.Name == "host.compliance.adopt": // of the mode of a file
-		return "design"
+	case r.Name == "host.compliance.adopt": // it reads a file of the machine
+		return "enrol"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
 	case starts("designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
@@ -123,8 +123,6 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 				want = "hidden"
 			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
 				want = "refused"
-			case r.Name == "host.compliance.adopt" && m.depth > 0: // it edits the application
-				want = "refused"
 			case r.Name == "host.instance.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
@@ -136,6 +134,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 				got = "refused"
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"): // the rights were sufficient, but there is no work
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "the platform has no objects"): // likewise
+			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "has no waiver"): // likewise
 			case a.Code == http.StatusNotFound:
 				got = "hidden"
 			case a.Code >= 500:

@@ -133,3 +133,16 @@ func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {
 		}
 	}
 }
+
+func TestDriftOfManyHostsNamesTheFirstCauses(t *testing.T) {
+	const id = "applications/web/files/site"
+	var single []model.DriftGroup
+	for _, host := range []string{"a", "b", "c", "d"} {
+		causes := []*model.DriftDifference{{Cause: "login on " + host}}
+		single = append(single, model.DriftGroup{ID: "Dev/" + host + "/" + id, Environment: "Dev", Host: host, Differences: causes})
+	}
+	text := driftText([]model.DriftGroup{{ID: id}}, single)
+	if !strings.Contains(text, "likely cause on Dev/b: login on b") || strings.Contains(text, "login on d") {
+		t.Error(text)
+	}
+}
