@@ -253,6 +253,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		{"groups/www", `{"gid": 901}`, `+  "gid": 901`, 2},
 		{"repos/own", `{"location": "http://example.org/b stable contrib"}`, `-    "main"`, 2},
 		{"packages/nginx", `{"installed": false}`, `-  "name": "nginx"`, 2},
+		{"packages/nginx", `{"version": "1.2", "hold": true}`, `+  "version": "1.2"`, 2},
 		{"services/nginx", `{"running": false}`, "+enabled: false", 1},
 		{"links/fixed", `{"target": "${tls_key}"}`, `"verbatim": true`, 2},
 		{"links/fixed", `{"present": false}`, `"ensure": "absent"`, 2},

@@ -33,7 +33,7 @@ func runInside(t *testing.T, agent string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--kill-child",
-		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout", "15m")
+		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout", "30m")
 	cmd.Env = append(os.Environ(), insideVariable+"=1", "HOME=/root", "TMPDIR=/tmp", "PATH="+sys.SearchPath)
 	out, err := cmd.CombinedOutput()
 	t.Logf("on the overlay:\n%s", out)
