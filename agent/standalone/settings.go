@@ -89,7 +89,7 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 	return row, nil
 }
 
-// mentions reports whether a key appears in a parameter, a handler or a file. Any other key is probably misspelled.
+// mentions reports whether a key appears in a parameter, a handler, a file or an entry. Any other key is probably misspelled.
 func (d *description) mentions(key string) bool {
 	doc := &d.app.Document
 	if doc.Parameter(key) != nil || slices.ContainsFunc(doc.Handlers, func(h model.Handler) bool { return h.Triggers(key) }) {
@@ -100,5 +100,5 @@ func (d *description) mentions(key string) bool {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(doc.Entries, func(e model.Entry) bool { return bytes.Contains(e.Attributes, []byte(key)) })
 }

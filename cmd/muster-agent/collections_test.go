@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -18,5 +19,21 @@ func TestAgentHasEveryDefinedCollection(t *testing.T) {
 		if !slices.ContainsFunc(all, func(c resource.Collection) bool { return c.Name() == d.Name }) {
 			t.Errorf("the API accepts %s, but the agent lacks the collection", d.Name)
 		}
+	}
+}
+
+func TestEntriesAreAppliedWithoutAnOrchestrator(t *testing.T) {
+	r := newTrial(t, `name: shop
+resources:
+- {collection: ini, name: password, attributes: {path: /etc/shop.ini, key: password, value: "${pw}"}}
+- {collection: links, name: current, attributes: {path: /srv/current, target: "releases/${release}"}}
+`)
+	settings := " --set release=7 --secret pw=" + r.write(t.TempDir(), "pw", "hunter2")
+	r.write(r.root, "etc/shop.ini", "password = hunter1\n")
+	out := r.run("apply --dry-run"+settings, 0, "would change INI key /etc/shop.ini##password: value differs", "link /srv/current: missing")
+	out += r.run("apply"+settings, 0, "0 failed")
+	r.expect("etc/shop.ini", "password = hunter2\n")
+	if out += r.run("check"+settings, 0, "0 would change"); strings.Contains(out, "hunter") {
+		t.Errorf("a secret is shown:\n%s", out)
 	}
 }

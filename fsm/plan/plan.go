@@ -14,6 +14,7 @@ import (
 // Collections and verbs of tasks, as in dispatch/wire.
 const (
 	collectionExecutables = "executables"
+	collectionMounts      = "mounts"
 
 	VerbApply   = "apply"
 	verbAct     = "act"

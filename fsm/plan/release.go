@@ -113,10 +113,10 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 		}
 	}
 	m.handOver(false)
-	last := releasedLast()
+	last, nested := releasedLast(), []string{model.TypeDirectories, collectionMounts}
 	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
-		if a.Type == model.TypeDirectories && b.Type == a.Type {
-			return cmp.Compare(b.Key, a.Key) // each before its parent
+		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
+			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type)) // each before its parent, a mount before its directory
 		}
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
@@ -134,7 +134,7 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 // releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing refers to them any
 // more. A directory may contain their homes and files of packages, and all these may be on a mount.
 func releasedLast() []string {
-	return []string{model.TypeUsers, model.TypeDirectories, "mounts", model.TypeGroups, model.TypeServices}
+	return []string{model.TypeUsers, model.TypeDirectories, collectionMounts, model.TypeGroups, model.TypeServices}
 }
 
 // finish releases the remaining resources. Services that keep running are restarted if files have changed.
