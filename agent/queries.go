@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"sync"
 	"time"
 
@@ -236,9 +237,26 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 		return nil, errResourceBusy
 	}
 	defer unlock()
-	found, err := caller{log: a.log, c: c, limit: limit}.read(ctx, name)
-	_, secrets := collection.CutSecrets(want)
+	call := caller{log: a.log, c: c, limit: limit}
+	found, err := call.read(ctx, name)
+	stated, secrets := collection.CutSecrets(want)
+	if err == nil && want != nil && collection.Has(kind) && len(found) == 1 && found["present"] == true {
+		found, err = call.readByCheck(ctx, name, stated)
+	}
 	return secrets.MaskState(found), secrets.MaskError(err)
+}
+
+// readByCheck returns the stated attributes with their observed values. Collections that edit any file do not reveal its lines in Read.
+func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage) (resource.State, error) {
+	d, err := k.check(ctx, id, want)
+	found, _ := collection.ParseObject(want) // the check has decoded it
+	if _, differs := d.Observed["present"]; differs {
+		clear(found)
+	}
+	delete(found, "ensure")
+	found["present"] = true
+	maps.Copy(found, d.Observed)
+	return found, err
 }
 
 // errResourceBusy is returned while an order works on the resource.

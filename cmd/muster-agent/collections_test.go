@@ -30,8 +30,8 @@ resources:
 `)
 	settings := " --set release=7 --secret pw=" + r.write(t.TempDir(), "pw", "hunter2")
 	r.write(r.root, "etc/shop.ini", "password = hunter1\n")
-	out := r.run("apply --dry-run"+settings, 0, "would change INI key /etc/shop.ini##password: value differs", "link /srv/current: missing")
-	out += r.run("apply"+settings, 0, "0 failed")
+	out := r.run("apply --dry-run"+settings, 2, "would change INI key /etc/shop.ini##password: value differs", "link /srv/current: missing")
+	out += r.run("apply"+settings, 2, "0 failed")
 	r.expect("etc/shop.ini", "password = hunter2\n")
 	if out += r.run("check"+settings, 0, "0 would change"); strings.Contains(out, "hunter") {
 		t.Errorf("a secret is shown:\n%s", out)

@@ -119,7 +119,7 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 	if s.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
-		if err := k.Put(ctx, textfile.Part{Path: "/etc/ssl/certs/muster-" + fileName(id) + ".pem"}, textfile.File{}); err != nil {
+		if err := k.deleteLinks(ctx, "muster-"+fileName(id)+".pem"); err != nil {
 			return err
 		}
 	}
@@ -127,6 +127,15 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 	return k.Put(ctx, pendingUpdate(id), textfile.File{})
+}
+
+// deleteLinks deletes a link in Debian's store, and the links that lead to it under the hash of its subject.
+func (k certificates) deleteLinks(ctx context.Context, name string) error {
+	const dir = "/etc/ssl/certs/"
+	if err := k.run(ctx, "find", dir, "-maxdepth", "1", "-lname", name, "-delete"); err != nil {
+		return err
+	}
+	return k.Put(ctx, textfile.Part{Path: dir + name}, textfile.File{})
 }
 
 func (k certificates) Read(_ context.Context, id string) (resource.State, error) {

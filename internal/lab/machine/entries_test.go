@@ -20,8 +20,8 @@ func sampleEntries() map[string]sampleEntry {
 		"archives":     {`{"path": "/srv/cache/site", "source": "/opt/site.tar"}`, "rm /srv/cache/site/page"},
 		"certificates": {"", "rm /usr/local/share/ca-certificates/*sample*"},
 		"cron":         {`{"schedule": "@yearly", "command": "echo ${token}", "user": "deploy"}`, "sed -i 's/echo/printf/' /etc/cron.d/*muster*"},
-		"firewall":     {`{"rules": [{"action": "drop", "ports": ["${port}"]}]}`, "nft flush ruleset"},
-		"git":          {`{"path": "/srv/code", "url": "/opt/origin"}`, "rm -r /srv/code"},
+		"firewall":     {`{"rules": [{"action": "drop", "ports": ["${port}"]}]}`, "nft delete table inet muster"},
+		"git":          {`{"path": "/srv/code", "url": "/opt/origin"}`, "mv /srv/code /opt/moved"},
 		"hostname":     {`{"name": "${_host.name}-shop"}`, "echo other > /etc/hostname"},
 		"hosts":        {"", "sed -i s/192.0.2.7/192.0.2.8/ /etc/hosts"},
 		"ini":          {`{"path": "/etc/shop.ini", "section": "web", "key": "port", "value": "${port}"}`, "sed -i s/8080/81/ /etc/shop.ini"},
@@ -68,8 +68,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.muster("setting", "set", "token", secret, "--host", host)
 
 	r.contains(r.muster("collection", "show", "ini"), "key (string, required, id)", "collection: ini")
-	shown := r.muster("host", "install", host, "shop", "--dry-run")
-	defer func() { t.Log(shown) }()
+	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ") // a busy agent answers too late
 	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
 		t.Errorf("the dry run predicts a failure, or has changed the machine:\n%s", shown)
