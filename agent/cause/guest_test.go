@@ -46,6 +46,8 @@ func TestCausesOnRealMachine(t *testing.T) {
 	)
 	for _, c := range []struct{ name, script, collection, id, want string }{
 		{"sudo", `as admin 'cd /etc; sudo sed -i s/D/hunter2/ issue; sudo cat issue'`, "files", "/etc/issue", "`sudo sed -i ... issue`" + admin},
+		{"busy journald", `pkill -STOP systemd-journal; (sleep 1; pkill -CONT systemd-journal) & setsid -w sudo touch /etc/d; wait`,
+			"files", "/etc/d", "`sudo touch /etc/d` by root"},
 		{"deleted", `as admin 'sudo rm -rf /etc/skel'`, "files", "/etc/skel/.profile", "`sudo rm -rf /etc/skel`" + admin},
 		{"root shell", `as admin 'echo "sleep 0.2; touch /etc/a" | sudo sh'`, "files", "/etc/a", "`sudo sh`" + admin + " ran at that time"},
 		{"login", `as root 'sleep 0.2; touch /etc/b'`, "files", "/etc/b", "the login of root from 192.0.2.7, active at that time"},

@@ -1,6 +1,7 @@
 package cause
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"regexp"
@@ -13,7 +14,8 @@ import (
 
 // entry is a message of the systemd journal. A sender cannot choose the fields that begin with an underscore.
 type entry struct {
-	Time    int64  `json:"__REALTIME_TIMESTAMP,string"`
+	Time    int64  `json:"__REALTIME_TIMESTAMP,string"` // when journald read it, which is late on a busy machine
+	Sent    int64  `json:"_SOURCE_REALTIME_TIMESTAMP,string"`
 	PID     int    `json:"_PID,string"`
 	UID     string `json:"_UID"`
 	GID     string `json:"_GID"`
@@ -24,7 +26,7 @@ type entry struct {
 	Message string `json:"MESSAGE"`
 }
 
-func (e entry) time() time.Time { return time.UnixMicro(e.Time) }
+func (e entry) time() time.Time { return time.UnixMicro(cmp.Or(e.Sent, e.Time)) }
 
 // record is a message of systemd about a unit, or of a tool about accounts.
 type record struct {
@@ -43,7 +45,7 @@ func (f *Finder) readJournal(ctx context.Context) []entry {
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	argv := []string{"journalctl", "--quiet", "--reverse", "--lines=1000", "--output=json",
-		"--output-fields=_PID,_UID,_GID,_COMM,_SYSTEMD_UNIT,SYSLOG_IDENTIFIER,UNIT,MESSAGE"}
+		"--output-fields=_SOURCE_REALTIME_TIMESTAMP,_PID,_UID,_GID,_COMM,_SYSTEMD_UNIT,SYSLOG_IDENTIFIER,UNIT,MESSAGE"}
 	for _, program := range append(accountTools(), "systemd", "sudo", "su", "sshd", "sshd-session") {
 		argv = append(argv, "SYSLOG_IDENTIFIER="+program)
 	}

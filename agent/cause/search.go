@@ -227,7 +227,7 @@ func (s *search) byCommand() string {
 			name, _, _ := strings.Cut(arg, "=") // sysctl KEY=VALUE
 			return name != "" && s.isNamedBy(command.dir, name)
 		})
-		if names && s.mayChange(command) && command.overlaps(s.window) {
+		if names && s.mayChange(command) && command.overlaps(period{s.window.from, s.window.to.Add(logDelay)}) {
 			return s.describe(command)
 		}
 	}

@@ -53,7 +53,7 @@ Flags:
 `
 
 // parseApply parses the command line of apply or check. Flags may follow the argument.
-func parseApply(name string, args []string, manager *packageManager, stderr io.Writer) (o standalone.Options, root string, err error) {
+func parseApply(name string, args []string, manager *managerFlags, stderr io.Writer) (o standalone.Options, root string, err error) {
 	fs := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.Usage = func() { fmt.Fprint(stderr, applyUsage); fs.PrintDefaults() }
@@ -135,7 +135,7 @@ func standaloneState(root string, stderr io.Writer) (string, error) {
 }
 
 func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
-	var manager packageManager
+	var manager managerFlags
 	o, root, err := parseApply(name, args, &manager, stderr)
 	if err != nil {
 		return err

@@ -32,7 +32,7 @@ import (
 
 // collections creates all collections of this agent for the machine, or for the directory root. The agent's own
 // state cannot be read through them.
-func collections(root, state string, manager packageManager, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
+func collections(root, state string, manager managerFlags, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: root != "" && os.Geteuid() != 0})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
@@ -41,7 +41,7 @@ func collections(root, state string, manager packageManager, contents func(diges
 	if err != nil {
 		return nil, nil, errors.Join(err, m.Close())
 	}
-	units := services.New(m, services.Options{})
+	units := services.New(m, services.Options{Provider: manager.services})
 	return slices.Concat([]resource.Collection{
 		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
 		directories.New(m, directories.Options{}),
@@ -50,8 +50,8 @@ func collections(root, state string, manager packageManager, contents func(diges
 		archives.New(m, state),
 		git.New(m),
 		plugin.New(m),
-		repos.New(m, repos.Options{Manager: string(manager)}),
-		packages.New(m, packages.Options{Manager: string(manager)}),
+		repos.New(m, repos.Options{Manager: manager.packages}),
+		packages.New(m, packages.Options{Manager: manager.packages}),
 		units,
 		users.New(m, users.Options{}),
 		groups.New(m, groups.Options{}),
@@ -59,16 +59,22 @@ func collections(root, state string, manager packageManager, contents func(diges
 	}, entries.New(editor), system.New(editor, units)), func() { _ = m.Close() }, nil
 }
 
-// packageManager is the value of --package-manager.
-type packageManager string
+// managerFlags has the values of --package-manager and --service-manager.
+type managerFlags struct{ packages, services string }
 
-func (p *packageManager) define(fs *flag.FlagSet) {
+func (m *managerFlags) define(fs *flag.FlagSet) {
 	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: chosen by looking at the machine"
 	fs.Func("package-manager", usage, func(name string) error {
-		if *p = packageManager(name); name == "" {
+		if m.packages = name; name == "" {
 			return nil
 		}
 		return pkgname.CheckManager(name)
+	})
+	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs", func(name string) error {
+		if m.services = name; !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
+			return errors.New("use systemd, openrc or sysv")
+		}
+		return nil
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAgentHasEveryDefinedCollection(t *testing.T) {
-	all, closeAll, err := collections(t.TempDir(), t.TempDir(), "", nil)
+	all, closeAll, err := collections(t.TempDir(), t.TempDir(), managerFlags{}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // newGuard describes the command that guards risky changes.
-func newGuard(root string, manager packageManager, standalone bool) (*risky.Guard, error) {
+func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard, error) {
 	program, err := os.Executable()
 	if err == nil && root != "" {
 		root, err = filepath.Abs(root)
@@ -27,7 +27,8 @@ func newGuard(root string, manager packageManager, standalone bool) (*risky.Guar
 	system, err := sys.New(sys.Options{})
 	return &risky.Guard{
 		System: system, AtBoot: (root == "" || root == "/") && os.Geteuid() == 0,
-		Argv: []string{program, "guard", "--root=" + root, "--package-manager=" + string(manager), fmt.Sprint("--standalone=", standalone), "--state"},
+		Argv: []string{program, "guard", "--root=" + root, "--package-manager=" + manager.packages, "--service-manager=" + manager.services,
+			fmt.Sprint("--standalone=", standalone), "--state"},
 	}, err
 }
 
@@ -38,7 +39,7 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	fs.StringVar(&m.State, "state", "/var/lib/muster-agent", "state `DIR` of the agent")
 	fs.BoolVar(&m.Standalone, "standalone", false, "the change is one of muster-agent apply")
 	root := fs.String("root", "", "`DIR` that the agent is confined to")
-	var manager packageManager
+	var manager managerFlags
 	manager.define(fs)
 	if err := parse(fs, args, stderr); err != nil {
 		return err

@@ -36,6 +36,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
 	f.definePluginDir(fs)
+	f.manager.define(fs)
 	name := ""
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
 		name, args = args[0], args[1:]
@@ -51,7 +52,12 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 		return err
 	}
 	defer m.Close()
-	machine := plugin.NewFacts(f.machine(), m, "", newLog(stderr, slog.LevelWarn))
+	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", newLog(stderr, slog.LevelWarn))
 	if name == wire.CommandFacts {
 		machine.Update(ctx)
 	}

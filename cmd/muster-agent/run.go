@@ -38,7 +38,7 @@ const trialRun = time.Second
 const causeTimeout = time.Second
 
 type runFlags struct {
-	manager   packageManager
+	manager   managerFlags
 	urls      list
 	proxy     string
 	tokenFile string
