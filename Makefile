@@ -44,6 +44,10 @@ test-short: ## the tests without guest systems, real daemons and long loads; nee
 test-lab: setup ## only the packages that test with guest systems, real daemons and whole installations (root)
 	@scripts/gotest -timeout 40m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
 
+.PHONY: test-faults
+test-faults: setup ## make every system call of every collection fail, also with slow tools (root; hours)
+	@MUSTER_ALL_FAULTS=1 scripts/gotest -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
+
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.
 race: ## the short tests of everything that runs in one process, under the race detector
 	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 40m $(RACE)
