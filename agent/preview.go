@@ -32,6 +32,8 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 		return resource.Plan{Effect: "unknown", Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
 	case d.Empty():
 		return resource.Plan{Effect: "unchanged"}
+	case d.Context["reason"] != nil:
+		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Context["reason"])}
 	case d.Expected["present"] == true:
 		return resource.Plan{Effect: "created"}
 	case d.Expected["present"] == false:

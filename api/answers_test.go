@@ -215,6 +215,20 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 	s.expectFiles("h01", "listen 80;\n${tls_key}", "listen 80;")
 }
 
+func TestAdoptedDriftIsNotEnforcedUntilItsChangeEnds(t *testing.T) {
+	s := newAnswerSite(t)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	_, accept := s.propose("site.conf")
+	adoption := s.write("PUT", compliance+"_adopt?canary=h01", accept)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	if got := agents.Suspensions(s.db.Local(), s.ids["h00"]); len(got) != 1 || got[0].ID != "/etc/nginx/site.conf" {
+		t.Errorf("suspended before its wave: %v", got)
+	}
+	s.write("PUT", adoption+"/_cancel", "")
+	s.settle()
+	s.expectHost(model.HostError, 0, 1)
+}
+
 func TestAdoptionKeepsSecretsOut(t *testing.T) {
 	s := newAnswerSite(t)
 	s.setTemplate("size 8;\nkey ${tls_key};\n", "")
@@ -241,6 +255,8 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		"repositories": [{"name": "own", "location": "http://example.org/a stable", "components": ["main"]}],
 		"resources": [{"collection": "links", "name": "fixed", "attributes": {"path": "/a", "target": "b"}},
 			{"collection": "links", "name": "port", "attributes": {"path": "/b", "target": "/run/${port}"}},
+			{"collection": "ini", "name": "size", "attributes": {"path": "/c", "key": "size", "value": "1"}},
+			{"collection": "git", "name": "code", "attributes": {"path": "/d", "url": "https://example.org/a", "password": "${tls_key}"}},
 			{"collection": "plugin.queue", "name": "mail", "attributes": {"size": 1}}]}`)
 	s.settle()
 	for _, c := range []struct {
@@ -258,6 +274,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		{"links/fixed", `{"target": "${tls_key}"}`, `"verbatim": true`, 2},
 		{"links/fixed", `{"present": false}`, `"ensure": "absent"`, 2},
 		{"links/port", `{"target": "/run/81"}`, `+port: "81"`, 1},
+		{"ini/size", "{\"value\": \"1\u202e2\"}", "1<U+202E>2", 2},
 		{"plugin.queue/mail", `{"size": 2}`, `+    "size": 2`, 2},
 	} {
 		s.report(c.resource, c.observed)
@@ -278,11 +295,17 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		{"repos/own", `{"location": "http://me:word@example.org/b stable main"}`, "secret"},
 		{"services/nginx", `{"enabled": false}`, "start or stop"},
 		{"links/fixed", `{"path": "/etc/passwd"}`, "another resource"},
+		{"ini/size", `{"present": false, "reason": "/c is writable"}`, "/c is writable"},
+		{"ini/size", `{"validate": ["sh", "%s"]}`, "cannot state"},
+		{"ini/size", `{"value": "caf\ufffd"}`, "UTF-8"},
+		{"git/code", `{"url": "https://example.net/a"}`, "credentials"},
+		{"git/code", `{"edits": ["a"]}`, "were edited"},
 		{"plugin.queue/mail", `{"command": "sh"}`, "cannot state"},
 	} {
 		s.report(c.resource, c.observed)
 		s.play([]exchange{{"PUT", compliance + "_adopt?dry_run=true", fmt.Sprintf(`{"resource": %q}`, c.resource), 409, c.why}})
 	}
+	s.write("PUT", compliance+"_ask", `{"resource": "/c"}`)
 	s.setOnline("h00", false)
 	s.play([]exchange{{"PUT", compliance + "_adopt?dry_run=true", `{"resource": "data"}`, 409, "offline"}})
 }

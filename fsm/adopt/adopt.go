@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/aymanbagabas/go-udiff"
 
@@ -131,6 +132,8 @@ func (p *Proposal) checkObserved() error {
 		return errors.New("the agent is offline, so the state of the machine is not known: try again when it is connected")
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster compliance list")
+	case plan.Ineffective(p.Drift) != "":
+		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive", plan.Ineffective(p.Drift))
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		text := string(p.observed[name])
@@ -138,6 +141,8 @@ func (p *Proposal) checkObserved() error {
 		case name == "content" && p.Drift.Type == model.TypeFiles:
 		case strings.Contains(text, " bytes left out"):
 			return fmt.Errorf("the value of %.40q is too long for a report: edit the application", name)
+		case strings.ContainsRune(text, unicode.ReplacementChar) || strings.Contains(text, `\ufffd`):
+			return fmt.Errorf("the value of %.40q is not UTF-8 text: reapply or waive", name)
 		case hidden.MatchString(text) || plan.MaskTexts(p.tx, p.Host.ID, text)[0] != text:
 			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply", name)
 		}
@@ -156,19 +161,38 @@ func isOffline(r state.Reader, hostID string) bool {
 
 // describe adds an edit in words.
 func (p *Proposal) describe(format string, args ...any) {
-	p.Edits = append(p.Edits, model.PlainText(fmt.Sprintf(format, args...)))
+	p.Edits = append(p.Edits, model.PlainText(visible(fmt.Sprintf(format, args...))))
 }
 
 // addDiff adds the difference between two texts of the description, without known secrets.
 func (p *Proposal) addDiff(name, before, after string) {
 	lines := slices.Collect(strings.Lines(udiff.Unified(name+" (described)", name+" (adopted)", before, after)))
-	p.Diff += strings.Join(plan.MaskTexts(p.tx, p.Host.ID, lines...), "")
+	p.Diff += visible(strings.Join(plan.MaskTexts(p.tx, p.Host.ID, lines...), ""))
+}
+
+// visible spells out the characters with which a machine could hide or reorder text in a review.
+func visible(text string) string {
+	var b strings.Builder
+	for i, r := range text {
+		if unicode.IsGraphic(r) || r == '\t' || r == '\n' || strings.HasPrefix(text[i:], "\r\n") {
+			b.WriteRune(r)
+		} else {
+			fmt.Fprintf(&b, "<%U>", r)
+		}
+	}
+	return b.String()
 }
 
 // Apply writes the proposal, and queues the changes that follow from it. Error: Conflict (something is locked, or the result is invalid).
 func (p *Proposal) Apply() error {
 	if err := agents.RecordAnswer(p.tx, p.Drift, model.AnswerAdopt); err != nil {
 		return err
+	}
+	if drift, ok := state.Edit[model.ComplianceRow](p.tx, p.Drift.Key()); ok {
+		drift.Adopted = true
+		if err := state.Put(p.tx, drift); err != nil {
+			return err
+		}
 	}
 	err := p.write()
 	if model.CodeOf(err) == model.Invalid {

@@ -163,8 +163,12 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		isTemplate := slices.ContainsFunc(was.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
 		switch {
-		case d.IsSecret(name) || !statable(name) || string(p.observed[name]) == "null":
+		case builtIn && name == "edits":
+			return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
+		case d.IsSecret(name) || !statable(name) || builtIn && isInstruction(name) || string(p.observed[name]) == "null":
 			return errNotStatable(name)
+		case (name == "url" || name == "source") && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), d.IsSecret):
+			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application", name)
 		case isTemplate:
 			if err := p.editTemplatedAttribute(attributes, name); err != nil {
 				return err
@@ -185,6 +189,11 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		return errors.New("the values of the machine would make it another resource: edit the application")
 	}
 	return nil
+}
+
+// isInstruction reports whether an attribute of a built-in collection says how to apply a resource. Only a forged report has one.
+func isInstruction(name string) bool {
+	return slices.Contains([]string{"validate", "force", "create", "after", "before", "knownHosts", "username", "maxSize", "depth"}, name)
 }
 
 // hasAttribute reports whether a built-in collection has an attribute.

@@ -20,10 +20,10 @@ const closedQuestionAge = 7 * 24 * time.Hour
 // Suspension is a resource that its agent must not enforce.
 type Suspension struct {
 	Collection, ID string
-	Until          time.Time // zero for an open question
+	Until          time.Time // zero unless it is waived
 }
 
-// Suspensions lists the resources of a host that have a waiver or an open question, in a stable order. None has both.
+// Suspensions lists the resources of a host that have a waiver, an open question or an adoption under way, in a stable order.
 func Suspensions(r state.Reader, hostID string) []Suspension {
 	var out []Suspension
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
@@ -34,7 +34,18 @@ func Suspensions(r state.Reader, hostID string) []Suspension {
 			out = append(out, Suspension{Collection: q.Type, ID: q.ID})
 		}
 	}
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+		if c.Adopted && awaitsChanges(r, c.OrgID, hostID) {
+			out = append(out, Suspension{Collection: c.Type, ID: declaredKey(r, c)})
+		}
+	}
 	return out
+}
+
+// awaitsChanges reports whether a host has open changes, or may still get some from a deferred plan.
+func awaitsChanges(r state.Reader, orgID, hostID string) bool {
+	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0 ||
+		len(state.Keys[model.DeferredPlan](r, model.DeferredPlansOf(orgID))) > 0
 }
 
 // ResourceOf returns the resource of a compliance error.
@@ -98,6 +109,9 @@ func Deviations(c *model.ComplianceRow) []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(expected)) {
 		out = append(out, resourceID(name, string(observed[name])))
+	}
+	if reason := plan.Ineffective(c); reason != "" {
+		out = append(out, resourceID("reason", reason))
 	}
 	return out
 }

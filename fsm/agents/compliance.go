@@ -77,7 +77,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
 			return nil
 		}
-		row.Since = old.Since
+		row.Since, row.Adopted = old.Since, old.Adopted && bytes.Equal(old.Observed, row.Observed)
 		keepCause(row, old)
 	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); err != nil {
 		return err

@@ -60,7 +60,7 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 		}
 	}
 	for _, s := range Suspensions(r, h.ID) {
-		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, or a question about it is open"
+		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, asked about or being adopted"
 	}
 	var ids []string
 	for _, a := range Applications(r, h.ID) {

@@ -45,7 +45,8 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 	for _, row := range rows {
 		res := resourceOf(row)
 		id := agents.OriginOf(r, &res).ID()
-		if !slices.Contains([]string{id, res.Type + "/" + res.Name, res.Name, res.ID}, name) {
+		inPath := model.IsEntryType(res.Type) && name[0] == '/' && strings.HasPrefix(res.ID, name+"#")
+		if !inPath && !slices.Contains([]string{id, res.Type + "/" + res.Name, res.Name, res.ID}, name) {
 			continue
 		}
 		if found != nil {

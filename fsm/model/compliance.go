@@ -43,6 +43,7 @@ type ComplianceRow struct {
 	Sequence    uint64          `json:"sequence,omitempty"` // of the alert that last reported it
 	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
 	Correction  Correction      `json:"correction,omitzero"`
+	Adopted     bool            `json:"adopted,omitempty"` // the description now has the observed state
 }
 
 // Table names the table of compliance errors.

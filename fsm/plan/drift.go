@@ -25,9 +25,15 @@ func Differences(c *model.ComplianceRow) []string {
 	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
 		return []string{"it differs"}
 	}
+	if reason := Ineffective(c); reason != "" {
+		return []string{reason}
+	}
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		words := inWords(key, want[key], found[key])
+		if c.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
+			words = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(found[key])), words)
+		}
 		added, counted := found["linesAdded"].(float64)
 		if removed, ok := found["linesRemoved"].(float64); ok && counted && key == "content" {
 			words += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
@@ -35,6 +41,18 @@ func Differences(c *model.ComplianceRow) []string {
 		out = append(out, words)
 	}
 	return out
+}
+
+// Ineffective returns why an entry that is reported as not present does not work as described. It returns "" if it is simply missing.
+func Ineffective(c *model.ComplianceRow) string {
+	found := struct {
+		Present bool
+		Reason  string
+	}{Present: true}
+	if json.Unmarshal(c.Observed, &found) != nil || found.Present {
+		return ""
+	}
+	return model.PlainText(found.Reason)
 }
 
 // Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead of 0644". key is
@@ -77,13 +95,49 @@ func inWords(key string, want, found any) string {
 	case "passwordHash":
 		return "the password differs"
 	}
+	wantList, _ := want.([]any)
+	foundList, _ := found.([]any)
+	changes := listChanges(key, wantList, foundList)
 	switch {
 	case want == collection.Mask:
 		return key + " differs"
 	case key == "type":
 		return fmt.Sprintf("a %v instead of a %v", found, want)
+	case key == "edits" && len(foundList) > 0:
+		return "edited: " + driftValue(found)
+	case changes != "" && (strings.HasSuffix(driftValue(found), "…") || strings.HasSuffix(driftValue(want), "…")):
+		return changes // the part that is cut may be the one that differs
 	}
 	return key + " " + driftValue(found) + " instead of " + driftValue(want)
+}
+
+// listChanges names the elements that only one of two lists has: "keys: added a, removed b". It returns "" if there are none.
+func listChanges(key string, want, found []any) string {
+	var parts []string
+	describe := func(verb string, list, other []any) {
+		known := map[string]bool{}
+		for _, e := range other {
+			known[fmt.Sprint(e)] = true
+		}
+		if only := slices.DeleteFunc(slices.Clone(list), func(e any) bool { return known[fmt.Sprint(e)] }); len(only) > 0 {
+			parts = append(parts, verb+" "+driftValue(only))
+		}
+	}
+	describe("added", found, want)
+	describe("removed", want, found)
+	if len(parts) == 0 {
+		return ""
+	}
+	return key + ": " + strings.Join(parts, ", ")
+}
+
+func linesOf(text any) (lines []any) {
+	for line := range strings.Lines(fmt.Sprint(text)) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
 }
 
 // ContentDiffers is the text in Differences for the content of a file.
@@ -95,10 +149,13 @@ func driftValue(v any) string {
 	if n, ok := v.(float64); ok { // without an exponent
 		text = strconv.FormatFloat(n, 'f', -1, 64)
 	}
+	if object, ok := v.(map[string]any); ok {
+		text = string(model.ToJSON(object))
+	}
 	if list, ok := v.([]any); ok {
 		texts := make([]string, len(list))
 		for i, e := range list {
-			texts[i] = fmt.Sprint(e)
+			texts[i] = driftValue(e)
 		}
 		text = strings.Join(texts, ",")
 	}

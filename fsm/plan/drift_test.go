@@ -12,6 +12,7 @@ import (
 
 // Every difference that agents report is described in words.
 func TestDifferencesAreDescribedInWords(t *testing.T) {
+	long := `"` + strings.Repeat("k", 200) + `"`
 	for _, c := range []struct {
 		want, found string
 		words       []string
@@ -26,6 +27,10 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 		{`{"groups":["a","b"],"passwordHash":"***","uid":1000}`, `{"groups":[],"passwordHash":"***","uid":1001}`, []string{"groups none instead of a,b", "the password differs", "uid 1001 instead of 1000"}},
 		{`{"location":"https://u:secret@x.org/a"}`, `{"location":""}`, []string{"location none instead of https://***@x.org/a"}},
 		{`{"error":""}`, `{"error":"open /srv/a: it is a directory"}`, []string{"cannot be checked: open /srv/a: it is a directory"}},
+		{`{"present":true}`, `{"present":false,"reason":"/etc/a was changed"}`, []string{"/etc/a was changed"}},
+		{`{"edits":[]}`, `{"edits":["a","b"]}`, []string{"edited: a,b"}},
+		{`{"environment":null}`, `{"environment":{"A":"1"}}`, []string{`environment {"A":"1"} instead of none`}},
+		{`{"keys":[` + long + `,"a"]}`, `{"keys":[` + long + `,"b"]}`, []string{"keys: added b, removed a"}},
 		{`{}`, `{}`, []string{}},
 		{`[]`, `{}`, []string{"it differs"}},
 	} {
@@ -38,6 +43,7 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 
 func TestComplianceErrorReadsLikeASentence(t *testing.T) {
 	for sentence, c := range map[string][4]string{
+		"sudoers file ops: content: added b ALL=ALL": {"sudoers", "ops", `{"content":"a ALL=ALL"}`, `{"content":"a ALL=ALL\nb ALL=ALL\n"}`},
 		"/etc/nginx/site.conf: content differs (+1 −2), mode 0600 instead of 0644": {
 			"files", "/etc/nginx/site.conf", `{"content":"1","mode":"0644"}`, `{"content":"2","mode":"0600","linesAdded":1,"linesRemoved":2}`},
 		"/a: content differs":                       {"files", "/a", `{"content":"1"}`, `{"content":"2","linesAdded":"x"}`},

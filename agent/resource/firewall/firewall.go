@@ -173,6 +173,9 @@ func (c *Collection) differ(ctx context.Context, f found, id string, want *colle
 	}
 	if !stored || f.listing == "" {
 		d.Add("present", true, false)
+		if stored {
+			d.Context = resource.State{"reason": "its rules are not loaded"}
+		}
 		return d, nil
 	}
 	if orderOf(is) != orderOf(*want) {

@@ -106,6 +106,8 @@ function Detail({ org, env, host, path, summary, act, item }) {
   const everywhere = useData(found && withQuery(orgPath(org, "compliance", ""), { resource: id }), { on: ["compliance"] });
   const others = everywhere.data?.items[0]?.hosts - (item.sync === "WAIVED" ? 0 : 1);
   const isFile = item.type === "files";
+  const reason = found?.currentState.present === false && found.currentState.reason;
+  const inWords = !found || item.sync === "CANNOT_BE_CHECKED";
   const definition = withQuery(orgURL(org, "applications", application, isFile ? "files" : "resources"), { file: isFile ? name : "" });
   const online = summary.agent === "online";
   const edit = isFile && may("design", org) && html`<a class="btn" href=${definition}>Edit template</a>`;
@@ -131,9 +133,10 @@ function Detail({ org, env, host, path, summary, act, item }) {
             }
           </span>
         </div>
-        ${(item.sync === "CANNOT_BE_CHECKED" || !found) && html`<p>${sentence((found ?? item).message)}</p>`}
+        ${inWords && html`<p>${sentence((found ?? item).message)}</p>`}
+        ${!inWords && (reason || item.type === "sudoers") && html`<p class="anywhere">${item.short}</p>`}
         ${found && html`<${Handling} path=${path} found=${found} />`}
-        ${found && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
+        ${found && !reason && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
         ${isFile && online && html`<${FileDiff} org=${org} env=${env} host=${host} resource=${id} version=${JSON.stringify(item)} />`}
       </div>
