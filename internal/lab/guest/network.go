@@ -98,7 +98,7 @@ func (n *Network) addHost(h *Host) error {
 		"netns add "+h.Name,
 		"link add "+h.Port+" netns "+n.Name+" type veth peer name eth0 netns "+h.Name,
 		"-n "+n.Name+" link set "+h.Port+" master br0 up",
-		"-n "+h.Name+" addr add "+h.Address+"/24 dev eth0",
+		"-n "+h.Name+" addr add "+h.Address+"/24 brd + dev eth0", // without a broadcast address, systemd-networkd replaces it endlessly
 		"-n "+h.Name+" link set eth0 up",
 		"-n "+h.Name+" link set lo up",
 		"-n "+h.Name+" route add default via "+ownAddress,
