@@ -27,6 +27,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 	r := startNode(t, "--agent-packages", dist+"/agent")
 	r.pack("1.0.0", dist, filepath.Join(r.bin, "muster-agent"))
 	r.create(`{"name":"app","files":[{"name":"s","path":"/etc/init.d/sleeper","mode":"755"}],"services":[{"name":"sleeper","enabled":true}]}`, "s", sleeperScript)
+	r.create(`{"name":"broken","risky":{"timeout":3600},"files":[{"name":"c","path":"/etc/muster-agent/agent.yaml"}]}`, "c", "nonsense: 1")
 	piped := "wget -qO- " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | busybox sh -s -- "
 	// The guest with OpenRC poses as a system for which there is no package.
 	for _, m := range []struct {
@@ -50,7 +51,13 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.sh("kill -9 $(cat /run/sleeper.pid)")
 		r.waitMuster([]string{"compliance", "list", "--host", m.name}, "sleeper")
 
+		// After the reboot the agent cannot start until the guard has undone this.
+		r.muster("host", "install", m.name, "broken")
+		r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")
 		r.guest.Reboot(t)
+		r.waitMuster([]string{"host", "timeline", m.name}, "undone: the machine was restarted")
+		r.waitUnguarded()
+		r.muster("host", "uninstall", m.name, "broken", "--wait")
 		r.waitMuster([]string{"host", "show", m.name}, "READY")
 		r.muster("host", "uninstall", m.name, "app", "--wait")
 		r.paste(piped+"--uninstall", 0, "removed")
