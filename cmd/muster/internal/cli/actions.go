@@ -168,7 +168,10 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 		}
 	}
 	req.Hosts, req.DryRun = plan.Selected, false
-	return s.callRollout(op)
+	if err := s.callRollout(op); err != nil || action != "pause" {
+		return err
+	}
+	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
 // planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like sendSetting.

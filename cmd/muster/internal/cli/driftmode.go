@@ -2,9 +2,11 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -234,6 +236,42 @@ func pauseHost(s *session, op client.Op) error {
 		case <-time.After(pollInterval):
 		}
 	}
+}
+
+// confirmPauses waits until the agents of hosts, given as ENVIRONMENT/HOST, know of their maintenance windows, and names those that do not.
+func (s *session) confirmPauses(org string, hosts []string) error {
+	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
+	defer cancel()
+	_, _ = s.rollout.Wait(ctx, pollInterval, nil) // until then a host may have an earlier window; --wait reports errors
+	var unconfirmed []string
+	for len(hosts) > 0 && ctx.Err() == nil {
+		hosts = slices.DeleteFunc(hosts, func(name string) bool {
+			env, host, _ := strings.Cut(name, "/")
+			op := client.Op{Name: "host.enforcement.show", Params: map[string]string{"org": org, "env": env, "host": host}}
+			var e model.Enforcement
+			if s.cl.Call(ctx, op, &e) != nil || e.Agent == "connected" && !e.PauseConfirmed {
+				return false
+			}
+			if !e.PauseConfirmed && e.Agent != "none" {
+				unconfirmed = append(unconfirmed, name)
+			}
+			return true
+		})
+		if len(hosts) > 0 {
+			select {
+			case <-ctx.Done():
+			case <-time.After(pollInterval):
+			}
+		}
+	}
+	if unconfirmed = append(unconfirmed, hosts...); len(unconfirmed) > 0 {
+		s.note("warning: no confirmation of the pause from %d of the agents, which may still correct what is enforced: %.2000s",
+			len(unconfirmed), oneLine(strings.Join(unconfirmed, ", ")))
+		s.note("  before you work on such a machine, run there: muster-agent pause --for %s", s.text("for"))
+	} else if s.tabular() {
+		s.note("all agents have confirmed the pause")
+	}
+	return s.ctx.Err()
 }
 
 // noteConfirmation says whether the agent knows of the maintenance window.
