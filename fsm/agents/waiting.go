@@ -3,6 +3,7 @@ package agents
 import (
 	"fmt"
 
+	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -45,7 +46,12 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	if why := Withheld(r, c); why != "" && !sent {
 		return why
 	}
-	began := sent && o.Answered
+	began, trial := sent && o.Answered, ""
+	if sent && !c.Cancelled {
+		if timeout := lookup.RiskyTimeout(r, c); timeout > 0 {
+			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task", timeout)
+		}
+	}
 	if why := HostWaits(r, c.HostID); why != "" {
 		switch {
 		case c.Cancelled:
@@ -53,7 +59,7 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		case began:
 			why += "; it had begun this change"
 		}
-		return why
+		return why + trial
 	}
 	switch {
 	case !sent:
@@ -61,7 +67,7 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	case c.Cancelled:
 		return "cancelled: the agent ends its current task first"
 	case began:
-		return "agent at work since " + showTime(o.Issued)
+		return "agent at work since " + showTime(o.Issued) + trial
 	}
-	return "sent to the agent at " + showTime(o.Issued) + ", no answer yet"
+	return "sent to the agent at " + showTime(o.Issued) + ", no answer yet" + trial
 }

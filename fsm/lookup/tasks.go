@@ -44,3 +44,16 @@ func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.T
 		return *tasks
 	})
 }
+
+// RiskyTimeout returns the longest timeout of a change's risky tasks in seconds, or 0 if it has none.
+func RiskyTimeout(r state.Reader, c *model.Change) (longest int) {
+	for _, catalog := range c.Catalogs {
+		tasks := catalogTasks(r, c.OrgID, catalog)
+		for i := range tasks {
+			if mark := tasks[i].Risky; mark != nil {
+				longest = max(longest, mark.Timeout)
+			}
+		}
+	}
+	return longest
+}
