@@ -24,8 +24,9 @@ const (
 	recordFile  = "risky/trial.json"
 	beforeDir   = "risky/before" // an ownership.Ledger
 	entriesDir  = "risky/before/steps"
-	guardedFile = "risky/guarded" // the id of the trial whose guard has started
-	restartFile = "risky/restart" // asks the guard to restart the agent
+	reserveFile = "risky/before/reserve" // is deleted to make room for undoing
+	guardedFile = "risky/guarded"        // the id of the trial whose guard has started
+	restartFile = "risky/restart"        // asks the guard to restart the agent
 )
 
 // Machine is where risky changes are tried, one at a time.

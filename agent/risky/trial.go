@@ -2,6 +2,7 @@ package risky
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,8 @@ const (
 	retryPause  = time.Second
 	guardDelay  = 30 * time.Second // the guard leaves undoing to a living agent for this long
 )
+
+const reserveSize = 1 << 20 // bytes
 
 // Collections that are treated specially.
 const (
@@ -192,6 +195,13 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 	first := len(t.Marks) == 0
 	if first && s.Risky == nil {
 		return nil
+	}
+	if first {
+		reserve := make([]byte, reserveSize)
+		_, _ = rand.Read(reserve) // file systems may compress; it never fails
+		if err := os.WriteFile(t.m.path(reserveFile), reserve, 0o600); err != nil {
+			return errors.Join(err, os.Remove(t.m.path(reserveFile)))
+		}
 	}
 	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool { return reflect.DeepEqual(mark, *s.Risky) }) {
 		t.Marks = append(t.Marks, *s.Risky)

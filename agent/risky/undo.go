@@ -42,6 +42,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	r.Reason, r.Left = cmp.Or(r.Reason, reason), map[int]string{}
 	why, details, _ := strings.Cut(r.Reason, "\n")
 	m.Log.Warn("undoing a risky change", "what", r.Title, "reason", why)
+	_ = os.Remove(m.path(reserveFile))
 	_ = m.save(r) // a full disk must not keep the machine cut off
 	u := &undoing{Machine: m, r: r, steps: map[phase]int{}}
 	if err := u.load(); err != nil {
@@ -60,7 +61,13 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) { // the agent is gone, or has read the new files
 		_ = os.WriteFile(m.path(restartFile), nil, 0o600) // end reports a full disk
 	}
-	return m.end(r)
+	// The lock is kept until the outcome is stored. Otherwise the change would be undone again, or be confirmed although it is gone.
+	err := m.end(r)
+	if err == nil || m.Standalone {
+		return err
+	}
+	m.Log.Error("cannot record that a risky change was undone; retrying", "error", err)
+	return retry(ctx, func(context.Context) error { return m.end(r) })
 }
 
 // list returns a line of a report, or "".
