@@ -53,6 +53,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 
 // serveConnection consumes orders and reports over one connection.
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
+	a.link.setFailure(nil)
 	deliveries, err := s.Consume(ctx, bus.AgentQueue(a.identity.Agent), prefetch)
 	if err != nil {
 		return fmt.Errorf("listen for orders: %w", err)
@@ -68,6 +69,9 @@ func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 		cancel(errConsumerClosed) // no effect if ctx ended first
 	}()
 	err = a.Report(ctx, &busPublisher{session: s, agent: a.identity.Agent})
+	if errors.Is(context.Cause(ctx), errRedial) {
+		_ = s.CloseWithin(redialClose)
+	}
 	_ = s.Close() // ends the deliveries
 	<-done
 	return err

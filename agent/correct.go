@@ -89,13 +89,17 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	w := a.watches.get(r.collection)
 	x, watched := a.store.get(r.collection, r.id)
 	if !watched || w == nil {
-		a.restartCorrected(ctx, r)
+		if a.enforcer.restartDue(r) {
+			a.enforcer.restarted(r.id, false)
+		}
 		return true
 	}
 	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil && w.waitsToSettle(r.id, d) {
 		return false
 	}
-	a.restartCorrected(ctx, r) // first, since a service that the repair starts needs no restart
+	if a.enforcer.restartDue(r) { // first, since a service that the repair starts needs no restart
+		a.restartCorrected(ctx, r)
+	}
 	if !r.apply {
 		return true
 	}
@@ -109,6 +113,11 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		d, err = call.apply(ctx, r.id, x.Want)
 		return err
 	})
+	_, stale := a.enforcer.failedRestart(r.collection, r.id)
+	if stale && err == nil {
+		err = a.restartIfRunning(ctx, r)
+		a.enforcer.restarted(r.id, err != nil)
+	}
 	end(!d.Empty(), err)
 	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", err)
 	if a.inventory != nil && r.collection == packagesCollection {
@@ -117,20 +126,31 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	return true
 }
 
-// restartCorrected restarts the service of a repair if its files were corrected. If that fails, its next check reports it.
+// restartCorrected restarts a service whose files were corrected. If that fails, its next check reports it.
 func (a *Agent) restartCorrected(ctx context.Context, r repair) {
-	if !a.enforcer.restartDue(r) {
-		return
-	}
-	if err := a.restartIfRunning(ctx, r); err != nil {
+	err := a.restartIfRunning(ctx, r)
+	a.enforcer.restarted(r.id, err != nil && ctx.Err() == nil) // the agent stops during its own restart
+	if err != nil {
 		a.log.Warn("a service did not restart after its files were corrected", "error", err)
 	}
+}
+
+// addFailedRestart adds to the differences of a service that it still runs with the files from before a correction.
+func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d *resource.Diff) {
+	at, failed := a.enforcer.failedRestart(call.c.Name(), id)
+	if !failed {
+		return
+	}
+	if done, _ := call.done(ctx, id, resource.Action{Verb: "restart"}, at.UnixNano()); done || d.Observed["running"] == false {
+		a.enforcer.forgetFailedRestart(id)
+		return
+	}
+	d.Add("restarted", true, false)
 }
 
 // restartIfRunning makes the pending restart of a service. The caller holds its lock.
 func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	service := r.id
-	defer a.enforcer.restarted(service)
 	x, watched := a.store.get(servicesCollection, service)
 	c, err := a.collection(servicesCollection)
 	if err != nil || !watched || !wantsRunning(x.Want) {

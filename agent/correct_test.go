@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -238,9 +239,11 @@ func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
 		s.restart()
 		s.expectWork(2 * time.Minute)
 		s.stop()
+		advanceTime(20 * time.Second)
 		s.bootID, s.booted = "second", time.Now()
 		s.restart()
-		s.expectWork(57 * time.Second)
+		s.restart()
+		s.expectWork(37 * time.Second)
 		s.expectWork(6*time.Second, "/a=1")
 	})
 }
@@ -319,6 +322,77 @@ func TestDamagedStateStopsCorrections(t *testing.T) {
 			s.expectWork(3*time.Second, "/a=1")
 		})
 	}
+}
+
+func TestFailedRestartIsDriftUntilTheServiceRestarts(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		var repaired atomic.Bool
+		s.services.mu.Lock()
+		s.services.hook = func(call, _ string) error {
+			if call == "acted" && !repaired.Load() {
+				return errFake
+			}
+			return nil
+		}
+		s.services.mu.Unlock()
+		s.files.set("/b", "2")
+		advanceTime(time.Minute)
+		const failed = " restart s: fake failure"
+		s.expectAlerts("drifted", "drifted", "corrected", "drifted"+failed, "drifted"+failed, "gave up"+failed)
+		repaired.Store(true)
+		s.reapply(2)
+		advanceTime(time.Second)
+		s.expectAlerts("compliant")
+	})
+}
+
+func TestBreakingConnectionsDoNotStopCorrections(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		s.files.set("/a", "2")
+		for range 12 {
+			s.agent.enforcer.awaitPolicy(time.Now())
+			advanceTime(5 * time.Second)
+		}
+		s.expectWork(0, "/a=1")
+	})
+}
+
+// markRisky makes corrections of /b risky.
+func (s *enforcing) markRisky() {
+	s.deliver(s.policy(func(r *wire.Rules) { r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600} }))
+}
+
+func TestPauseDoesNotMoveRestartOutOfItsTrial(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		s.markRisky()
+		s.onApply(func(string) error { return Pause(s.dir, time.Hour, "root", "") })
+		s.files.set("/b", "2")
+		s.expectWork(time.Minute, "/b=1", "restart s")
+	})
+}
+
+func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		s.markRisky()
+		cancel := s.cancel
+		s.onApply(func(string) error { cancel(); return nil })
+		s.files.set("/b", "2")
+		s.expectWork(time.Minute, "/b=1")
+		s.files.set("/b", "2") // the fake collection cannot undo
+		s.restart()
+		s.expectWork(5 * time.Minute)
+		s.expectAlerts("drifted", "gave up undone in part: the agent stopped before the change was confirmed")
+	})
+}
+
+func TestBusTestDoesNotWaitForBackOff(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		begun := time.Now()
+		s.agent.link.setFailure(errFake)
+		if err := s.agent.askBus(s.t.Context(), time.Minute); err == nil || time.Since(begun) > reachRepeat {
+			s.t.Errorf("%v after %s of virtual time", err, time.Since(begun))
+		}
+	})
 }
 
 func FuzzPolicy(f *testing.F) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -43,17 +44,27 @@ type attempts struct {
 	Next      time.Time `json:"next"`
 	Applied   bool      `json:"applied,omitempty"` // the last one has begun, and no check has reported its effect
 	Undone    bool      `json:"undone,omitempty"`  // the last one was risky and was undone, so none follows
+	Trial     string    `json:"trial,omitempty"`   // of the last one
 	Error     string    `json:"error,omitempty"`
 	CalmSince time.Time `json:"calmSince,omitzero"` // zero while the resource differs
 }
 
 func (at attempts) exhausted(limit int) bool { return at.Count >= limit || at.Undone }
 
+// restart is the restart of a service after a correction. It is due, or has failed.
+type restart struct {
+	Due    bool      `json:"due,omitempty"`
+	Trial  string    `json:"trial,omitempty"` // of the correction
+	Failed time.Time `json:"failed,omitzero"` // by the machine's clock
+}
+
 // corrections is the format of correctionsFile.
 type corrections struct {
 	Attempts map[string]attempts `json:"attempts"` // by journal.Key
-	Restarts map[string]bool     `json:"restarts"` // services that run with files from before a correction
+	Restarts map[string]restart  `json:"restarts"` // services that run with files from before a correction
 	Seen     journal.Seen        `json:"seen"`
+	Estimate journal.Seen        `json:"estimate"` // of enforcer.estimate
+	Saved    time.Time           `json:"saved"`    // by the machine's clock
 }
 
 // enforcer decides which drift is corrected, and when. Its methods may be called concurrently.
@@ -66,6 +77,7 @@ type enforcer struct {
 	rules     map[string]wire.Rule // by journal.Key
 	stored    corrections
 	findings  map[string]finding // by journal.Key, without foundNothing
+	estimate  *clock             // the agent's clock plus the time that the machine was off; it only ends pauses, since it may be wrong
 	notBefore time.Time
 	connected time.Time // identifies the connection
 	awaiting  time.Time // since when a current policy is awaited; zero once it has arrived
@@ -82,10 +94,14 @@ func openEnforcer(a *Agent) *enforcer {
 		e.policy = wire.Policy{Rules: &wire.Rules{}}
 	}
 	if err != nil || e.stored.Attempts == nil || e.stored.Restarts == nil {
-		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]bool{}}
+		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]restart{}}
 	}
 	e.rules = indexRules(e.policy.Rules)
 	a.clock.advance(newClock(e.stored.Seen, a.clock.boot).now())
+	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
+	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
+		e.estimate.advance(e.stored.Estimate.Time.Add(time.Since(e.stored.Saved)))
+	}
 	return e
 }
 
@@ -114,15 +130,16 @@ func writeJSON(dir, name string, value any) error {
 func (e *enforcer) save() error {
 	boot, since := e.a.clock.boot()
 	e.stored.Seen = journal.Seen{Time: e.a.clock.now(), Boot: boot, Since: since}
+	e.stored.Estimate, e.stored.Saved = journal.Seen{Time: e.estimate.now(), Boot: boot, Since: since}, time.Now()
 	return e.a.problems.record(correctionsFile, writeJSON(e.a.stateDir, correctionsFile, e.stored))
 }
 
-// close stores the clock, so that a pause does not begin again after a reboot.
+// close stores the clocks.
 func (e *enforcer) close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.policy.Digest != "" {
-		_ = e.save() // the pause then lasts longer
+		_ = e.save() // the estimate then depends on the machine's clock for longer
 	}
 }
 
@@ -193,7 +210,10 @@ func (e *enforcer) rearm(key string) {
 func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	pending := len(e.stored.Restarts) > 0
+	pending := false
+	for _, r := range e.stored.Restarts {
+		pending = pending || r.Due
+	}
 	for key := range e.findings {
 		pending = pending || !e.stored.Attempts[key].exhausted(e.rules[key].Attempts)
 	}
@@ -260,7 +280,7 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 			if r.apply && g.Restarts {
 				r.restarts, restarts = services, true
 			}
-			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id]) && !e.suspended(r) {
+			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r) {
 				out = append(out, r)
 			}
 		}
@@ -282,20 +302,24 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	if e.paused() || !e.mayAttempt(r) {
 		return nil
 	}
-	key := r.key()
+	key, trial := r.key(), ""
+	if r.trial != nil {
+		trial = r.trial.ID
+	}
 	was := e.stored.Attempts[key]
 	wait := min(e.rules[key].Wait<<min(was.Count, 16), maxAttemptWait)
-	e.stored.Attempts[key] = attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true}
-	var added []string
+	e.stored.Attempts[key] = attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true, Trial: trial}
+	before := maps.Clone(e.stored.Restarts)
 	for _, service := range r.restarts {
-		if !e.stored.Restarts[service] {
-			e.stored.Restarts[service] = true
-			added = append(added, service)
-		}
+		e.stored.Restarts[service] = restart{Due: true, Trial: trial}
 	}
 	cancelRestarts := func() {
-		for _, service := range added {
-			delete(e.stored.Restarts, service)
+		for _, service := range r.restarts {
+			if old, ok := before[service]; ok {
+				e.stored.Restarts[service] = old
+			} else {
+				delete(e.stored.Restarts, service)
+			}
 		}
 	}
 	if e.save() != nil {
@@ -306,7 +330,7 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	return func(changed bool, err error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		at := attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil}
+		at := attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
 		if err != nil {
 			at.Error = fmt.Sprintf("%.4000s", err)
 		}
@@ -324,13 +348,35 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 func (e *enforcer) restartDue(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return r.collection == servicesCollection && e.stored.Restarts[r.id] && !e.paused() && !e.suspended(r)
+	return r.collection == servicesCollection && e.stored.Restarts[r.id].Due && !e.paused() && !e.suspended(r)
 }
 
-// restarted records that a service needs no restart any more.
-func (e *enforcer) restarted(service string) {
+// failedRestart returns when a service failed to restart after a correction, unless it has started since then.
+func (e *enforcer) failedRestart(collection, id string) (at time.Time, failed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.stored.Restarts, service)
+	at = e.stored.Restarts[id].Failed
+	return at, collection == servicesCollection && !at.IsZero()
+}
+
+// forgetFailedRestart records that a service no longer runs with old files.
+func (e *enforcer) forgetFailedRestart(service string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.stored.Restarts[service].Failed.IsZero() {
+		delete(e.stored.Restarts, service)
+		_ = e.save() // a second restart does no harm
+	}
+}
+
+// restarted records the outcome of a restart.
+func (e *enforcer) restarted(service string, failed bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if failed {
+		e.stored.Restarts[service] = restart{Trial: e.stored.Restarts[service].Trial, Failed: time.Now()}
+	} else {
+		delete(e.stored.Restarts, service)
+	}
 	_ = e.save() // a second restart does no harm
 }

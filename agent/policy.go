@@ -53,7 +53,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		e.awaiting = time.Time{}
 	}
 	p.Rules = cmp.Or(p.Rules, old.Rules)
-	e.policy = p
+	e.policy, e.estimate = p, newClock(e.a.clock.lastSeen(), e.a.clock.boot)
 	if p.Digest != old.Digest {
 		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
 		rearmed = e.setRules(indexRules(p.Rules))
@@ -104,13 +104,17 @@ func indexRules(rules *wire.Rules) map[string]wire.Rule {
 func (e *enforcer) awaitPolicy(connected time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.connected, e.awaiting = connected, time.Now()
+	if e.connected.IsZero() || time.Since(e.awaiting) > 2*policyTimeout { // connections that keep breaking must not delay them for ever
+		e.awaiting = time.Now()
+	}
+	e.connected = connected
 }
 
 // paused reports whether the host is in a maintenance window, or may be. The caller holds mu.
 func (e *enforcer) paused() bool {
+	until := e.policy.Rules.PausedUntil.Add(orderDelay)
 	return time.Since(e.awaiting) < policyTimeout ||
-		e.a.clock.now().Before(e.policy.Rules.PausedUntil.Add(orderDelay)) ||
+		e.a.clock.now().Before(until) && e.estimate.now().Before(until) ||
 		describeLocalPause(e.a.stateDir, e.a.clock.boot) != ""
 }
 

@@ -12,6 +12,8 @@ import (
 
 const (
 	reachTimeout = 30 * time.Second // of one test of the bus
+	busProbe     = 5 * time.Second  // the same before a correction
+	redialClose  = time.Second / 2  // for the old connection, which is dead after a change of the address
 	reachRepeat  = time.Second      // between its requests
 )
 
@@ -62,6 +64,12 @@ func (l *link) setFailure(err error) {
 	l.failure = err
 }
 
+func (l *link) failed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failure != nil
+}
+
 // answer reports whether a signed answer names the nonce of the last test, which has then passed.
 func (l *link) answer(nonce string) bool {
 	l.mu.Lock()
@@ -80,7 +88,17 @@ func (a *Agent) reachBus(ctx context.Context) error {
 	return a.askBus(ctx, reachTimeout)
 }
 
-// askBus returns nil once the orchestrator has signed an answer to a new question.
+// busAnswers reports whether the orchestrator can be reached now, even if the agent has not noticed yet that an outage is over.
+func (a *Agent) busAnswers(ctx context.Context) bool {
+	if a.askBus(ctx, busProbe) == nil {
+		return true
+	}
+	a.link.redial()
+	return a.askBus(ctx, busProbe) == nil
+}
+
+// askBus returns nil once the orchestrator has signed an answer to a new question. It does not wait for the back-off after a failure to
+// connect.
 func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -89,7 +107,7 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
 	l.nonce, l.answered = nonce, func() { answered = true; cancel() }
 	l.mu.Unlock()
-	for ok := true; ok; ok = sleep(ctx, reachRepeat) {
+	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})
 	}
 	l.mu.Lock()

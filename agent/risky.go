@@ -20,14 +20,17 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	next, _ := a.journal.Next()
 	id := next.Order.ID
 	last, _ := risky.ReadRecord(a.stateDir)
-	correction := last.Pending() && strings.HasPrefix(last.ID, correctionTrial) && !a.enforcer.restartsPending()
+	correction := last.Pending() && strings.HasPrefix(last.ID, correctionTrial) && len(a.enforcer.restartsOfTrial(last.ID)) == 0
 	if correction {
 		id = last.ID
 	}
-	if err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) }); err != nil || !correction {
-		return err
+	err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) })
+	if err == nil && correction {
+		err = a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 	}
-	return a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
+	last, _ = risky.ReadRecord(a.stateDir) // the guard may have ended it, too
+	a.enforcer.trialEnded(last, true)
+	return err
 }
 
 // openTrial gives an order with risky steps its trial.

@@ -6,8 +6,9 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -19,21 +20,18 @@ const (
 	connectedTrial  = correctionTrial + "connected-" // the bus answered before it, so it must do so afterwards
 )
 
-// busProbe is how long a risky correction waits to learn whether the bus answers.
-const busProbe = 10 * time.Second
-
 // riskyCorrection is the trial of the repairs of one application.
 type riskyCorrection struct {
 	*risky.Trial
-	steps   int
-	applied []repair
-	failure string
+	steps     int
+	failure   string
+	mayRepeat bool // it failed before it could cut the machine off
 }
 
 // correctRisky makes repairs of which some are risky, and keeps or undoes them together. Their checks are on hold.
 func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	id := correctionTrial
-	if a.askBus(ctx, busProbe) == nil {
+	if a.busAnswers(ctx) {
 		id = connectedTrial
 	}
 	c := &riskyCorrection{Trial: a.risky.Open(id+rand.Text(), "correction", nil)}
@@ -42,14 +40,27 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 			break
 		}
 	}
+	a.completeRestarts(ctx, c)
 	if a.endCorrection(ctx, c.Trial, c.failure) != nil {
 		return
 	}
-	if c.Report != "" {
-		a.enforcer.undone(c.applied, c.Report, c.failure == "")
-	}
+	a.enforcer.trialEnded(c.Record, !c.mayRepeat)
 	for _, r := range repairs {
 		a.checkNow(ctx, r.collection, r.id)
+	}
+}
+
+// completeRestarts makes the restarts that a pause or a busy service would postpone: after the trial, nothing would undo their effect.
+func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
+	for _, service := range a.enforcer.restartsOfTrial(c.ID) {
+		if !c.Pending() || c.failure != "" || ctx.Err() != nil {
+			return
+		}
+		r := repair{collection: servicesCollection, id: service, trial: c}
+		if unlock, err := a.locks.lock(ctx, r.key()); err == nil {
+			a.restartCorrected(ctx, r)
+			unlock()
+		}
 	}
 }
 
@@ -70,38 +81,49 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
 	call.limit = min(call.limit, cmp.Or(c.Limit(s), call.limit))
 	c.steps++
-	if want != nil {
-		c.applied = append(c.applied, r)
-	}
 	err := call.guard(ctx, "record", func(ctx context.Context) error { return c.Before(ctx, c.steps, s, nil) })
 	if err == nil {
 		err = change(call)
 	}
 	if err != nil && c.Pending() {
 		c.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
+		c.mayRepeat = r.collection != servicesCollection
 	}
 	return err
 }
 
-// undone records that repairs were undone. With giveUp they are not attempted again, since each attempt would cut the machine off.
-func (e *enforcer) undone(repairs []repair, report string, giveUp bool) {
+// trialEnded records it if the repairs of a trial were undone. With giveUp they are not attempted again, since each attempt would cut
+// the machine off.
+func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
+	if trial.Report == "" || !strings.HasPrefix(trial.ID, correctionTrial) {
+		return
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	summary, _, _ := strings.Cut(report, "\n") // the rest may quote secrets
-	for _, r := range repairs {
-		at := e.stored.Attempts[r.key()]
-		at.Applied, at.Undone, at.Error = false, giveUp, cmp.Or(at.Error, summary)
-		e.stored.Attempts[r.key()] = at
-		for _, service := range r.restarts {
-			delete(e.stored.Restarts, service)
+	summary, _, _ := strings.Cut(trial.Report, "\n") // the rest may quote secrets
+	for key, at := range e.stored.Attempts {
+		if at.Trial == trial.ID {
+			at.Trial, at.Applied, at.Undone, at.Error = "", false, giveUp, cmp.Or(at.Error, summary)
+			e.stored.Attempts[key] = at
 		}
 	}
-	_ = e.save() // the count is on disk already
+	maps.DeleteFunc(e.stored.Restarts, func(_ string, r restart) bool { return r.Trial == trial.ID })
+	_ = e.save() // the next start reads the trial again
 }
 
-// restartsPending reports whether a correction has not restarted its services yet.
-func (e *enforcer) restartsPending() bool {
+// restartsOfTrial returns the services that a trial has not restarted yet. It drops the restarts of suspended services.
+func (e *enforcer) restartsOfTrial(id string) (services []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return len(e.stored.Restarts) > 0
+	for service, r := range e.stored.Restarts {
+		switch {
+		case !r.Due || r.Trial != id:
+		case e.suspended(repair{collection: servicesCollection, id: service}):
+			delete(e.stored.Restarts, service)
+		default:
+			services = append(services, service)
+		}
+	}
+	slices.Sort(services)
+	return services
 }

@@ -25,7 +25,8 @@ type stepNote struct {
 // crash the whole step is repeated; the note says what the first attempt may have changed.
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	var note stepNote
-	restart := ex.dependencyChanged(s) || len(s.Restart) > 0 && ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
+	_, stale := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
+	restart := stale || ex.dependencyChanged(s) || len(s.Restart) > 0 && ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
 	if begun != nil {
 		if err := json.Unmarshal(begun.Note, &note); err != nil {
 			note = stepNote{Changes: true}
@@ -42,7 +43,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			return nil
 		}
 		note.Changes = err != nil || !d.Empty()
-		if len(s.Restart) > 0 {
+		if stale || len(s.Restart) > 0 {
 			st, err := call.read(ctx, s.Resource)
 			note.Running = err == nil && st["running"] == true
 		}
@@ -92,6 +93,7 @@ func (ex *execution) restart(ctx context.Context, call caller, s step, begun *jo
 		fail(r, fmt.Errorf("restart: %w", err))
 		return nil
 	}
+	ex.a.enforcer.forgetFailedRestart(s.Resource)
 	r.Changed = true
 	return nil
 }

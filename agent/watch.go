@@ -190,7 +190,9 @@ func (w *watch) check(ctx context.Context, id string) {
 		return
 	}
 	w.updateTimes(id, (*changeTimes).beginCheck)
-	d, err := caller{log: w.a.log, c: w.c, limit: checkTimeout}.check(ctx, id, x.Want)
+	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
+	d, err := call.check(ctx, id, x.Want)
+	w.a.addFailedRestart(ctx, call, id, &d)
 	next := jitterInterval(w.a.interval)
 	if wait := w.recordFailure(id, err); err != nil {
 		next = min(jitter(2*checkRetry), w.a.interval)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -57,6 +58,7 @@ func (e endpoint) String() string { return e.addr }
 
 // Conn opens connections to the bus. It is safe for concurrent use.
 type Conn struct {
+	lastGood  atomic.Int64 // the endpoint that the next Run tries first
 	cfg       Config
 	endpoints []endpoint
 	log       *slog.Logger
@@ -147,11 +149,12 @@ func Stop(err error) error { return &stopError{err} }
 // a new agent yet.
 func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Session) error) error {
 	pause := backoff{first: c.cfg.MinBackoff, limit: c.cfg.MaxBackoff}
-	at := 0
+	at := int(c.lastGood.Load())
 	for {
 		s, next, err := c.dialRound(ctx, at)
 		if err == nil {
 			at = next
+			c.lastGood.Store(int64(next - 1))
 			began := time.Now()
 			c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
 			err = c.runSession(ctx, s, session)

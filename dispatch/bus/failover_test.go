@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"testing"
 	"time"
@@ -74,6 +75,28 @@ func TestFailover(t *testing.T) {
 	must(t, o2.Publish(ctx, bus.ExchangeOrders, a.id, true, []byte("two")))
 	if g := receive(t, orders); g.body != "two" || "amqp://"+g.endpoint != second.agentURL {
 		t.Errorf("got %+v", g)
+	}
+}
+
+func TestNextRunBeginsWithTheEndpointThatWorked(t *testing.T) {
+	b, _ := newHubBroker(t, nil)
+	deadDials := 0
+	c, err := bus.New(bus.Config{
+		URLs: []string{"amqp://dead:1", b.agentURL}, Login: b.newAgent(t, "again1").login,
+		NetDial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address == "dead:1" {
+				deadDials++
+				return nil, net.ErrClosed
+			}
+			return new(net.Dialer).DialContext(ctx, network, address)
+		},
+	})
+	must(t, err)
+	for range 2 {
+		must(t, c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil }))
+	}
+	if deadDials != 1 {
+		t.Errorf("the dead endpoint was dialled %d times", deadDials)
 	}
 }
 

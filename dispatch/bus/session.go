@@ -99,8 +99,11 @@ func (s *Session) Blocked() (reason string, blocked bool) {
 }
 
 // Close closes the connection. The broker requeues unacknowledged messages.
-func (s *Session) Close() error {
-	err := s.conn.CloseDeadline(time.Now().Add(min(s.timeout, 5*time.Second)))
+func (s *Session) Close() error { return s.CloseWithin(min(s.timeout, 5*time.Second)) }
+
+// CloseWithin is Close with a limit on the wait for the broker's answer.
+func (s *Session) CloseWithin(limit time.Duration) error {
+	err := s.conn.CloseDeadline(time.Now().Add(limit))
 	if errors.Is(err, amqp.ErrClosed) {
 		return nil
 	}

@@ -79,7 +79,8 @@ func inWords(key string, want, found any) string {
 	words := map[string][2]string{ // by the found value: false, true
 		"present": {"missing", "it exists, but should not"}, "installed": {"not installed", "installed, but should not be"},
 		"running": {"stopped instead of running", "running instead of stopped"}, "enabled": {"disabled instead of enabled", "enabled instead of disabled"},
-		"purged": {"its configuration files remain", "it was purged"}, "hold": {"not on hold", "on hold, but should not be"},
+		"restarted": {"its restart failed after its files were corrected", "restarted"},
+		"purged":    {"its configuration files remain", "it was purged"}, "hold": {"not on hold", "on hold, but should not be"},
 	}
 	if is, ok := found.(bool); ok && words[key][0] != "" {
 		if is {
