@@ -67,7 +67,7 @@ func TestOneWriteChangesThePoliciesOfAllHostsThatInheritIt(t *testing.T) {
 	if len(due) != hosts-1 {
 		t.Fatalf("%d policies changed", len(due))
 	}
-	if got := fmt.Sprint(due["h1"].message.Rules.Applications); got != "[[{{2 5s} packages [a b] false} {{0 0s} packages [c] false}]]" {
+	if got := fmt.Sprint(due["h1"].message.Rules.Applications); got != "[[{{2 5s} packages [a b] false <nil>} {{0 0s} packages [c] false <nil>}]]" {
 		t.Errorf("rules: %s", got)
 	}
 	repeated := 0

@@ -15,10 +15,12 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 	r.contains(r.muster("drift", "mode", "--host", host), "applications/daemon/files/conf", "enforce", "organization")
 
 	r.waitMuster([]string{"host", "pause", host, "--for", "2h", "--reason", "new disks"}, "has confirmed")
-	r.sh("dpkg -P daemon")
+	r.waitMuster([]string{"host", "pause", "-q", host + "*"}, "all agents have confirmed")
+	r.sh("dpkg -P daemon; rm /run/loaded")
 	r.waitDrift(3)
 	r.sh("systemctl stop muster-agent")
 	r.contains(r.muster("host", "pause", host, "--for", "3h"), "has not confirmed", "muster-agent pause --for")
+	r.contains(r.muster("host", "pause", "-q", host+"*", "--for", "4h"), "no confirmation of the pause from 1 of")
 	r.sh("muster-agent pause --for 1h --reason 'at the console'; systemctl start muster-agent")
 	r.muster("host", "resume", host)
 	r.waitMuster(show, "paused on the machine", "at the console")
@@ -28,7 +30,7 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 	r.sh("muster-agent resume")
 	r.waitDrift(0)
 	r.waitSh("grep -x described /run/loaded")
-	r.contains(r.sh(corrections), "packages files")
+	r.waitSh(corrections + " | grep 'packages files'")
 
 	r.sh("echo edited >/root/conf; mount --bind -o ro /root/conf /etc/daemon.conf; systemctl restart muster-agent")
 	r.waitMuster(show, "ERROR", "gave up")
@@ -41,6 +43,18 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 
 	r.muster("host", "uninstall", host, "daemon", "--wait")
 	r.sh("test ! -e /lib/systemd/system/daemon.service")
+}
+
+func TestEnforcementFollowsRestoredSnapshot(t *testing.T) {
+	r := start(t)
+	r.install(`{"name":"app","drift":"enforce","files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "described")
+	r.muster("snapshot", "save", "unpaused")
+	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
+	r.write("/srv/conf", "edited")
+	r.waitDrift(1)
+	r.muster("snapshot", "restore", "unpaused", "--yes")
+	r.waitSh("grep -x described /srv/conf")
+	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 }
 
 func TestDriftModesSurviveExportAndImport(t *testing.T) {

@@ -25,10 +25,11 @@ func (r *rig) waitUnguarded() {
 func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	r := start(t)
 	const network = "address add %s/24 dev eth0\n"
+	moved := r.guest.Address + "0" // the old connection dies silently
 	r.write("/etc/systemd/system/addresses.service", "[Service]\nType=oneshot\nRemainAfterExit=yes\n"+
 		"ExecStart=ip address flush dev eth0\nExecStart=ip -batch /etc/addresses\n[Install]\nWantedBy=multi-user.target\n")
 	r.install(`{"name":"net","risky":{"timeout":150},"files":[{"name":"conf","path":"/etc/addresses"}],
-		"services":[{"name":"addresses","enabled":true}]}`, "conf", fmt.Sprintf(network, r.guest.Address))
+		"services":[{"name":"addresses","enabled":true}]}`, "conf", fmt.Sprintf(network, moved))
 	r.contains(r.sh("muster-agent status"), "was kept")
 
 	r.setRisky("net", `{"timeout":5}`)
@@ -37,7 +38,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	const why = "undone: the agent did not reach the bus again within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
 	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
-	r.contains(r.sh("cat /etc/addresses"), r.guest.Address)
+	r.contains(r.sh("cat /etc/addresses"), moved)
 	r.contains(r.muster("host", "show", host), "ERROR", why, "not applied: content changed")
 	r.contains(r.muster("host", "timeline", host), why)
 	r.contains(r.sh("muster-agent status"), why)
@@ -48,7 +49,9 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	app := r.create(`{"name":"down","files":[{"name":"d","path":"/opt/net/down","mode":"755"},{"name":"u","path":"/opt/net/up","mode":"755"}],
 		"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://d"}],"risky":{"timeout":5,"undo":["/opt/net/up"]}}]}`,
 		"d", "#!/bin/sh\nip link set eth0 down\necho no way back >&2\nexit 1\n", "u", "#!/bin/sh\nip link set eth0 up\n")
-	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: task 2 failed", "no way back", "run `/opt/net/up`")
+	r.muster("host", "create", "web2")
+	out = r.musterFails("host", "install", app, "-q", "web*", "--canary", host, "--wait")
+	r.contains(out, "undone: task 2 failed", "no way back", "run `/opt/net/up`", "stopped", "1 failed, 1 pending")
 	r.sh("test ! -e /opt/net")
 }
 
@@ -91,6 +94,7 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 	r.setRisky("agent", `{"timeout":3600}`)
 	r.muster(r.uploadArgs("agent", "worse: 1")...)
 	r.waitSh("journalctl -u muster-agent | grep -q worse")
+	r.contains(r.muster("change", "list", "--host", host, "-o", "json"), "it is risky", "within 3600 s")
 	r.guest.Reboot(t)
 	r.waitMuster([]string{"host", "timeline", host}, "undone: the machine was restarted")
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
@@ -132,4 +136,13 @@ func TestRiskyCorrectionIsUndone(t *testing.T) {
 	r.write("/srv/conf", "rescue")
 	r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"}, "gave up", "undone: the check")
 	r.expect("cat /srv/conf", "rescue")
+}
+
+func TestRiskyChangeIsUndoneOnFullDisk(t *testing.T) {
+	r := start(t)
+	r.sh(`systemctl stop muster-agent; mount -t tmpfs -o size=8m,mode=755 small /srv; cp -a /var/lib/muster-agent /srv/state
+		mount --bind /srv/state /var/lib/muster-agent; echo old >/srv/conf; systemctl start muster-agent`)
+	app := r.create(`{"name":"app","risky":{"timeout":5,"check":["cp","/dev/zero","/srv/filler"]},"files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "new")
+	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the check")
+	r.expect("cat /srv/conf", "old")
 }
