@@ -88,9 +88,11 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 		return nil, errors.New(`it needs "present": true or "present": false`)
 	}
 	delete(state, "present")
-	err = d.checkValues(state)
+	if err := d.checkValues(state); err != nil {
+		return nil, fmt.Errorf("%w (answer null for what the schema does not allow)", err)
+	}
 	state["present"] = present
-	return state, err
+	return state, nil
 }
 
 // Read returns the state without its secrets.

@@ -16,11 +16,12 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // The directories of plugins. The name of a file is the name of its plugin.
 const (
-	CollectionDir = "/etc/muster-agent/collections"
+	CollectionDir = collection.PluginDir
 	FactDir       = "/etc/muster-agent/facts"
 )
 

@@ -79,7 +79,7 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 		"hangs":         {`"readSeconds":1`, `trap '' TERM; sleep 600`, "longer than 1s"},
 		"floods":        {``, `yes`, "more than 1 MiB"},
 		"floods errors": {``, `yes >&2`, "more than 1 MiB"},
-		"eats memory":   {`"memoryMiB":40`, `for i in 1 2 3 4 5 6; do (setsid ` + eater + ` &); done; sleep 600`, "more than 40 MiB"},
+		"eats memory":   {`"memoryMiB":40,"readSeconds":45`, `for i in 1 2 3 4 5 6; do (setsid ` + eater + ` &); done; sleep 600`, "more than 40 MiB"},
 		"forks":         {`"readSeconds":45`, `for i in $(seq 300); do sleep 600 & done; wait`, "more than 256 processes"},
 		"crashes":       {``, `kill -SEGV 0`, "SIGSEGV"},
 		"raises limit":  {`"memoryMiB":9999`, ``, "from 1 to 1024"},
@@ -105,6 +105,15 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 			d.Sh("for pid in $(cat pids); do test ! -e /proc/$pid; done")
 		})
 	}
+}
+
+func TestPluginThatKillsItsSupervisorLeavesNoProcess(t *testing.T) {
+	d := start(t)
+	d.Sh("mkfifo ready never")
+	write(d, CollectionDir, `,"limits":{"readSeconds":45}`, `exec 3<> ready 4> lock; flock 4
+		for escape in setsid 'env -i'; do $escape /bin/sh -c 'echo >&3; read line < never' & read line <&3; done; kill -KILL $PPID`, "")
+	d.Refuses(`{}`, "supervisor failed")
+	d.Sh("flock -w 60 lock true")
 }
 
 func TestReservedMemoryDoesNotCount(t *testing.T) {

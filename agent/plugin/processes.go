@@ -95,3 +95,26 @@ func (t *processTree) reap() {
 		}
 	}
 }
+
+// killOrphans kills what a supervisor that died has left: the processes of its session, and those with a mark in their environment.
+func killOrphans(session int, mark string) {
+	const quietRounds = 3 // the environment cannot be read while a process starts another program
+	for quiet, deadline := 0, time.Now().Add(killTimeout); quiet < quietRounds && time.Now().Before(deadline); quiet++ {
+		entries, _ := os.ReadDir("/proc") // the next round tries again
+		for _, e := range entries {
+			if pid, err := strconv.Atoi(e.Name()); err == nil && isOrphan(pid, session, mark) {
+				_ = unix.Kill(pid, unix.SIGKILL) // it may have ended
+				quiet = -1
+			}
+		}
+		time.Sleep(sampleInterval)
+	}
+}
+
+func isOrphan(pid, session int, mark string) bool {
+	if own, err := unix.Getsid(pid); err == nil && own == session {
+		return !strings.Contains(readStatus(pid), "\nState:\tZ")
+	}
+	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // a zombie has none
+	return strings.Contains(string(environment), mark)
+}

@@ -3,6 +3,7 @@ package plugin
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -50,6 +51,8 @@ type outcome struct {
 
 // start runs a job under a supervisor, and waits for it.
 func (j job) start(ctx context.Context) (o outcome, err error) {
+	mark := "MUSTER_CALL=" + rand.Text()
+	j.Env = append(j.Env, mark)
 	input, err := json.Marshal(j)
 	if err != nil {
 		return o, err
@@ -64,6 +67,10 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	defer runtime.UnlockOSThread()
 	output, err := cmd.Output()
 	if err != nil {
+		if cmd.Process != nil {
+			killOrphans(cmd.Process.Pid, mark)
+		}
+		o.TimedOut = errors.Is(ctx.Err(), context.DeadlineExceeded)
 		return o, fmt.Errorf("its supervisor failed: %w", err)
 	}
 	return o, json.Unmarshal(output, &o)

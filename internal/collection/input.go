@@ -1,0 +1,24 @@
+package collection
+
+import (
+	"encoding/json"
+	"strings"
+)
+
+// PluginDir has the executables of the plugins that are collections.
+const PluginDir = "/etc/muster-agent/collections"
+
+// InputFile returns the path of the file after whose change a resource must be applied again, or "".
+func InputFile(collection string, want json.RawMessage) string {
+	var archive Archive
+	var link Link
+	switch plugin, isPlugin := strings.CutPrefix(collection, PluginPrefix); {
+	case isPlugin:
+		return PluginDir + "/" + plugin
+	case collection == "archives" && json.Unmarshal(want, &archive) == nil && !archive.Remote():
+		return archive.Source
+	case collection == "links" && json.Unmarshal(want, &link) == nil && link.Hard() && link.Force:
+		return link.Target
+	}
+	return ""
+}
