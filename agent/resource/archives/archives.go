@@ -203,7 +203,8 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
 	have, err := c.storeOf(id).load()
 	if err != nil || have.ID == "" {
-		return resource.Original{}, err
+		dir, _, _ := strings.Cut(id, "#") // it may outlast the archive that made it
+		return resource.Original{Dir: dir}, err
 	}
 	have.Stated.Checksum = have.Checksum
 	return resource.Found(have.Stated)
@@ -227,5 +228,27 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return unchanged, err
 	}
 	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, was) }
-	return p, nil
+	have, err := c.storeOf(id).load()
+	if err == nil && p.Effect == resource.Removed {
+		p.Files = c.listRemovable(have)
+	}
+	return p, err
+}
+
+// listRemovable returns the members that go with the archive: not those that replaced something, nor directories with other data.
+func (c *Collection) listRemovable(have *manifest) []string {
+	gone := map[string]*member{}
+	for _, name := range slices.Backward(paths(have.Members)) {
+		m := have.Members[name]
+		i, err := c.sys.Lstat(name)
+		var entries []string
+		if err == nil && i.Type.IsDir() {
+			entries, err = c.sys.ReadDir(name)
+		}
+		stays := func(base string) bool { return gone[name+"/"+base] == nil }
+		if err == nil && m.Original == nil && i.Type == m.Type && !slices.ContainsFunc(entries, stays) {
+			gone[name] = m
+		}
+	}
+	return paths(gone)
 }

@@ -63,7 +63,7 @@ func TestFormats(t *testing.T) {
 	require(t, "zstd", "bzip2", "xz", "zip")
 	d := start(t)
 	for _, pack := range []string{"tar cf", "tar czf", "tar cjf", "tar cJf", "tar --zstd -cf", "zip -qry"} {
-		d.Sh("rm -f a.x; " + pack + " a.x v1; head -c 150 a.x > cut")
+		d.Sh("rm -f a.x; " + pack + " a.x v1; head -c 60 a.x > cut")
 		d.Refuses(want("$D/cut"), "")
 		uninstall := d.Install(want("$D/a.x"))
 		d.Expect("cd opt/app; cat sbin/run old; stat -c %a bin/run; readlink sbin", "one one 755 bin")
@@ -89,6 +89,19 @@ func TestVersionsReplaceAndRemoveOnlyTheirOwn(t *testing.T) {
 	d.Sh("mv opt/app/bin elsewhere; ln -s $D/elsewhere opt/app/bin")
 	uninstall(resource.Removed)
 	d.Expect("cat elsewhere/run opt/app/old; stat -c %a opt/app/old", "one mine 600")
+}
+
+func TestEditedMemberStaysWhenItIsExcluded(t *testing.T) {
+	d := start(t)
+	uninstall := d.Install(want("$D/1"))
+	d.Sh("echo data > opt/app/bin/run")
+	d.Apply(want("$D/1", `"exclude":["bin"]`))
+	p, err := d.Collection.(resource.Restorer).Restore(t.Context(), d.ID, resource.Release{})
+	if err != nil || fmt.Sprint(p.Files) != d.Expand("[$D/opt/app/old $D/opt/app/sbin]") {
+		t.Errorf("uninstalling would remove %v (error %v)", p.Files, err)
+	}
+	uninstall(resource.Removed)
+	d.Expect("ls opt/app; cat opt/app/bin/run", "bin data")
 }
 
 func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -194,12 +195,20 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 	return errors.Join(unix.Fchmod(int(f.Fd()), m.Perm), unix.Futimes(int(f.Fd()), []unix.Timeval{modified, modified}))
 }
 
-// removeObsolete takes back the members that the wanted archive does not have, or has with another type.
+// removeObsolete takes back the members that the wanted archive does not have, or has with another type. An edited member that is
+// now excluded stays: it has the data of the program, or of a described file.
 func (ch *change) removeObsolete(ctx context.Context) error {
 	for _, name := range slices.Backward(paths(ch.have.Members)) {
 		m := ch.have.Members[name]
 		if next := ch.members[name]; next != nil && next.Type == m.Type {
 			continue
+		}
+		if isExcluded(strings.TrimPrefix(name, ch.want.Path+"/"), ch.want.Exclude) {
+			if how, err := ch.differs(ctx, name, m); err != nil {
+				return err
+			} else if how == "content" {
+				continue
+			}
 		}
 		if err := cmp.Or(ctx.Err(), ch.takeBack(ctx, name, m)); err != nil && !isMissing(err) {
 			return err

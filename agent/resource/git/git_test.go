@@ -33,7 +33,7 @@ func start(t *testing.T) *resourcetest.Directory {
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "$D/app")
 	d.Collection = New(d.Machine)
-	d.Sh(`printf '[user]\nname=t\nemail=t@example.org\n[protocol]\nallow=always\n' > .gitconfig
+	d.Sh(`printf '[user]\nname=t\nemail=t@example.org\n[protocol]\nallow=always\n[maintenance]\nauto=false\n' > .gitconfig
 		git init -qb main origin; cd origin; echo 1 > file; echo new > .gitignore; git add .; git commit -qm 1; git tag -am 1 v1
 		echo 2 > file; mkdir new; touch new/file; git add -f .; git commit -qm 2`)
 	return d
@@ -93,7 +93,7 @@ func TestLocalWorkIsKeptUnlessForced(t *testing.T) {
 	d.Observes(at("main"), `{"edits":["file"]}`)
 	d.Refuses(at("v1"), "local changes")
 	uninstall(resource.Stays)
-	d.Sh("git -C app commit -qam mine")
+	d.Sh("git -C app commit -qam mine; git -C app tag hotfix")
 	d.Observes(at("main"), `{"edits":["(local commits)"]}`)
 	d.Sh("git -C app checkout -q v1")
 	d.Refuses(at("main"), "has local commits")

@@ -100,12 +100,14 @@ func (co *checkout) readPosition(ctx context.Context) error {
 	url, urlErr := co.lookup(ctx, "config", "--local", "--get", "remote.origin.url")
 	applied, err := co.commitOf(ctx, appliedRef)
 	co.URL, co.Applied = fmt.Sprintf("%.4096s", redact(url)), applied
+	head := "HEAD"
 	if co.Branch != "" {
-		co.files = slices.Insert(co.files, 0, path.Join(co.dir, ".git/refs/heads", co.Branch))
+		head = "refs/heads/" + co.Branch
+		co.files = slices.Insert(co.files, 0, path.Join(co.dir, ".git", head))
 	}
 	if err == nil && co.Commit != applied && co.Commit != "" {
 		var ahead bool
-		ahead, err = co.hasLocalCommits(ctx, "HEAD")
+		ahead, err = co.hasLocalCommits(ctx, head)
 		co.ahead = co.ahead || ahead
 	}
 	return errors.Join(urlErr, err)

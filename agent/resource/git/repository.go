@@ -103,9 +103,14 @@ func (r repository) commitOf(ctx context.Context, revision string) (string, erro
 	return r.lookup(ctx, "rev-parse", "--quiet", "--verify", revision+"^{commit}")
 }
 
-// hasLocalCommits reports whether a revision has commits that neither came from the remote repository nor have a tag.
+// hasLocalCommits reports whether a revision has commits that did not come from the remote repository. Tags count as fetched, except on
+// a branch: the agent checks them out without one.
 func (r repository) hasLocalCommits(ctx context.Context, revision string) (bool, error) {
-	out, err := r.git(ctx, "rev-list", "-1", "--ignore-missing", revision, "--not", "--remotes", "--tags", "--glob=refs/muster/*", "--")
+	args := []string{"rev-list", "-1", "--ignore-missing", revision, "--not", "--remotes", "--glob=refs/muster/*"}
+	if revision != "--branches" && !strings.HasPrefix(revision, "refs/heads/") {
+		args = append(args, "--tags")
+	}
+	out, err := r.git(ctx, append(args, "--")...)
 	return out != "", err
 }
 

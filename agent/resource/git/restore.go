@@ -94,6 +94,16 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 	if found != nil || len(untracked) > 0 {
 		p.Effect, p.Detail = resource.Restored, "the checkout is removed; its directory and untracked files stay"
 	}
+	stays := map[string]bool{}
+	for _, name := range untracked {
+		top, _, _ := strings.Cut(name, "/")
+		stays[top] = true
+	}
+	for _, name := range co.entries {
+		if !stays[name] {
+			p.Files = append(p.Files, path.Join(co.dir, name))
+		}
+	}
 	return p, err
 }
 
@@ -105,10 +115,12 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 	if work := co.localWork(); len(work) > 0 && !co.marked(removing) {
 		return strings.Join(work, ", "), nil
 	}
-	if ahead, err := co.hasLocalCommits(ctx, "--all"); err != nil {
-		return "", err
-	} else if ahead {
-		return "(commits on other branches, or stashes)", nil
+	for _, refs := range []string{"--all", "--branches"} {
+		if ahead, err := co.hasLocalCommits(ctx, refs); err != nil {
+			return "", err
+		} else if ahead {
+			return "(commits on other branches, or stashes)", nil
+		}
 	}
 	for _, r := range co.submodules { // their directories are deleted as a whole
 		if untracked, err := r.listUntracked(ctx); err != nil {

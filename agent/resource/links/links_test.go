@@ -69,3 +69,19 @@ func TestUserCannotRedirectHardLink(t *testing.T) {
 	d.Sh("mkdir home private; touch private/a; ln -s ../private home/dir; chown -h nobody home home/dir")
 	d.Refuses(`{"path":"$D/link","target":"$D/home/dir/a","type":"hard"}`, "unsafe path")
 }
+
+func TestUndoKeepsWhatAnEarlierChangeReplaced(t *testing.T) {
+	d := start(t)
+	d.Sh("echo data > link")
+	uninstall := d.Install(`{"path":"$D/link","target":"a","force":true}`)
+	c := New(d.Machine)
+	before, err := c.Record(t.Context(), d.ID, nil, nil)
+	d.Must(err)
+	d.Apply(`{"path":"$D/link","target":"b"}`)
+	p, err := c.Restore(t.Context(), d.ID, resource.Release{History: resource.History{Original: before}, Undo: true})
+	d.Must(err)
+	d.Must(p.Do(t.Context()))
+	d.Expect("readlink link", "a")
+	uninstall(resource.Restored)
+	d.Expect("cat link", "data")
+}

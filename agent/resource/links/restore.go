@@ -67,7 +67,7 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	default:
 		return resource.Unchanged(), nil
 	}
-	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() { // drift that was corrected by force
+	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo { // drift that was corrected by force
 		p.Do = func(ctx context.Context) error { return errors.Join(c.sys.Remove(originalOf(id)), restore(ctx)) }
 	}
 	return p, nil
