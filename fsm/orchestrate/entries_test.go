@@ -94,6 +94,19 @@ func TestSettingsRenderEntriesAgain(t *testing.T) {
 	w.expectSteps("apply git /g FAIL")
 }
 
+func TestEntriesFollowTheFilesThatTheyAreMadeFrom(t *testing.T) {
+	w := newSynced(t)
+	w.do(w.withEntries(
+		entry("archives", "code", `"path": "/opt", "source": "/etc/${file!'b'}"`),
+		entry("links", "l", `"path": "/l", "target": "/etc/a", "type": "hard", "force": true`),
+	))
+	w.finish(w.h)
+	w.content(w.appID, "b", "version 2")
+	w.expectSteps("apply files /etc/b, apply archives /opt#code, apply services httpd restart[0 1]")
+	w.set(w.at, plainSetting("name", `"x"`))
+	w.expectSteps("apply files /etc/a, apply links /l")
+}
+
 func TestSecretsInEntriesAreNotShown(t *testing.T) {
 	w := newSynced(t)
 	w.save(w.at, secretSetting("pw", "hunter2"))

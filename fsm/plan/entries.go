@@ -148,6 +148,26 @@ func checkRendered(t *model.Task, want map[string]any) error {
 	return nil
 }
 
+// writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets it uses the
+// attributes as they are described, since the answer must not depend on a secret.
+func (p *planner) writesInput(t *model.Task) bool {
+	if t.Secret && t.Place != "" {
+		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
+	}
+	return p.writes(collection.InputFile(t.Collection, t.Want))
+}
+
+// writesInputOf is writesInput for a resource that is not rendered.
+func (p *planner) writesInputOf(res model.Resource) bool {
+	e, ok := res.(*model.Entry)
+	return ok && p.writes(collection.InputFile(e.Collection, e.Attributes))
+}
+
+func (p *planner) writes(file string) bool {
+	_, ok := p.done[doneKey(&model.Task{Collection: model.TypeFiles, Resource: file, Verb: VerbApply})]
+	return ok
+}
+
 // RestartsServices reports whether the services of an application restart when one of its resources changes.
 func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {

@@ -332,13 +332,12 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 		if t.Collection == model.TypeServices && mayRun(serviceOn(ctx, p.app.Document.Service(t.Origin.Name))) {
 			t.Restart = append(t.Restart, removal.files...)
 		}
-		if same && len(t.Restart) == 0 {
+		if same && len(t.Restart) == 0 && !p.writesInput(&t) {
 			continue
 		}
-		now[i], t.OrderNum = len(out.Tasks), len(out.Tasks)
-		out.Tasks = append(out.Tasks, t)
+		now[i] = p.add(t)
 		if c, ok := is.Contents[i]; ok {
-			out.Contents[t.OrderNum] = c
+			out.Contents[now[i]] = c
 		}
 	}
 	removal.finish()

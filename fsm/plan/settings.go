@@ -96,6 +96,10 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		candidates = p.app.Document.Resources()
 	}
 	for _, res := range candidates {
+		if p.writesInputOf(res) {
+			p.apply(res)
+			continue
+		}
 		uses := p.uses(res)
 		if !slices.ContainsFunc(keys, uses.Reads) {
 			continue
