@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // stepNote is journaled before an apply, since it cannot be observed afterwards.
@@ -56,7 +57,8 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
 	r.Changed = !d.Empty() || begun != nil && note.Changes
 	if err != nil {
-		fail(r, err)
+		_, replaced := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource)) // the machine still has them
+		fail(r, replaced.MaskError(err))
 		return nil
 	}
 	if !restart || !note.Running || !wantsRunning(s.Want) {

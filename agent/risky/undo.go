@@ -244,8 +244,9 @@ func (u *undoing) restore(ctx context.Context, e entry) error {
 	if err == nil {
 		u.putBack = append(u.putBack, e.name())
 	}
-	_, secrets := collection.CutSecrets(e.Previous)
-	return secrets.MaskError(err)
+	_, previous := collection.CutSecrets(e.Previous)
+	_, wanted := collection.CutSecrets(e.Want)
+	return wanted.MaskError(previous.MaskError(err))
 }
 
 // stopService stops a service that did not run before, while it has the files with which it was started.

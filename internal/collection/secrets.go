@@ -47,7 +47,7 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 }
 
 // MaskState returns an expected or observed state without secrets. Attributes that were not stated are masked too: they may be derived
-// from a secret, like a digest.
+// from a secret, like a digest. The exception is "edits", which has names of files.
 func (s Secrets) MaskState(state map[string]any) map[string]any {
 	if len(s.Attributes) == 0 || state == nil {
 		return state
@@ -57,9 +57,11 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 		_, isBool := value.(bool)
 		var plain any
 		switch {
-		case isBool && !slices.Contains(s.Attributes, name):
+		case slices.Contains(s.Attributes, name):
+			out[name] = Mask
+		case isBool:
 			out[name] = value
-		case slices.Contains(s.public, name) && decodeExact(encode(value), &plain) == nil:
+		case (name == "edits" || slices.Contains(s.public, name)) && decodeExact(encode(value), &plain) == nil:
 			out[name] = MapTexts(plain, func(text string) any { return s.MaskText(text) })
 		default:
 			out[name] = Mask

@@ -13,8 +13,8 @@ func TestSecretsAreCutAndMasked(t *testing.T) {
 	if strings.Contains(string(want), SecretsMember) || !strings.Contains(string(want), "horse") {
 		t.Errorf("the collection gets %s", want)
 	}
-	state := s.MaskState(map[string]any{"line": "an older secret", "digest": "12ab", "path": "/a", "present": true})
-	if got := fmt.Sprint(state); got != "map[digest:*** line:*** path:/a present:true]" {
+	state := s.MaskState(map[string]any{"line": "an older secret", "digest": "12ab", "edits": []string{"f"}, "path": "/a", "present": true})
+	if got := fmt.Sprint(state); got != "map[digest:*** edits:[f] line:*** path:/a present:true]" {
 		t.Errorf("the state is %s", got)
 	}
 	err := s.MaskError(fmt.Errorf(`near q"z, in 'correct-ho...': %w`, fs.ErrInvalid))
