@@ -15,8 +15,8 @@ import (
 )
 
 // predictApply compares the attributes of a step with the machine. An error of the check is not predicted for the step: an earlier step
-// may bring what is missing.
-func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.Step) resource.Plan {
+// may bring what is missing. written has the paths that earlier steps apply.
+func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool) resource.Plan {
 	unlock, err := a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
 	if err != nil {
 		return resource.Plan{}
@@ -27,9 +27,11 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 		return resource.Plan{}
 	}
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
-	switch {
+	switch input := collection.InputFile(s.Collection, s.Want); {
 	case err != nil:
 		return resource.Plan{Effect: "unknown", Detail: fmt.Sprintf("it cannot be checked yet: %.1000s", err)}
+	case d.Empty() && written[input]:
+		return resource.Plan{Effect: "unknown", Detail: "it depends on " + input + ", which an earlier step writes"}
 	case d.Empty():
 		return resource.Plan{Effect: "unchanged"}
 	case d.Context["reason"] != nil:

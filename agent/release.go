@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -126,11 +127,16 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		list[i] = &steps[i]
 	}
 	change, out, changes := a.ledger.Change(a.collections, a.store.want, "", list), make([]wire.Prediction, len(steps)), map[int]bool{}
+	written, vacated := map[string]bool{}, map[string]bool{} // paths, by earlier steps
 	for i, s := range steps {
 		var p resource.Plan
 		c, err := a.collection(s.Collection)
 		isEntry := err == nil && s.Verb == wire.VerbApply && collection.Has(s.Collection)
 		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered
+			continue
+		}
+		if isEntry && vacated[s.Resource] && change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent {
+			out[i].Effect = "created"
 			continue
 		}
 		if isEntry {
@@ -142,7 +148,10 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 			p, err = change.Release(ctx, i)
 		}
 		if isEntry && err == nil {
-			p = a.predictApply(ctx, c, s)
+			p = a.predictApply(ctx, c, s, written)
+		}
+		if path.IsAbs(s.Resource) {
+			written[s.Resource], vacated[s.Resource] = s.Verb == wire.VerbApply, p.Effect.Gone()
 		}
 		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
 		p.Detail, err = secrets.MaskText(p.Detail), secrets.MaskError(err)

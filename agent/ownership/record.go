@@ -102,7 +102,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 // package pkg, and a content may have been edited. It does nothing once the agent may have changed the resource.
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
-	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || r.Exists && r.Copy == "" {
+	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || r.Exists && r.Copy == "" && !c.mayReplace(r.key) {
 		return nil
 	}
 	if c.inherit(ctx, step) {
@@ -119,6 +119,13 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	c.ledger.put(r)
 	c.recordParents(ctx, r.Dir)
 	return nil
+}
+
+// mayReplace reports whether a resource may take the place of one that the order releases, as when a link replaces a file or an entry is
+// renamed. What was found at the beginning of the order is then not its original.
+func (c *Change) mayReplace(k key) bool {
+	_, wasLink := c.releases[key{"links", k.ID}]
+	return wasLink || len(c.releases) > 0 && collection.Has(k.Collection)
 }
 
 // recordParents records a directory and those above it, as far as they are missing.

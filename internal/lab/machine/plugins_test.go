@@ -101,6 +101,19 @@ func TestMisbehavingPluginsHarmNothingElse(t *testing.T) {
 	r.sh("systemctl daemon-reload; rm /run/misbehave; kill -KILL $(systemctl show -P MainPID muster-agent)")
 	r.waitSh("! pgrep -xf 'sleep 7777'")
 	r.contains(r.waitDrift(1), "/srv/other")
+
+	// A plugin prints both passwords while one replaces the other.
+	r.write("/etc/muster-agent/collections/tells", `#!/bin/sh
+case $1 in
+describe) echo '{"schema":{"properties":{"word":{}}}}' ;;
+read) echo '{"present":true,"word":"sesame"}' ;;
+apply) echo "from sesame to $MUSTER_ATTR_word" >&2; exit 1 ;;
+esac`)
+	r.sh("chmod 755 /etc/muster-agent/collections/tells")
+	r.install(`{"name":"tells","parameters":[{"name":"word","key":"word","value":"sesame","schema":{"secret":true}}],
+		"resources":[{"collection":"plugin.tells","name":"a","attributes":{"word":"${word}"}}]}`)
+	r.musterFails("setting", "set", "word", "barley", "--host", host, "--wait")
+	r.waitSh("journalctl -u muster-agent | grep -F 'from *** to ***'")
 }
 
 func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
@@ -113,4 +126,30 @@ func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
 	r.contains(r.waitDrift(2), "group (missing)", "elsewhere")
 	r.muster("host", "uninstall", host, "shop", "--wait")
 	r.sh("test ! -e /srv/shop")
+
+	// A new version is unpacked, and a risky one is undone.
+	r.install(`{"name":"next","directories":[{"name":"d","path":"/srv/next"},{"name":"e","path":"/srv/now"}],
+		"files":[{"name":"a","path":"/srv/next.tgz"}],"resources":[`+nextArchive+`]}`, "a", archive)
+	upload := func(content string, flag string) []string {
+		return []string{"file", "upload", "a", r.local("next.tgz", content), "--application", "next", flag}
+	}
+	second := r.guest.MustRun(t, "tar", "cz", "-C", "/", "etc/shells")
+	r.contains(r.muster(upload(second, "--dry-run")...), "depends on /srv/next.tgz")
+	r.muster(upload(second, "--wait")...)
+	r.muster("application", "update", "next", "-f", r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`), "--wait")
+	r.contains(r.musterFails(upload(archive, "--wait")...), "undone:")
+	r.expect("ls /srv/next/etc", "shells")
+
+	// A link takes the place of a directory.
+	edit := r.local("edit.json", `{"risky":false,"directories":[{"name":"d","path":"/srv/next"}],
+		"resources":[`+nextArchive+`,{"collection":"links","name":"now","attributes":{"path":"/srv/now","target":"next"}}]}`)
+	r.contains(r.muster("application", "update", "next", "-f", edit, "--dry-run"), "created")
+	r.muster("application", "update", "next", "-f", edit, "--wait")
+	if plan := r.muster("host", "uninstall", host, "next", "--dry-run"); strings.Contains(plan, "stays") {
+		t.Error(plan)
+	}
+	r.muster("host", "uninstall", host, "next", "--wait")
+	r.sh("test ! -e /srv/next; test ! -L /srv/now")
 }
+
+const nextArchive = `{"collection":"archives","name":"code","attributes":{"path":"/srv/next","source":"/srv/next.tgz"}}`
