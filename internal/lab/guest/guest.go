@@ -154,6 +154,7 @@ func (g *Guest) start(dir string, argv []string) error {
 // launch starts the command that start has prepared.
 func (g *Guest) launch() error {
 	g.nspawn = exec.Command(g.argv[0], g.argv[1:]...)
+	g.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network") // /proc/sys/net: each guest has its own network
 	g.nspawn.Stdout, g.nspawn.Stderr = g.log, g.log
 	g.nspawn.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	started, exited := make(chan error), g.exited

@@ -22,7 +22,6 @@ func TestSystemSettingsAreWatchedEditedAndRestored(t *testing.T) {
 	const state = `cd /etc; cat shop hosts fstab hostname; hostname; date +%z; sysctl net.ipv4.ip_default_ttl; ls -A /srv /home sudoers.d sysctl.d systemd/system`
 	r := start(t)
 	r.sh("printf 'a old\nother' >/etc/shop; touch /etc/hosts /etc/fstab")
-	r.sh("mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net") // the guest has its own network
 	before := r.sh(state)
 	r.install(app)
 	r.sh(`sed -i 's/^a first/a edited/' /etc/shop; hostname other; systemctl stop muster-g.timer; sysctl net.ipv4.ip_default_ttl=9
