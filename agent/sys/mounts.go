@@ -2,7 +2,9 @@ package sys
 
 import (
 	"errors"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
@@ -60,6 +62,11 @@ func readMounts() map[string]string {
 		}
 	}
 	return mounts
+}
+
+// IsMountPoint reports whether something is mounted on name. Without /proc it returns false.
+func (m *Machine) IsMountPoint(name string) bool {
+	return slices.Contains(slices.Collect(maps.Values(readMounts())), m.HostPath(m.RealPath(name)))
 }
 
 // onlyIn returns the values of a whose keys are not in b.

@@ -25,6 +25,7 @@ type System interface {
 	Mkdir(name string, a sys.Attr) error
 	MkdirAll(name string) error
 	Remove(name string) error
+	IsMountPoint(name string) bool
 	RealPath(name string) string
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 }

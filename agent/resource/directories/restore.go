@@ -106,13 +106,18 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	if s.packaged, err = c.packages.RemovedPaths(ctx, r); err != nil {
 		return resource.Plan{}, err
 	}
-	if data, err := s.findData(ctx, ""); err != nil || data != "" {
+	covered := c.sys.IsMountPoint(id) // its own entries cannot be seen yet
+	if covered {
+		if !r.Change.Effect(ctx, "mounts", id).Gone() {
+			return resource.InUse("a file system is mounted on it"), nil
+		}
+	} else if data, err := s.findData(ctx, ""); err != nil || data != "" {
 		return resource.InUse("it contains " + data), err
 	}
 	return resource.Plan{Effect: resource.Removed, Do: func(context.Context) error {
 		for _, name := range append(s.skeleton, id) {
 			// A package that the change removes later takes its directories with it.
-			if err := c.sys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) && !(isNotEmpty(err) && len(owners) > 0) {
+			if err := c.sys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) && !(isNotEmpty(err) && (len(owners) > 0 || covered)) {
 				return err
 			}
 		}
