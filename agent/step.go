@@ -41,6 +41,9 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		}
 		d, err := call.check(ctx, s.Resource, s.Want)
 		if err == nil && d.Empty() && !restart {
+			if err := call.claim(ctx, s.Resource, s.Want); err != nil {
+				fail(r, err)
+			}
 			return nil
 		}
 		note.Changes = err != nil || !d.Empty()
@@ -209,6 +212,14 @@ func (k caller) read(ctx context.Context, id string) (st resource.State, err err
 		return err
 	})
 	return st, err
+}
+
+func (k caller) claim(ctx context.Context, id string, want json.RawMessage) error {
+	c, ok := k.c.(resource.Claimer)
+	if !ok {
+		return nil
+	}
+	return k.guard(ctx, "claim", func(ctx context.Context) error { return resource.Claim(ctx, c, id, want) })
 }
 
 func (k caller) check(ctx context.Context, id string, want json.RawMessage) (d resource.Diff, err error) {

@@ -22,6 +22,12 @@ type Aliaser interface {
 	Canonical(ctx context.Context, id string) string
 }
 
+// Claimer is a collection whose resources must know what the others state.
+type Claimer interface {
+	// Claim is called in place of Apply for a resource that is as wanted already.
+	Claim(ctx context.Context, id string, want json.RawMessage) error
+}
+
 // Copies stores the original contents of resources.
 type Copies interface {
 	// Keep stores a content and returns its SHA-256.

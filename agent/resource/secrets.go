@@ -24,6 +24,12 @@ func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (
 	return d.masked(secrets), secrets.MaskError(err)
 }
 
+// Claim calls c.Claim and masks secrets in its error.
+func Claim(ctx context.Context, c Claimer, id string, want json.RawMessage) error {
+	want, secrets := collection.CutSecrets(want)
+	return secrets.MaskError(c.Claim(ctx, id, want))
+}
+
 // Record calls c.Record and masks secrets in its error.
 func Record(ctx context.Context, c Restorer, id string, want json.RawMessage, copies Copies) (Original, error) {
 	want, secrets := collection.CutSecrets(want)

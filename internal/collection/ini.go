@@ -14,6 +14,8 @@ type INIKey struct {
 	Key       string   `json:"key" id:"true"`                          // the text before the equals sign
 	Value     *string  `json:"value,omitempty"`                        // the text after it, with any quotes; required unless the key is absent
 	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
+	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
+	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
 	Validator []string `json:"validate,omitempty"`                     // a program and its arguments that must accept the new file, which is %s
 }
 
@@ -40,5 +42,6 @@ func (k *INIKey) Validate(string) error {
 	case strings.HasSuffix(strings.TrimSpace(value), `\`):
 		return errors.New("value ends with a backslash, which would join it with the next line")
 	}
-	return cmp.Or(checkEditedFile(k.Path, k.Validator), checkOneLine("section", k.Section), checkOneLine("key", k.Key), checkOneLine("value", value))
+	return cmp.Or(checkEditedFile(k.Path, k.Owner, k.Mode, k.Validator),
+		checkOneLine("section", k.Section), checkOneLine("key", k.Key), checkOneLine("value", value))
 }

@@ -17,6 +17,8 @@ type Line struct {
 	After     string   `json:"after,omitempty"`                        // a new line follows the last match of this regular expression
 	Before    string   `json:"before,omitempty"`                       // a new line precedes the first match of this regular expression
 	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
+	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
+	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
 	Validator []string `json:"validate,omitempty"`                     // a program and its arguments that must accept the new file, which is %s
 }
 
@@ -37,7 +39,7 @@ func (l *Line) ID(name string) string {
 
 // Validate implements Attributes.
 func (l *Line) Validate(string) error {
-	if err := cmp.Or(checkEditedFile(l.Path, l.Validator), checkOneLine("line", l.Line),
+	if err := cmp.Or(checkEditedFile(l.Path, l.Owner, l.Mode, l.Validator), checkOneLine("line", l.Line),
 		checkLinePattern("match", l.Match), checkLinePattern("after", l.After), checkLinePattern("before", l.Before)); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ type SSHKeys struct {
 	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the keys are authorized
 	User      string   `json:"user" id:"true"`                         // whose ~/.ssh/authorized_keys has them
 	Keys      []string `json:"keys,omitempty"`                         // lines of that file: options if any, type, key, comment if any
-	Exclusive bool     `json:"exclusive,omitempty" id:"true"`          // remove the keys that no resource has added
+	Exclusive bool     `json:"exclusive,omitempty" id:"true"`          // remove the keys that no resource states
 }
 
 func sshKeys() Definition {

@@ -32,7 +32,13 @@ func matchesWhole(pattern, text string) bool {
 }
 
 // checkEditedFile checks the attributes that lines and INI keys share.
-func checkEditedFile(path string, validate []string) error {
+func checkEditedFile(path, owner, mode string, validate []string) error {
+	if err := checkLogin(owner); err != nil {
+		return fmt.Errorf("owner: the %w", err)
+	}
+	if mode != "" && !matchesWhole(`0?[4-7][0-7]{2}`, mode) {
+		return errors.New(`mode must be three octal digits that let the owner read, such as "600"`)
+	}
 	if strings.Contains(path, "#") {
 		return errors.New("path cannot contain #")
 	}

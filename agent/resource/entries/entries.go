@@ -2,9 +2,11 @@
 package entries
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -14,11 +16,12 @@ import (
 
 // New returns the collections.
 func New(e *textfile.Editor) []resource.Collection {
+	keys := sshKeys{e}
 	return []resource.Collection{
 		textfile.New(e, lines{e}, textfile.Options{Name: "lines"}),
 		textfile.New(e, ini{e}, textfile.Options{Name: "ini"}),
 		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
-		textfile.New(e, sshKeys{e}, textfile.Options{Name: "sshkeys", Triggers: func(string) []string { return []string{"/etc/passwd"} }}),
+		keyCollection{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
 	}
 }
 
@@ -41,14 +44,25 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 	}
 }
 
-// checkCreate returns an error if the file of a part is missing, and the attribute create is false.
-func checkCreate(e *textfile.Editor, p textfile.Part, create *bool) error {
-	if create == nil || *create {
+// prepareNew applies the attributes create, owner and mode to a part whose file is missing.
+func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, create *bool, owner, mode string) error {
+	if create == nil && owner == "" && mode == "" {
 		return nil
 	}
-	f, err := e.Get(p)
-	if err == nil && !f.Exists {
+	if f, err := e.Get(*p); err != nil || f.Exists {
+		return err
+	}
+	if create != nil && !*create {
 		return fmt.Errorf("%s does not exist, and create is false", p.Path)
 	}
-	return err
+	perm, _ := strconv.ParseUint(mode, 8, 32) // it is valid or empty
+	if p.Perm = uint32(perm); owner == "" {
+		return nil
+	}
+	user, found, err := e.Machine.LookupUser(ctx, owner)
+	if err != nil || !found {
+		return cmp.Or(err, fmt.Errorf("the owner %s does not exist: declare it", owner))
+	}
+	p.Owner = &user
+	return nil
 }

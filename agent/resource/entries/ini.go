@@ -117,7 +117,7 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 			return k.editor.Set(ctx, p, withValue(old[0], value))
 		}
 		all, err := k.editor.Lines(textfile.AllLines(p.Path))
-		if err = cmp.Or(err, checkCreate(k.editor, p, a.Create)); err != nil {
+		if err = cmp.Or(err, prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode)); err != nil {
 			return err
 		}
 		return k.editor.Set(ctx, p, a.Key+separator(all)+value)

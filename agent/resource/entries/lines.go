@@ -85,7 +85,7 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 		}
 	})
 	return d, func() error {
-		if err := checkCreate(k.editor, s.part, a.Create); err != nil {
+		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
 			return err
 		}
 		return s.apply(ctx, old)

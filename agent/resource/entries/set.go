@@ -20,6 +20,7 @@ type set struct {
 	stated   []string
 	absent   bool
 	unique   bool                           // a second copy of a stated line is removed
+	protects bool                           // stated lines that were found are not replaced by other resources
 	identity func(line string) string       // equal for two forms of one entry
 	same     func(stated, line string) bool // the form need not change
 	replaces func(line string) bool         // selects further lines
@@ -29,6 +30,9 @@ type set struct {
 	index        map[string]int  // in stated, by digest
 	mine, shared map[string]bool // digests that this resource and others claim
 }
+
+// foundMark begins the claim of a line that a resource states, but has not added.
+const foundMark = "found:"
 
 func digest(text string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text))) }
 
@@ -52,20 +56,22 @@ func (s *set) load(id string) error {
 	for i, line := range s.stated {
 		s.index[s.digest(line)] = i
 	}
-	s.part.Select = textfile.Where(s.selects)
+	s.part.Select = textfile.Where(func(line string) bool { return s.selects(line, true) })
 	return err
 }
 
-func (s *set) selects(line string) bool {
+// selects reports whether a line is the resource's. With spareFound it does not replace those that others have found.
+func (s *set) selects(line string, spareFound bool) bool {
 	sum := s.digest(line)
 	_, stated := s.index[sum]
-	return stated || !s.shared[sum] && (s.mine[sum] || s.replaces(line))
+	spared := spareFound && s.shared[foundMark+sum]
+	return stated || !s.shared[sum] && (s.mine[sum] || s.replaces(line) && !spared)
 }
 
 // parts returns what a release restores, which excludes the lines that others claim.
 func (s *set) parts() []textfile.Part {
 	own := s.part
-	own.Select = textfile.Where(func(line string) bool { return s.selects(line) && !s.shared[s.digest(line)] })
+	own.Select = textfile.Where(func(line string) bool { return s.selects(line, false) && !s.shared[s.digest(line)] })
 	return []textfile.Part{own, s.claims}
 }
 
@@ -126,6 +132,10 @@ func (s *set) apply(ctx context.Context, old []string) error {
 			claims = append(claims, s.owner+sum)
 		case s.shared[sum] || slices.Contains(missing, line):
 			added = append(added, s.owner+sum)
+		case s.mine[foundMark+sum]:
+			claims = append(claims, s.owner+foundMark+sum)
+		case s.protects:
+			added = append(added, s.owner+foundMark+sum)
 		}
 	}
 	if len(added) > 0 {

@@ -2,6 +2,7 @@ package entries
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,36 @@ import (
 
 type sshKeys struct{ editor *textfile.Editor }
 
+type keyCollection struct {
+	*textfile.Collection[collection.SSHKeys]
+	kind sshKeys
+}
+
+// Claim implements resource.Claimer, so that an exclusive set keeps keys which were there before another set stated them.
+func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessage) error {
+	var a collection.SSHKeys
+	if err := collection.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
+		return err
+	}
+	_, apply, err := c.kind.Plan(ctx, id, &a)
+	if err != nil {
+		return err
+	}
+	return apply()
+}
+
+// triggers returns the list of users, and the directory of a local user's keys.
+func (k sshKeys) triggers(id string) []string {
+	name, _, _ := strings.Cut(id, "#")
+	users, _ := k.editor.Machine.Users() // Check reports the error
+	for _, user := range users {
+		if user.Name == name && path.IsAbs(user.Home) {
+			return []string{"/etc/passwd", path.Join(user.Home, ".ssh")}
+		}
+	}
+	return []string{"/etc/passwd"}
+}
+
 // set returns nil if the user does not exist.
 func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*set, error) {
 	name, _, named := strings.Cut(id, "#")
@@ -24,7 +55,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 		return nil, err
 	}
 	s := &set{
-		editor: k.editor, absent: a.Ensure == resource.Absent, same: sameKey,
+		editor: k.editor, absent: a.Ensure == resource.Absent, protects: named, same: sameKey,
 		part: textfile.Part{Path: path.Join(user.Home, ".ssh/authorized_keys"), Perm: 0o600, Owner: &user},
 		identity: func(line string) string {
 			key, _ := collection.ParseAuthorizedKey(line)
@@ -82,7 +113,19 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 		return textfile.Presence(a.Ensure, false), func() error { return fmt.Errorf("user %s does not exist or has no home: declare it", a.User) }, err
 	}
 	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
+	var modes map[string]uint32
+	if err == nil && !s.absent {
+		modes, err = k.saferModes(s.part.Path)
+	}
+	if d.Empty() && len(modes) > 0 {
+		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it or its directory")
+	}
 	return d, func() error {
+		for name, perm := range modes {
+			if err := k.editor.Machine.Chmod(name, perm); err != nil {
+				return err
+			}
+		}
 		if len(old) == 0 {
 			if err := k.createDirectory(s.part.Owner); err != nil {
 				return err
@@ -90,6 +133,21 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 		}
 		return s.apply(ctx, old)
 	}, err
+}
+
+// saferModes returns new modes for a file of keys and its directory, as far as others than the owner may write to them.
+func (k sshKeys) saferModes(file string) (map[string]uint32, error) {
+	modes := map[string]uint32{}
+	for _, name := range []string{path.Dir(file), file} {
+		info, err := k.editor.Machine.Lstat(name)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if info.Type != fs.ModeSymlink && info.Perm&0o022 != 0 {
+			modes[name] = info.Perm &^ 0o022
+		}
+	}
+	return modes, nil
 }
 
 func (k sshKeys) createDirectory(user *sys.User) error {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
@@ -17,6 +18,9 @@ import (
 )
 
 const noTrustStore = "no known trust store exists"
+
+// relinkSettle is how long update-ca-certificates --fresh may need to make its links again.
+const relinkSettle = 30 * time.Second
 
 // trustStore is the layout of a family of distributions.
 type trustStore struct {
@@ -41,7 +45,11 @@ func trustStores() []trustStore {
 	}
 }
 
-func bundles(string) (names []string) {
+// debianLink returns the link by which Debian offers a certificate to programs that do not read the bundle.
+func debianLink(id string) string { return "/etc/ssl/certs/muster-" + fileName(id) + ".pem" }
+
+func trustTriggers(id string) []string {
+	names := []string{debianLink(id)}
 	for _, s := range trustStores() {
 		names = append(names, s.bundle)
 	}
@@ -119,23 +127,29 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 		return err
 	}
 	if s.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
-		if err := k.deleteLinks(ctx, "muster-"+fileName(id)+".pem"); err != nil {
+		if err := k.Put(ctx, textfile.Part{Path: debianLink(id)}, textfile.File{}); err != nil {
 			return err
 		}
 	}
 	if err := k.run(ctx, strings.Fields(s.update)...); err != nil {
 		return err
 	}
+	unlinked, err := s.lacksLink(id)
+	if unlinked { // a dangling or deleted link HASH.0 would hide another authority with the same subject
+		err = k.run(ctx, "openssl", "rehash", path.Dir(debianLink(id)))
+	}
+	if err != nil {
+		return err
+	}
 	return k.Put(ctx, pendingUpdate(id), textfile.File{})
 }
 
-// deleteLinks deletes a link in Debian's store, and the links that lead to it under the hash of its subject.
-func (k certificates) deleteLinks(ctx context.Context, name string) error {
-	const dir = "/etc/ssl/certs/"
-	if err := k.run(ctx, "find", dir, "-maxdepth", "1", "-lname", name, "-delete"); err != nil {
-		return err
+func (s *trustStore) lacksLink(id string) (bool, error) {
+	if s.name != "debian" {
+		return false, nil
 	}
-	return k.Put(ctx, textfile.Part{Path: dir + name}, textfile.File{})
+	found, err := exists(debianLink(id))
+	return !found && err == nil, err
 }
 
 func (k certificates) Read(_ context.Context, id string) (resource.State, error) {
@@ -171,13 +185,17 @@ func (k certificates) Plan(ctx context.Context, id string, a *collection.Certifi
 	block, _ := pem.Decode([]byte(a.Content))
 	wanted := rootFile(firstCertificate([]byte(a.Content)), 0o644)
 	trusted, err := s.trusts(block.Bytes)
+	unlinked, linkErr := s.lacksLink(id)
 	d := textfile.Presence(a.Ensure, f.Exists)
 	switch observed := firstCertificate(f.Data); {
 	case !f.Exists:
 	case observed != string(wanted.Data):
 		d.Add("content", a.Content, textfile.Clip(observed))
 	case !trusted || pending != "":
-		d = ineffective(s.bundle + " is not up to date")
+		d = textfile.Ineffective(s.bundle + " is not up to date")
+	case unlinked:
+		d = textfile.Ineffective(debianLink(id) + " is missing")
+		d.Settle = relinkSettle
 	default:
 		d = compareFile(s.anchor(id), f, wanted)
 	}
@@ -189,5 +207,5 @@ func (k certificates) Plan(ctx context.Context, id string, a *collection.Certifi
 			return err
 		}
 		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted", s.update, s.bundle), write(f))
-	}, err
+	}, cmp.Or(err, linkErr)
 }

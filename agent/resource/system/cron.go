@@ -22,13 +22,15 @@ const (
 
 type cron struct{ machine }
 
-// cronTriggers returns where a daemon may be.
-func cronTriggers(string) []string {
+func cronTriggers(string) []string { return append(cronDaemons(), "/etc/passwd") }
+
+// cronDaemons returns where a daemon may be.
+func cronDaemons() []string {
 	return []string{"/usr/sbin/cron", "/usr/sbin/crond", "/usr/bin/crond", "/sbin/crond"}
 }
 
 func detectCron() (resource.Provider, error) {
-	for _, daemon := range cronTriggers("") {
+	for _, daemon := range cronDaemons() {
 		switch real, err := filepath.EvalSymlinks(daemon); {
 		case ignoreMissing(err) != nil:
 			return resource.Provider{Reason: err.Error()}, err
@@ -181,16 +183,19 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 	line := singleSpaced(a.Schedule) + " " + exports(a.Environment) + cronCommand(a.Command)
 	switch {
 	case provider.Name == "":
-		return ineffective(provider.Reason), func() error { return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer") }, err
+		return textfile.Ineffective(provider.Reason), func() error { return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer") }, err
 	case !d.Empty():
 	case (provider.Name == busybox) != (len(lines) > 0):
-		d = ineffective("the entry was written for another kind of cron")
+		d = textfile.Ineffective("the entry was written for another kind of cron")
 	case provider.Name != busybox:
 		d = job.compareContent(a, f)
 	case !slices.Equal(lines, []string{line + job.mark}):
 		if d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), exports(a.Environment)); d.Empty() {
-			d = ineffective(job.line.Path + " was changed")
+			d = textfile.Ineffective(job.line.Path + " was changed")
 		}
+	}
+	if d.Empty() {
+		d, err = k.compareUser(ctx, job.user)
 	}
 	return d, func() error {
 		if err := k.checkUser(ctx, job.user); err != nil {

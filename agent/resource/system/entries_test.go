@@ -30,6 +30,10 @@ func testINI(t *testing.T, h host) {
 		ID: "/run/i#s#k", Want: key + `"value":"1"}`, Other: key + `"value":"2"}`, Absent: key + `"ensure":"absent"}`, Snapshot: contents("/run/i"),
 		Invalid: map[string]string{key + `"value":"1\n[t]"}`: "line break", key + `"value":null}`: "value is missing"},
 	})
+	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","mode":"4755"}`, "mode must")
+	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","owner":"gone"}`, "does not exist")
+	h.Install(t, "ini", "x", `{"path":"/run/new","key":"k","value":"1","owner":"app","mode":"600"}`)
+	expect(t, `stat -c %U:%G:%a /run/new`, "app:app:600")
 }
 
 func testHosts(t *testing.T, h host) {
@@ -52,6 +56,8 @@ func testSSHKeys(t *testing.T, h host) {
 	b := sh(t, tools+`ssh-keygen -q -t ecdsa -N '' -f /run/b; cat /run/b.pub`)
 	want := func(key string) string { return fmt.Sprintf(`{"user":"app","keys":[%q]}`, key) }
 	installed := h.Install(t, "sshkeys", "x", want(`restrict,command="echo \"a, b\"" `+a))
+	sh(t, `chmod -R a+w /home/app/.ssh`)
+	installed.Repair(t, "present")
 	expect(t, login, "a, b")
 	installed.Release(t)
 	expect(t, login, "refused")

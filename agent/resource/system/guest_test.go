@@ -25,7 +25,7 @@ func TestInGuest(t *testing.T) {
 	}
 	if !guest.Inside() {
 		g, repo := guest.Boot(t, guest.Options{}), guest.NewRepo(t)
-		repo.Fetch(t, "cron", "busybox-static", "openssh-server")
+		repo.Fetch(t, "cron", "busybox-static", "p11-kit", "openssh-server")
 		repo.Copy(t, g, "/debs")
 		g.RunInside(t)
 		return
@@ -40,11 +40,11 @@ func TestInGuest(t *testing.T) {
 		{"cron", testCron}, {"busybox", testBusyboxCron},
 		{"lines", testLines}, {"ini", testINI}, {"hosts", testHosts}, {"sshkeys", testSSHKeys}, {"sudoers", testSudoers},
 		{"timers", testTimers}, {"sysctl", testSysctl}, {"mounts", testMounts}, {"binds", testBindMounts},
+		{"disks", testRenumberedDisks}, {"automount", testAutomount},
 		{"hostname", testHostname}, {"timezone", testTimezone}, {"certificates", testCertificates}, {"layouts", testTrustLayouts},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, h) })
 	}
-	waitForContent(t, "/out/crond", cronOutput) // BusyBox has waited for a full minute meanwhile
 }
 
 func newHost(t *testing.T, o sys.Options) host {

@@ -2,6 +2,7 @@ package system
 
 import (
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
@@ -18,7 +19,13 @@ func testCron(t *testing.T, h host) {
 	expectProvider(t, h.Get("cron"), "cron")
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true","user":"gone"}`, "no user")
 	testCronDaemon(t, h, "cron", "@reboot", "/etc/cron.d/muster-*")
+	sh(t, `systemd-run -u test-cron cron -f; useradd left`)
 	waitForContent(t, "/out/cron", cronOutput)
+	const orphan = `{"schedule":"@daily","command":"true","user":"left"}`
+	installed := h.Install(t, "cron", "x", orphan)
+	sh(t, `userdel left`)
+	h.Refuse(t, "cron", orphan, "no user")
+	installed.Release(t)
 }
 
 func testBusyboxCron(t *testing.T, h host) {
@@ -27,6 +34,13 @@ func testBusyboxCron(t *testing.T, h host) {
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"echo '#'"}`, "ends a command")
 	h.Refuse(t, "cron", `{"schedule":"@reboot","command":"true"}`, "use a service")
 	testCronDaemon(t, h, "crond", "* * * * *", "/var/spool/cron/crontabs/app")
+	sh(t, `systemd-run -u test-crond crond -f -l 0 -L /out/parsed
+		timeout 150 sh -c 'until grep -sqx "1\{60\}" /out/parsed; do sleep 0.05; done'`) // it prints the minutes of each entry
+	if os.Getenv("MUSTER_ALL_FAULTS") == "" { // crond itself waits for a full minute
+		sh(t, `cut -d' ' -f6- /var/spool/cron/crontabs/app | setpriv --reuid app sh`)
+	}
+	waitForContent(t, "/out/crond", cronOutput)
+	sh(t, `systemctl stop test-crond`)
 }
 
 func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
@@ -44,7 +58,6 @@ func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
 	installed.Repair(t, "schedule")
 	sh(t, `sed -i 's/^[@*]/#&/' `+file)
 	installed.Repair(t, "present")
-	sh(t, `systemd-run -u test-`+daemon+` `+daemon+` -f`)
 }
 
 func testTimers(t *testing.T, h host) {
@@ -63,6 +76,14 @@ func testTimers(t *testing.T, h host) {
 	installed.Repair(t, "user")
 	sh(t, `systemctl disable --no-reload muster-x.timer`)
 	installed.Repair(t, "enabled")
+	expect(t, `systemctl show -P Environment muster-timer-x; stat -c %a `+unitDir+`*.env; echo B=1 >>`+unitDir+`muster-timer-x.service.env`, "600")
+	installed.Repair(t, "environment")
+	const dropIns = "/run/systemd/system/muster-timer-x.service.d"
+	sh(t, `mkdir `+dropIns+`; cd `+dropIns+`; printf '[Service]\nUser=root' >a.conf; printf '[Service]\nExecStartPost=false' >b.conf`)
+	installed.Repair(t, "present")
+	expect(t, `ls `+dropIns, "a.conf.disabled\nb.conf")
+	h.Install(t, "timers", "x", `{"calendar":"2099-01-01","command":["true"]}`)
+	sh(t, `until systemctl is-failed muster-timer-x; do systemctl start muster-timer-x || true; done`)
 	installed.Release(t)
-	expect(t, `systemctl list-timers --no-legend --state=active 'muster-*'; find /etc/systemd -name 'muster-*'`, "")
+	expect(t, `systemctl list-units --no-legend --state=active,failed 'muster-*'; find /etc/systemd -name 'muster-*'`, "")
 }

@@ -41,7 +41,9 @@ func (k mounts) Current(_ context.Context, id string) (string, error) {
 	if err != nil || live == nil {
 		return "", err
 	}
-	return fstabLine(live.attributes()), nil
+	a := live.attributes()
+	a.Device, err = lastingName(a.Device)
+	return fstabLine(a), err
 }
 
 func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
@@ -77,13 +79,17 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
 		return d, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
 	}
-	mounted := *cmp.Or(a.Mounted, new(live != nil || !a.HasOption("noauto")))
 	var entries []string
 	if trueByDefault(a.Persist) {
 		entries = []string{fstabLine(a)}
 	}
 	stored := compareFstab(a, lines)
 	rewrite := !stored.Empty()
+	onDemand := a.HasOption("noauto")
+	if live == nil && !rewrite && !onDemand && a.HasOption("x-systemd.automount") {
+		onDemand, err = awaitsAccess(id)
+	}
+	mounted := *cmp.Or(a.Mounted, new(live != nil || !onDemand))
 	if d.Empty() || !mounted && !rewrite {
 		d = stored
 		compare(&d, "mounted", mounted, live != nil)
@@ -106,7 +112,7 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 	}, err
 }
 
-// restOfBoot returns how long the boot may still be mounting remote file systems.
+// restOfBoot returns how long the boot may still be mounting file systems, loading modules and starting services.
 func restOfBoot() time.Duration {
 	var info syscall.Sysinfo_t
 	if syscall.Sysinfo(&info) != nil {
@@ -215,7 +221,7 @@ func (k mounts) createMountPoint(a *collection.Mount) error {
 	if a.HasOption("bind") {
 		source, err := os.Stat(a.Device)
 		if err != nil {
-			return err
+			return fmt.Errorf("%w; if the application makes it, give the mount the place before-services", err)
 		}
 		if !source.IsDir() {
 			return cmp.Or(k.Machine.MkdirAll(path.Dir(a.Path)), k.Machine.WriteFile(a.Path, nil, sys.Attr{Perm: 0o644}))

@@ -51,6 +51,23 @@ func testBindMounts(t *testing.T, h host) {
 	expect(t, `ls /mnt/b`, "1")
 }
 
+// testRenumberedDisks uses ramfs, which accepts any source.
+func testRenumberedDisks(t *testing.T, h host) {
+	const boot = `; mkdir -p /dev/disk/by-uuid /mnt/d; touch $disk; ln -sf $disk /dev/disk/by-uuid/1; mount -t ramfs $disk /mnt/d`
+	sh(t, `disk=/dev/first`+boot)
+	installed := h.Install(t, "mounts", "x", `{"path":"/mnt/d","device":"/dev/disk/by-uuid/1"}`)
+	sh(t, `umount /mnt/d; disk=/dev/second`+boot)
+	installed.Release(t)
+	expect(t, `findmnt -no SOURCE /mnt/d`, "/dev/second")
+}
+
+// testAutomount tests that the option excuses nothing while no automounter runs.
+func testAutomount(t *testing.T, h host) {
+	installed := h.Install(t, "mounts", "x", `{"path":"/mnt/auto","device":"tmpfs","fstype":"tmpfs","options":"x-systemd.automount"}`)
+	sh(t, `umount /mnt/auto`)
+	installed.Repair(t, "mounted")
+}
+
 // TestMountsOfDevices runs in a mount namespace with its own /etc and /run, since guests have no loop devices.
 func TestMountsOfDevices(t *testing.T) {
 	if testing.Short() {
@@ -83,7 +100,7 @@ func FuzzFormats(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		findMount(text, "/a")
 		sizeInPages(text)
-		compareUnits(new(collection.Timer), text)
+		compareUnits(new(collection.Timer), text, text)
 		cronJobOf("root#x").compareContent(new(collection.CronEntry), rootFile(text, 0))
 		if got := strings.Join(unquoteWords(quoteWord(text)), "|"); got != text {
 			t.Errorf("the word %q is read as %q", text, got)

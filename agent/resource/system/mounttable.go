@@ -103,6 +103,24 @@ func mountedAt(point string) (*liveMount, error) {
 	return top, ignoreMissing(err)
 }
 
+// awaitsAccess reports whether the automounter serves a path.
+func awaitsAccess(point string) (bool, error) {
+	table, err := os.ReadFile("/proc/self/mounts")
+	return strings.Contains(string(table), " "+escapeField(point)+" autofs "), err
+}
+
+// lastingName returns the link with the UUID of a device, if udev has made one. After a boot /dev/sdb may be another disk.
+func lastingName(device string) (string, error) {
+	const dir = "/dev/disk/by-uuid/"
+	links, err := os.ReadDir(dir)
+	for _, link := range links {
+		if real, err := resolve(dir + link.Name()); err != nil || real == device {
+			return dir + link.Name(), err
+		}
+	}
+	return device, ignoreMissing(err)
+}
+
 func findMount(table, point string) (top *liveMount) {
 	var earlier []*liveMount
 	for line := range strings.Lines(table) {

@@ -3,9 +3,12 @@ package system
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -21,6 +24,11 @@ func testSudoers(t *testing.T, h host) {
 	rule := h.Install(t, "sudoers", "b", `{"content":"app ALL=ID"}`)
 	h.Refuse(t, "sudoers", `{"content":"app ALL"}`, "syntax error")
 	h.Refuse(t, "sudoers", `{"content":"Cmnd_Alias ID=/bin/df"}`, "already defined")
+	const include = `{"content":"@include /etc/shadow"}`
+	if err := h.Get("sudoers").(resource.Previewer).Preview(t.Context(), "x", []byte(include)); err != nil {
+		t.Errorf("the dry run read the included file: %v", err)
+	}
+	h.Refuse(t, "sudoers", include, "syntax error")
 	expect(t, `visudo -cq; `+allowed, "/usr/bin/id")
 	rule.Release(t)
 	installed.Release(t)
@@ -69,6 +77,10 @@ func testTimezone(t *testing.T, h host) {
 		Snapshot: contents(localtime, zoneName), Invalid: map[string]string{`{"zone":"../../../etc/shadow"}`: "zone must"},
 	})
 	h.Refuse(t, "timezone", `{"zone":"Europe"}`, "has no zone")
+	alias := h.Install(t, "timezone", "x", `{"zone":"UTC"}`)
+	sh(t, `dpkg-reconfigure -f noninteractive tzdata`)
+	alias.Repair(t)
+	alias.Release(t)
 	sh(t, `cp --remove-destination /usr/share/zoneinfo/Asia/Tokyo /etc/localtime`)
 	installed := h.Install(t, "timezone", "x", `{"zone":"Asia/Kolkata"}`)
 	expect(t, `date +%z`, "+0530")
@@ -95,6 +107,8 @@ func testCertificates(t *testing.T, h host) {
 		},
 	})
 	installed := h.Install(t, "certificates", "x", a)
+	sh(t, `rm /etc/ssl/certs/muster-x.pem`)
+	installed.Repair(t, "present")
 	expect(t, trusted, "aa")
 	h.Install(t, "certificates", "x", b)
 	expect(t, trusted, "bb")
@@ -105,11 +119,13 @@ func testCertificates(t *testing.T, h host) {
 		return nil
 	}}).Refuse(t, "certificates", absent, "interrupted")
 	installed.Release(t)
-	expect(t, trusted, "")
+	expect(t, trusted+`; find /etc/ssl/certs -xtype l`, "")
 }
 
-// testTrustLayouts tests only the choice, since Debian lacks the tools of the others, and that a tool without effect is noticed.
+// testTrustLayouts tests the choice, and that a tool without effect is noticed. Debian lacks the scripts of the others, but has p11-kit,
+// which three of them call.
 func testTrustLayouts(t *testing.T, h host) {
+	sh(t, `for deb in /debs/*p11-kit*.deb; do dpkg-deb -x $deb /; done`)
 	for _, s := range slices.Backward(trustStores()) {
 		for _, sign := range s.signs {
 			sh(t, `p=`+sign+`; case $p in *bin/*) ln -sf /bin/true $p;; *) test -e $p || mkdir -p $p;; esac`)
@@ -117,5 +133,21 @@ func testTrustLayouts(t *testing.T, h host) {
 		expectProvider(t, h.Get("certificates"), s.name)
 		h.Refuse(t, "certificates", newAuthority(t, "c"), "left the certificate out of "+s.bundle)
 		expect(t, `ls `+s.anchors, "")
+		if path.Base(s.anchors) == "anchors" {
+			testExtraction(t, h, s)
+		}
 	}
+}
+
+func testExtraction(t *testing.T, h host, s trustStore) {
+	const source = "/etc/ssl/certs/ca-certificates.crt" // compiled into Debian's p11-kit
+	tool := "/usr/local/sbin/" + strings.Fields(s.update)[0]
+	sh(t, `mkdir -p `+path.Dir(s.bundle)+`; ln -sfn `+path.Dir(s.anchors)+` `+source+`
+		printf '#!/bin/sh\ntrust extract --format=pem-bundle --filter=ca-anchors --purpose=server-auth --comment -f `+s.bundle+`' >`+tool+`
+		chmod +x `+tool)
+	verify := `openssl verify -no-CApath -no-CAstore -CAfile ` + s.bundle + ` /run/c.crt >/dev/null 2>&1 || echo refused`
+	installed := h.Install(t, "certificates", "x", newAuthority(t, "c"))
+	expect(t, verify, "")
+	installed.Release(t)
+	expect(t, verify+`; rm `+tool, "refused")
 }

@@ -51,9 +51,10 @@ func (k sudoers) policy() (lines []string, include int, err error) {
 	}), err
 }
 
-// Verify checks the rules alone.
+// Verify checks the rules alone. Those that include files wait for verifyTogether: an earlier step may write these, and in a dry run visudo
+// would quote any file.
 func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
-	if a.Ensure == resource.Absent {
+	if a.Ensure == resource.Absent || strings.Contains(a.Content, "@include") || strings.Contains(a.Content, "#include") {
 		return nil
 	}
 	_, err := k.Run(ctx, sys.Command{Argv: []string{"visudo", "-c", "-f", "-"}, Stdin: []byte(a.Content + "\n")})
@@ -107,7 +108,7 @@ func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (re
 	_, include, err := k.policy()
 	switch {
 	case include < 0:
-		return ineffective(notIncluded), func() error { return errors.New(notIncluded) }, err
+		return textfile.Ineffective(notIncluded), func() error { return errors.New(notIncluded) }, err
 	case f.Exists && string(f.Data) != string(wanted.Data):
 		d.Add("content", a.Content, textfile.Clip(string(f.Data)))
 	case f.Exists:

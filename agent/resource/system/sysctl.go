@@ -102,7 +102,8 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (d re
 	}
 	stale := trueByDefault(a.Apply) && (live == "" || !sameValue(value, live))
 	if stale && live == "" {
-		d = ineffective("the kernel has no such parameter")
+		d = textfile.Ineffective("the kernel has no such parameter")
+		d.Settle = restOfBoot()
 	} else if stale {
 		d.Add("value", *a.Value, singleSpaced(live))
 	}

@@ -23,12 +23,12 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 	return []resource.Collection{
 		textfile.New(e, sudoers{m}, textfile.Options{Name: "sudoers", WholeMachine: true, Triggers: sudoersTriggers}),
 		cronCollection{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
-		textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true}),
+		textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}),
 		textfile.New(e, sysctl{m}, textfile.Options{Name: "sysctl", WholeMachine: true, Permanent: true, Triggers: sysctlTriggers}),
 		mountCollection{textfile.New(e, mounts{m}, textfile.Options{Name: "mounts", WholeMachine: true, Triggers: mountTriggers})},
 		textfile.New(e, hostname{m}, textfile.Options{Name: "hostname", WholeMachine: true, Permanent: true}),
 		textfile.New(e, timezone{m}, textfile.Options{Name: "timezone", WholeMachine: true, Permanent: true}),
-		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{Name: "certificates", WholeMachine: true, Triggers: bundles})},
+		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{Name: "certificates", WholeMachine: true, Triggers: trustTriggers})},
 	}
 }
 
@@ -53,12 +53,28 @@ func (m machine) run(ctx context.Context, argv ...string) error {
 	return err
 }
 
+// errNoUser is returned by checkUser.
+var errNoUser = errors.New("no user has the name")
+
 func (m machine) checkUser(ctx context.Context, name string) error {
 	user, found, err := m.Machine.LookupUser(ctx, name)
 	if err == nil && (!found || user.Name != name || user.GID < 0) {
-		return fmt.Errorf("no user has the name %s: declare it", name)
+		return fmt.Errorf("%w %s: declare it", errNoUser, name)
 	}
 	return err
+}
+
+// compareUser returns a difference if the user of a job is gone. A directory service may start after the agent.
+func (m machine) compareUser(ctx context.Context, name string) (d resource.Diff, err error) {
+	if name == "" || name == "root" {
+		return d, nil
+	}
+	if err = m.checkUser(ctx, name); !errors.Is(err, errNoUser) {
+		return d, err
+	}
+	d = textfile.Ineffective(err.Error())
+	d.Settle = restOfBoot()
+	return d, nil
 }
 
 // systemdDir exists while systemd runs: see sd_booted(3).
@@ -100,20 +116,13 @@ func fileName(name string) string {
 
 func trueByDefault(attribute *bool) bool { return attribute == nil || *attribute }
 
-// ineffective returns the difference of a resource that does not work as described, for a reason that no attribute expresses.
-func ineffective(reason string) resource.Diff {
-	d := textfile.Presence(resource.Present, false)
-	d.Context = resource.State{"reason": reason}
-	return d
-}
-
 // compareFile returns the difference between a file of root and the wanted one.
 func compareFile(p textfile.Part, found, wanted textfile.File) resource.Diff {
 	switch {
 	case string(found.Data) != string(wanted.Data):
-		return ineffective(p.Path + " was changed")
+		return textfile.Ineffective(p.Path + " was changed")
 	case found.Attr != sys.Attr{Perm: wanted.Attr.Perm}:
-		return ineffective(fmt.Sprintf("%s must belong to root and have the mode %o", p.Path, wanted.Attr.Perm))
+		return textfile.Ineffective(fmt.Sprintf("%s must belong to root and have the mode %o", p.Path, wanted.Attr.Perm))
 	}
 	return resource.Diff{}
 }

@@ -28,6 +28,7 @@ const (
 const (
 	serviceFile = iota
 	timerFile
+	environmentFile
 	bootLink
 )
 
@@ -38,11 +39,15 @@ type timers struct {
 
 func timerUnit(id string) string { return "muster-" + fileName(id) + ".timer" }
 
+// serviceUnit has a longer prefix: a timer "agent" must not replace muster-agent.service.
+func serviceUnit(id string) string { return "muster-timer-" + fileName(id) + ".service" }
+
 func timerParts(id string) []textfile.Part {
 	return []textfile.Part{
-		serviceFile: {Path: unitDir + "muster-timer-" + fileName(id) + ".service"}, // a timer "agent" must not replace muster-agent.service
-		timerFile:   {Path: unitDir + timerUnit(id)},
-		bootLink:    {Path: unitDir + "timers.target.wants/" + timerUnit(id)},
+		serviceFile:     {Path: unitDir + serviceUnit(id)},
+		timerFile:       {Path: unitDir + timerUnit(id)},
+		environmentFile: {Path: unitDir + serviceUnit(id) + ".env"}, // systemd shows Environment= to every user
+		bootLink:        {Path: unitDir + "timers.target.wants/" + timerUnit(id)},
 	}
 }
 
@@ -64,20 +69,23 @@ func unquoteWords(text string) (words []string) {
 
 // timerFiles returns the contents of timerParts. The description of the timer has a digest, which shows the version that systemd has loaded.
 func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
-	var command, environment []string
+	var command []string
 	for _, word := range a.Command {
 		command = append(command, quoteWord(strings.ReplaceAll(word, "$", "$$")))
 	}
+	environment, escape := header, strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
-		environment = append(environment, quoteWord(name+"="+a.Environment[name]))
+		environment += name + `="` + escape.Replace(a.Environment[name]) + "\"\n"
 	}
-	service := fmt.Sprintf("[Service]\nType=oneshot\nUser=%s\nEnvironment=%s\nExecStart=%s\n",
-		cmp.Or(a.User, "root"), strings.Join(environment, " "), strings.Join(command, " "))
+	service := fmt.Sprintf("[Service]\nType=oneshot\nUser=%s\nEnvironmentFile=%s\nExecStart=%s\n",
+		cmp.Or(a.User, "root"), timerParts(id)[environmentFile].Path, strings.Join(command, " "))
 	timer := fmt.Sprintf("[Timer]\nUnit=%s\nOnCalendar=%s\nPersistent=%t\nAccuracySec=1s\n\n[Install]\nWantedBy=timers.target\n",
-		strings.TrimPrefix(timerParts(id)[serviceFile].Path, unitDir), a.Calendar, a.Persistent)
+		serviceUnit(id), a.Calendar, a.Persistent)
 	description = fmt.Sprintf("%s (version %.4x)", fileName(id), sha256.Sum256([]byte(service+timer)))
 	unit := header + "[Unit]\nDescription=" + description + "\n\n"
-	files = []textfile.File{serviceFile: rootFile(unit+service, 0o644), timerFile: rootFile(unit+timer, 0o644), bootLink: {}}
+	files = []textfile.File{
+		serviceFile: rootFile(unit+service, 0o644), timerFile: rootFile(unit+timer, 0o644), environmentFile: rootFile(environment, 0o600), bootLink: {},
+	}
 	if trueByDefault(a.Enabled) {
 		files[bootLink] = textfile.Link(unitDir + timerUnit(id))
 	}
@@ -94,8 +102,8 @@ func assignments(text string) map[string]string {
 	return values
 }
 
-// compareUnits returns the attributes that differ in the text of both units.
-func compareUnits(a *collection.Timer, text string) (d resource.Diff) {
+// compareUnits returns the attributes that differ in the text of both units and in that of the variables.
+func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff) {
 	values, environment := assignments(text), map[string]string{}
 	compare(&d, "calendar", a.Calendar, values["OnCalendar"])
 	compare(&d, "user", cmp.Or(a.User, "root"), cmp.Or(values["User"], "root"))
@@ -103,9 +111,13 @@ func compareUnits(a *collection.Timer, text string) (d resource.Diff) {
 	if command := unquoteWords(strings.ReplaceAll(values["ExecStart"], "$$", "$")); !slices.Equal(command, a.Command) {
 		d.Add("command", a.Command, command)
 	}
-	for _, word := range unquoteWords(values["Environment"]) {
-		name, value, _ := strings.Cut(word, "=")
-		environment[name] = value
+	for name, value := range assignments(variables) {
+		if unquoted, err := strconv.Unquote(value); err == nil {
+			value = unquoted
+		}
+		if name != "" && name[0] != '#' {
+			environment[name] = value
+		}
 	}
 	if !maps.Equal(environment, a.Environment) {
 		d.Add("environment", a.Environment, environment)
@@ -150,8 +162,11 @@ func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() 
 	if err := writeFiles(); err != nil {
 		return err
 	}
-	if err := k.reloadSystemd(ctx); err != nil || state == "" {
+	if err := k.reloadSystemd(ctx); err != nil || now == "" && state == "" {
 		return err
+	}
+	if state == "" { // a failed run would leave the machine degraded; a pattern, unlike a name, need not match
+		return k.run(ctx, "systemctl", "reset-failed", "--", serviceUnit(id)+"*")
 	}
 	return k.run(ctx, "systemctl", "start", "--", timerUnit(id))
 }
@@ -189,12 +204,22 @@ func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d res
 		}
 	}
 	started, changing, err := k.status(ctx, id)
+	if err != nil {
+		return d, nil, err
+	}
+	var overrides []string
 	wanted, description := timerFiles(id, a)
 	if a.Ensure == resource.Absent {
 		clear(wanted)
 		d = textfile.Presence(a.Ensure, started != "" || slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists }))
 	} else {
 		d = compareTimer(id, a, found, started)
+		overrides, err = findOverrides(id)
+		if d.Empty() && len(overrides) > 0 {
+			d = textfile.Ineffective(overrides[0] + " overrides the description")
+		} else if d.Empty() && err == nil {
+			d, err = k.compareUser(ctx, a.User)
+		}
 	}
 	if changing {
 		d.Settle = timerSettle
@@ -214,7 +239,7 @@ func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d res
 					return err
 				}
 			}
-			return nil
+			return disableOverrides(overrides)
 		})
 	}, err
 }
@@ -226,7 +251,8 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 	wanted, description := timerFiles(id, a)
 	for i, p := range timerParts(id)[:bootLink] {
 		if whole := compareFile(p, found[i], wanted[i]); !whole.Empty() {
-			if d = compareUnits(a, string(found[serviceFile].Data)+"\n"+string(found[timerFile].Data)); d.Empty() {
+			units := string(found[serviceFile].Data) + "\n" + string(found[timerFile].Data)
+			if d = compareUnits(a, units, string(found[environmentFile].Data)); d.Empty() {
 				return whole
 			}
 		}
@@ -234,7 +260,7 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 	compare(&d, "enabled", trueByDefault(a.Enabled), found[bootLink].Exists)
 	compare(&d, "enabled", trueByDefault(a.Enabled), started != "")
 	if d.Empty() && started != "" && started != description {
-		return ineffective("systemd has loaded another version of " + timerUnit(id))
+		return textfile.Ineffective("systemd has loaded another version of " + timerUnit(id))
 	}
 	return d
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -49,12 +50,20 @@ func (k timezone) Plan(ctx context.Context, _ string, a *collection.Timezone) (d
 		err = nil
 	}
 	known := bytes.HasPrefix(rules, []byte("TZif"))
-	active := zoneOf(f) == a.Zone || known && bytes.Equal(f.Data, rules)
-	compare(&d, "zone", a.Zone, cmp.Or(named, a.Zone))
+	names := []string{a.Zone}
+	if known { // an upgrade of tzdata replaces an alias by its zone, such as UTC by Etc/UTC
+		var real string
+		real, err = resolve(zoneDir + a.Zone)
+		names = append(names, strings.TrimPrefix(real, zoneDir))
+	}
+	active := slices.Contains(names, zoneOf(f)) || known && bytes.Equal(f.Data, rules)
+	if named != "" && !slices.Contains(names, named) {
+		d.Add("zone", a.Zone, named)
+	}
 	if !active {
 		d.Add("zone", a.Zone, zoneOf(f))
 	} else if !known && f.Exists {
-		d = ineffective(zoneDir + a.Zone + " is missing")
+		d = textfile.Ineffective(zoneDir + a.Zone + " is missing")
 	}
 	return d, func() error {
 		if !known {

@@ -69,6 +69,13 @@ func Presence(ensure string, exists bool) (d resource.Diff) {
 	return d
 }
 
+// Ineffective returns the difference of a resource that does not work as described, for a reason that no attribute expresses.
+func Ineffective(reason string) resource.Diff {
+	d := Presence(resource.Present, false)
+	d.Context = resource.State{"reason": reason}
+	return d
+}
+
 // Name implements resource.Collection.
 func (c *Collection[A]) Name() string { return c.options.Name }
 
