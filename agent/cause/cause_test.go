@@ -34,6 +34,9 @@ func samples() []sample {
 		{"pacman.log", "[DAYT10:00:00+0000] [PACMAN] Running 'pacman -R a'\n[DAYT10:00:00+0000] [ALPM] removed a (1-1)\n",
 			"services", "a", "`pacman -R a` removed the package a"},
 		{"apk.log", "Running `apk del -X https://u:secret@h a` at DAY 10:00:00\n(1/1) Purging a (1)\n", "packages", "a", "`apk del ... a` removed the package a"},
+		{"apk.log", "Running `/sbin/apk --wait=600 add -- a` at DAY 10:00:00\n(1/1) Installing a (1)\n", "packages", "a", ""},
+		{"auth.log", strings.Replace(sudo, "COMMAND", "ENV=PASS_COMMAND=secret ; COMMAND", 1), "files", "/etc/x",
+			"`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
 		{"audit/audit.log", auditEvent, "files", "/etc/a b", "the process /usr/bin/vim (99) in a login of root"},
 		{"audit/audit.log", strings.Replace(auditEvent, "a2=241", "a2=0", 1), "files", "/etc/a b", ""},
 		{"auth.log", sudo, "files", "/etc/x", "`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
@@ -103,6 +106,15 @@ func TestOnlyOneActivePersonIsNamed(t *testing.T) {
 		if got := s.bySession(); got != want {
 			t.Errorf("with another session of %v: %q, want %q", age, got, want)
 		}
+	}
+}
+
+func TestTransactionOfAnotherPackageIsNoCause(t *testing.T) {
+	now := time.Now()
+	s := samples()[0].finder(t, now).newSearch(Drift{Collection: "packages", ID: "a", Event: now})
+	s.logs = &logs{sessions: []session{{period: period{from: now}, user: "admin", as: "root", command: "dnf remove b"}}}
+	if got := s.bySession(); got != "" {
+		t.Errorf("cause = %q", got)
 	}
 }
 

@@ -12,6 +12,7 @@ const (
 	readVerbs = "status show list cat policy search info is-active is-enabled"
 	shells    = "sh bash dash ash zsh ksh fish su"
 	killers   = "kill pkill killall"
+	managers  = "apt apt-get dpkg dnf dnf5 yum rpm zypper pacman apk"
 	// fileTools change only the files that they are given.
 	fileTools = "chmod chown chgrp cp mv rm rmdir ln mkdir touch sed tee truncate install vi vim nano sudoedit"
 	// plainWords are the arguments that a report shows besides the resource.

@@ -50,6 +50,10 @@ func (f *Finder) readJournal(ctx context.Context) []entry {
 		argv = append(argv, "SYSLOG_IDENTIFIER="+program)
 	}
 	r, _ := f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog}) // a part is of use, too
+	if strings.Contains(r.Stderr, "--output-fields") {                     // unknown before systemd 236
+		argv = slices.DeleteFunc(argv, func(arg string) bool { return strings.HasPrefix(arg, "--output-fields") })
+		r, _ = f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog})
+	}
 	return parseJournal(r.Stdout)
 }
 
@@ -65,7 +69,7 @@ func parseJournal(text string) (entries []entry) {
 }
 
 var (
-	sudoLine    = regexp.MustCompile(`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; .*?COMMAND=(.*)`)
+	sudoLine    = regexp.MustCompile(`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; (?:.*? ; )??COMMAND=(.*)`)
 	sessionLine = regexp.MustCompile(`^pam_unix\(\S+\): session (opened|closed) for user ([^\s(]+)(?:\S* by ([^\s(]*))?`)
 	sshLine     = regexp.MustCompile(`^Accepted \S+ for (\S+) from (\S+) port`)
 	accountName = regexp.MustCompile(`(?:name=|'|changed for |^user |(?:to|from|of) group )([\w.$-]+)`)

@@ -14,8 +14,8 @@ type change struct {
 	user       string // who requested it, or ""
 }
 
-// ownApt is in the command lines of the agent's calls of apt.
-const ownApt = "-o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout="
+// ownCommand matches the agent's calls of apt and apk.
+var ownCommand = regexp.MustCompile(`-o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=|apk --wait=600 `)
 
 // packageLog is a log with one line for each changed package. Its patterns have the groups time, command, verb and name.
 type packageLog struct{ tool, file, command, change string }

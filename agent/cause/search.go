@@ -147,7 +147,7 @@ func (s *search) byTransaction() string {
 // isOwn reports whether the agent may have made a change. Most logs of packages say neither who did, nor in which part of a second.
 func (s *search) isOwn(c change) bool {
 	switch {
-	case strings.Contains(c.command, ownApt):
+	case ownCommand.MatchString(c.command):
 		return true
 	case c.user != "":
 		return false
@@ -184,6 +184,9 @@ func (s *search) requester(c change) string {
 	tool, _ := split(c.command)
 	for _, command := range slices.Backward(s.sessions) {
 		program, args := split(command.command)
+		if program == "yum" && tool == "dnf" { // a link since RHEL 8
+			program = tool
+		}
 		same := command.user == c.user || c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name)
 		if same && command.overlaps(c.period) && command.overlaps(s.window) {
 			return s.whoRan(command)
@@ -283,6 +286,8 @@ func (s *search) wasActive(session session) bool {
 	moment := period{s.moment, s.moment.Add(tick)}
 	switch {
 	case session.unverified, oneOf(fileTools, program) && (s.path != "" || oneOf("services packages", s.Collection)):
+		return false
+	case oneOf(managers, program) && s.Collection == "packages": // each transaction is an event for all packages
 		return false
 	case oneOf(killers, program): // a process may end after the command
 		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) && session.overlaps(s.window)
