@@ -79,7 +79,7 @@ func startedMark(s script) string { return openRCDir + "/started/" + s.name }
 func option(s script, name string) string { return path.Join(openRCDir, "options", s.name, name) }
 
 // recordedPIDFiles returns the pid file with which the service was started. If its script has a start function of its own, OpenRC
-// records none, and those count that the script names and that exist.
+// records none, and those count that the script names and that exist. Of several, some may belong to other daemons.
 func (o openRC) recordedPIDFiles(s script) (files []string, err error) {
 	name, _, err := readFile(o.sys, option(s, "pidfile"))
 	if err != nil {
@@ -94,7 +94,7 @@ func (o openRC) recordedPIDFiles(s script) (files []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if found && strings.Contains(name, s.name) {
+		if found && (len(s.pidFiles) == 1 || strings.Contains(name, s.name)) {
 			files = append(files, name)
 		}
 	}

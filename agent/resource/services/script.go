@@ -29,6 +29,7 @@ type script struct {
 	name     string
 	present  bool     // it exists and is executable
 	native   bool     // openrc-run interprets it
+	noStatus bool     // it lists its actions, and status is not among them
 	pidFiles []string // that it names
 	daemon   string   // the name of the program that it starts, or ""
 
@@ -74,6 +75,11 @@ func loadScript(m System, id string) (script, error) {
 
 var (
 	assignment  = regexp.MustCompile(`^\s*(\w+)=["']?([\w/.${}@-]+)["']?\s*$`)
+	startBranch = regexp.MustCompile(`\bstart["']?\s*[|)]`)
+	// mayHaveStatus matches a branch or a function of that name, and a call of another program with the script's arguments.
+	mayHaveStatus = regexp.MustCompile(`\bstatus["']?\s*[|()]|\$\{?[@*]`)
+	// saysStopped matches an answer of one line, such as "web is not running".
+	saysStopped = regexp.MustCompile(`(?i)^([\w.-]+:? )?(is )?(not running|stopped)[.!]*$`)
 	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
 )
 
@@ -82,6 +88,7 @@ var (
 func (s *script) parse(text string) {
 	first, _, _ := strings.Cut(text, "\n")
 	s.native = strings.HasSuffix(first, "openrc-run") || strings.HasSuffix(first, "runscript")
+	s.noStatus = startBranch.MatchString(text) && !mayHaveStatus.MatchString(text)
 	variables := map[string]string{"RC_SVCNAME": s.name, "SVCNAME": s.name}
 	lookUp := func(name string) string {
 		if value, ok := variables[name]; ok {
@@ -113,7 +120,7 @@ func (s script) call(ctx context.Context, m System, verb string) (sys.Result, er
 // lacksAction reports whether a script answered that it does not know an action.
 func lacksAction(r sys.Result) bool {
 	output := "\n" + strings.ToLower(r.Stdout+"\n"+r.Stderr)
-	return strings.Contains(output, "\nusage:") || strings.Contains(output, "unknown function")
+	return strings.Contains(output, "\nusage:") || strings.Contains(output, "start|stop") || strings.Contains(output, "unknown function")
 }
 
 // lsbState returns the state of a script with the exit codes of the Linux Standard Base.
@@ -122,8 +129,10 @@ func (s script) lsbState(ctx context.Context, m System) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case lacksAction(r):
+	case lacksAction(r), s.noStatus && r.Stdout+r.Stderr == "" && r.ExitCode <= 3:
 		return s.stateByProcess(m)
+	case r.ExitCode == 0 && saysStopped.MatchString(strings.TrimSpace(r.Stdout)): // many scripts never set their exit code
+		return stateStopped, nil
 	case r.ExitCode == 0:
 		return stateStarted, nil
 	case r.ExitCode <= 2:

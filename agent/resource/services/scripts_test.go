@@ -63,6 +63,11 @@ func TestOpenRC(t *testing.T) {
 	t.Run("suite", native.suite)
 	t.Run("native", native.behaviour)
 	t.Run("System V script", newService(t, c, "lsb", lsbScript).behaviour)
+	t.Run("own start function", func(t *testing.T) {
+		s := newService(t, c, "own", "#!/sbin/openrc-run\nstart() { start-stop-daemon -S -b -m -p /run/worker.pid -x /usr/bin/NAMEd -- 1000; }\n")
+		s.apply(t, wantOn)
+		s.killed(t)
+	})
 	t.Run("supervised", func(t *testing.T) {
 		s := newService(t, c, "watched", openRCScript+"supervisor=supervise-daemon\nrespawn_delay=600\n")
 		s.apply(t, wantOn)
@@ -89,6 +94,18 @@ func TestSystemV(t *testing.T) {
 	t.Run("suite", s.suite)
 	t.Run("with status", s.behaviour)
 	t.Run("without status", newService(t, c, "old", strings.Replace(lsbScript, "status)", "other)", 1)).behaviour)
+	t.Run("exit code of status means nothing", func(t *testing.T) {
+		for name, edit := range map[string]*strings.Replacer{
+			"silent": strings.NewReplacer("status)", "other)", "*)", "help)"),
+			"terse":  strings.NewReplacer("status)", "other)", "Usage: ", ""),
+			"wordy":  strings.NewReplacer("-T -p $PIDFILE", "-T -p $PIDFILE || echo NAME is not running"),
+		} {
+			careless := newService(t, c, name, edit.Replace(lsbScript))
+			careless.apply(t, wantOn)
+			careless.pid(t)
+			careless.apply(t, wantOff)
+		}
+	})
 	t.Run("killed status is an error", func(t *testing.T) {
 		newService(t, c, "dying", "#!/bin/sh\nkill -9 $$\n").fails(t, wantOff, "status 137")
 	})
