@@ -109,6 +109,21 @@ func (p dnf) arguments(t transaction) []string {
 	return []string{"install", rpmTarget(t)}
 }
 
+// withArchitectures adds the architecture to each name x for which x.i686 is installed: dnf would take x for that one, too.
+func withArchitectures(t transaction, installed []status) transaction {
+	t.remove = slices.Clone(t.remove)
+	for _, s := range installed {
+		name, foreign := strings.CutSuffix(s.name, "."+s.arch)
+		if i := slices.Index(t.remove, name); foreign && i >= 0 {
+			t.remove[i] += ".x86_64"
+		}
+		if foreign && t.install == name && !t.from.installed() { // an upgrade must change both
+			t.install += ".x86_64"
+		}
+	}
+	return t
+}
+
 // resolve returns the transaction that a command proposes.
 func (p dnf) resolve(ctx context.Context, args ...string) (installed map[string]string, removed []string, err error) {
 	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("--assumeno"), args...)...)
@@ -142,15 +157,35 @@ func parseDnfTransaction(text string) (installed map[string]string, removed []st
 }
 
 func (p dnf) simulate(ctx context.Context, t transaction) ([]string, error) {
-	_, removed, err := p.resolve(ctx, p.arguments(t)...)
+	installed, err := p.rpm.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	_, removed, err := p.resolve(ctx, p.arguments(withArchitectures(t, installed))...)
 	return removed, err
 }
 
 func (p dnf) commit(ctx context.Context, t transaction) error {
-	_, err := pkgmgr.Change(ctx, p.sys, append(p.command("-y"), p.arguments(t)...)...)
+	installed, err := p.rpm.read(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = pkgmgr.Change(ctx, p.sys, append(p.command("-y"), p.arguments(withArchitectures(t, installed))...)...)
 	return outdatedIf(err, "Error downloading", "Failed to download", "Error opening", "incorrect checksum")
 }
 
 func (p dnf) dependencies(ctx context.Context, names []string) ([]string, error) {
 	return p.rpm.dependencies(ctx, names)
+}
+
+func (p dnf) automatic(ctx context.Context, names []string) ([]string, error) {
+	if p.program == "yum" { // it has neither recommendations nor this command
+		return names, nil
+	}
+	r, err := pkgmgr.Query(ctx, p.sys, p.program, "-q", "--disablerepo=*", dnfIgnoreHolds, "repoquery", "--userinstalled", "--qf", "%{name}.%{arch} ")
+	var chosen []string
+	for name := range strings.FieldsSeq(r.Stdout) {
+		chosen = append(chosen, rpmName(name))
+	}
+	return without(names, chosen), err
 }

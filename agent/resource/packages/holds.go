@@ -83,14 +83,31 @@ func (l holdList) parse(line string) (key string, names []string) {
 	if !ok || !slices.Contains(l.keys, strings.TrimSpace(key)) {
 		return "", nil
 	}
-	value, _, _ = strings.Cut(value, "#")
-	return key, strings.Fields(strings.ReplaceAll(value, ",", " "))
+	for part := range strings.Lines(value) {
+		part, _, _ = strings.Cut(part, "#")
+		names = append(names, strings.Fields(strings.ReplaceAll(part, ",", " "))...)
+	}
+	return key, names
+}
+
+// lines splits a section into lines. With dnf, indented lines continue the setting, and stay with it.
+func (l holdList) lines(section string) (lines []string) {
+	open := false
+	for line := range strings.Lines(section) {
+		if open && strings.ContainsAny(line[:1], " \t") && !strings.Contains(line, "=") {
+			lines[len(lines)-1] += line
+			continue
+		}
+		key, _ := l.parse(line)
+		lines, open = append(lines, line), key != "" && l.file != pkgmgr.PacmanConf
+	}
+	return lines
 }
 
 func (l holdList) read(s System) (all []string, err error) {
 	text, err := pkgmgr.ReadFile(s, l.file)
 	_, section, _ := pkgmgr.CutSection(text, l.section)
-	for line := range strings.Lines(section) {
+	for _, line := range l.lines(section) {
 		_, names := l.parse(line)
 		all = append(all, names...)
 	}
@@ -107,7 +124,7 @@ func (l holdList) edit(text, name string, on bool) string {
 	if section == "" {
 		section = "[" + l.section + "]\n"
 	}
-	lines, missing := slices.Collect(strings.Lines(section)), on
+	lines, missing := l.lines(section), on
 	for i, line := range slices.Backward(lines) {
 		key, names := l.parse(line)
 		switch {

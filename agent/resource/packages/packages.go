@@ -67,6 +67,8 @@ type Want struct {
 	Version string `json:"version"`
 	// Hold says whether upgrades of the machine skip the package. If it is not stated, a package on hold is not changed.
 	Hold *bool `json:"hold"`
+
+	uninstalls bool // the package goes with its application
 }
 
 func (w Want) removes() bool { return w.Ensure == resource.Absent || w.Ensure == Purged }
@@ -166,6 +168,10 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+	return c.apply(ctx, m, id, w)
+}
+
+func (c *Collection) apply(ctx context.Context, m manager, id string, w Want) (resource.Diff, error) {
 	select {
 	case c.changing <- struct{}{}:
 		defer func() { <-c.changing }()
@@ -254,8 +260,11 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 		return resource.Diff{}, err
 	}
 	if name := m.canonical(db, id); w.removes() && s.name != name {
+		if !m.removesProviders(w) {
+			return resource.Diff{}, nil
+		}
 		// The agent installs a provider only if it is the only one, so it removes no other.
-		if providers, err := m.providers(ctx, name); err != nil || len(providers) != 1 {
+		if providers, err := m.providers(ctx, name); err != nil || !slices.Equal(providers, []string{s.name}) {
 			return resource.Diff{}, err
 		}
 	}
@@ -271,6 +280,10 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 	}
 	return d, err
 }
+
+// removesProviders reports whether removing a name may remove a package that only provides it. Outside Debian, packages provide the names of
+// those that they have replaced, as util-linux does for eject.
+func (m manager) removesProviders(w Want) bool { return w.uninstalls || m.name == pkgname.Apt }
 
 func (m manager) diff(ctx context.Context, db database, s status, w Want) (resource.Diff, error) {
 	var d resource.Diff

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
@@ -125,13 +126,14 @@ func (p pacman) info(ctx context.Context, names []string) ([]pacmanInfo, error) 
 // search returns at least the packages that have or provide a name, in the order of the repositories.
 func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
 	r, err := p.run(ctx, false, "-Ssq", "--", "^"+regexp.QuoteMeta(name)+"$")
-	if nothing := r.ExitCode == 1 && (!strings.Contains(r.Stderr, "error:") || strings.Contains(r.Stderr, "no usable package")); err != nil && !nothing {
+	if err != nil && !pacmanFoundNothing(r) {
 		return nil, err
 	}
 	return p.info(ctx, sorted(strings.Fields(r.Stdout)))
 }
 
-// offers returns the versions of a package in the repositories, and then those in the cache.
+// offers returns the versions of a package in the repositories, and then those in the cache. The cache also keeps downloads that pacman
+// refused for lack of a signature, and pacman -U would accept them.
 func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	all, err := p.search(ctx, name)
 	if err != nil {
@@ -141,13 +143,21 @@ func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+	conf, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
+	if err != nil {
+		return nil, err
+	}
 	for _, file := range files {
-		if match := pacmanArchive.FindStringSubmatch(file); match != nil {
+		match := pacmanArchive.FindStringSubmatch(file)
+		if match != nil && match[1] == name && (slices.Contains(files, file+".sig") || pacmanUnsigned.MatchString(conf)) {
 			all = append(all, pacmanInfo{target: path.Join(pacmanCache, file), name: match[1], version: match[2]})
 		}
 	}
 	return slices.DeleteFunc(all, func(i pacmanInfo) bool { return i.name != name }), nil
 }
+
+// pacmanUnsigned matches a setting by which the machine accepts unsigned packages from a repository.
+var pacmanUnsigned = regexp.MustCompile(`(?m)^\s*SigLevel\s*=[\w \t]*\b(Package)?(Never|Optional)\b`)
 
 var pacmanArchive = regexp.MustCompile(`^(.+)-([^-]+-[^-]+)-\w+\.pkg\.tar\.(zst|xz|gz)$`)
 
@@ -214,10 +224,36 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 		return nil, outdatedIf(err, "target not found", "no usable package", "unable to satisfy")
 	case t.install == "":
 		return names, nil
-	case args[0] == "-S":
+	default:
+		if err := p.refusePartialUpgrade(ctx, t.install, names); err != nil || args[0] == "-U" {
+			return nil, err
+		}
 		return p.conflicts(ctx, names)
 	}
-	return nil, nil
+}
+
+// refusePartialUpgrade returns an error if a transaction with the named packages upgrades a dependency of its target, and leaves behind an
+// outdated package that needs it, too. Arch Linux keeps no old libraries, and few packages state the versions that they need.
+func (p pacman) refusePartialUpgrade(ctx context.Context, target string, names []string) error {
+	r, err := p.run(ctx, false, "-Quq")
+	if err != nil && !pacmanFoundNothing(r) {
+		return err
+	}
+	outdated := strings.Fields(r.Stdout)
+	left := without(outdated, names)
+	upgraded := without(without(outdated, left), []string{target})
+	if len(upgraded) == 0 {
+		return nil
+	}
+	needed, err := p.dependencies(ctx, left)
+	if shared := without(upgraded, without(upgraded, needed)); len(shared) > 0 {
+		return fmt.Errorf("this would upgrade %s without other packages that need it, which may break them; run pacman -Syu on the machine first", strings.Join(shared, ", "))
+	}
+	return err
+}
+
+func pacmanFoundNothing(r sys.Result) bool {
+	return r.ExitCode == 1 && (!strings.Contains(r.Stderr, "error:") || strings.Contains(r.Stderr, "no usable package"))
 }
 
 // conflicts returns the installed packages that new ones declare a conflict with, which --print ignores. pacman refuses other conflicts

@@ -94,3 +94,19 @@ func TestForeignRPMArchitectureIsAnotherPackage(t *testing.T) {
 		t.Errorf("parseRPMs = %+v", got)
 	}
 }
+
+func TestHoldsMayContinueOnTheNextLine(t *testing.T) {
+	const text = "[main]\ngpgcheck=1\nexclude=x\n  y\nbest=1\n"
+	for name, other := range map[string]string{"x": "y", "y": "x"} {
+		if got := (dnf{}).holds().edit(text, name, false); got != "[main]\ngpgcheck=1\nexclude="+other+"\nbest=1\n" {
+			t.Errorf("without %s: %q", name, got)
+		}
+	}
+}
+
+func TestDnfIsToldWhichOfTwoArchitecturesIsMeant(t *testing.T) {
+	got := withArchitectures(transaction{install: "x", remove: []string{"x", "x.i686", "y"}}, parseRPMs("x i686 1-1\ny noarch 1-1\n"))
+	if got.install != "x.x86_64" || !slices.Equal(got.remove, []string{"x.x86_64", "x.i686", "y"}) {
+		t.Errorf("withArchitectures = %+v", got)
+	}
+}

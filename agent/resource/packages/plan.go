@@ -21,7 +21,7 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 	if err != nil {
 		return t, err
 	}
-	asked, kept, err := m.peers(ctx, db, id)
+	asked, kept, err := m.peers(ctx, db, id, w)
 	switch {
 	case err != nil:
 		return t, err
@@ -48,11 +48,14 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 		}
 	}
 	roots := asked
-	if m.name != pkgname.Apt { // only apt leaves out what a person installed; elsewhere only packages that need each other go together
+	if m.name != pkgname.Apt { // only packages that need each other go together
 		roots = t.remove
 	}
 	if len(roots) > 0 && len(without(t.removed, asked)) > 0 {
 		dependencies, err := m.dependencies(ctx, roots)
+		if r, ok := m.provider.(recommender); ok && err == nil && len(dependencies) > 0 {
+			dependencies, err = r.automatic(ctx, dependencies)
+		}
 		if err != nil {
 			return t, err
 		}
@@ -111,17 +114,17 @@ func without(names, others []string) []string {
 }
 
 // peers returns the names of the other packages that the change removes, and of those that must stay.
-func (m manager) peers(ctx context.Context, db database, id string) (removed, kept []string, err error) {
+func (m manager) peers(ctx context.Context, db database, id string, w Want) (removed, kept []string, err error) {
 	peers := resource.PeersFrom(ctx)
 	for _, peer := range without(slices.Concat(peers.Removed, peers.Declared), []string{id}) {
 		s, err := m.status(ctx, db, peer)
 		if err != nil {
 			return nil, nil, err
 		}
-		if slices.Contains(peers.Removed, peer) {
-			removed = append(removed, s.name)
-		} else {
+		if !slices.Contains(peers.Removed, peer) {
 			kept = append(kept, s.name)
+		} else if m.removesProviders(w) || s.name == m.canonical(db, peer) {
+			removed = append(removed, s.name)
 		}
 	}
 	return removed, kept, nil

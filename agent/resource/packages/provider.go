@@ -39,6 +39,12 @@ type provider interface {
 	hold(ctx context.Context, s status, on bool) error
 }
 
+// recommender is a provider whose dependencies include recommended packages, which a person may have installed for their own sake.
+type recommender interface {
+	// automatic returns those of the packages that were installed only as dependencies.
+	automatic(ctx context.Context, names []string) ([]string, error)
+}
+
 // transaction installs one package or removes some.
 type transaction struct {
 	install string

@@ -28,7 +28,8 @@ func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage,
 	var o resource.Original
 	db, s, err := m.find(ctx, id)
 	if err == nil && s.present() {
-		o, err = resource.Found(original{Version: s.version, Held: db.held(s.name), Replaced: w.Version != "" || w.removes()})
+		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
+		o, err = resource.Found(original{Version: s.version, Held: db.held(s.name), Replaced: w.Version != "" || removed})
 	} else if err == nil {
 		var names []string
 		for _, other := range db.packages {
@@ -54,7 +55,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if !r.Added && !r.Purge {
 		return c.toOriginal(ctx, m, id, r)
 	}
-	p, w := resource.Plan{Effect: resource.Removed}, Want{Ensure: resource.Absent}
+	p, w := resource.Plan{Effect: resource.Removed}, Want{Ensure: resource.Absent, uninstalls: true}
 	if r.States("hold") {
 		w.Hold = new(bool)
 	}
@@ -80,7 +81,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	brought := all.claim(id, r)
 	p.Also = without(append(without(along, brought), brought...), all.ids)
 	p.Do = func(ctx context.Context) error {
-		if err := resource.Applying(c, id, resource.State{"ensure": w.Ensure, "hold": w.Hold})(ctx); err != nil || len(brought) == 0 {
+		if _, err := c.apply(ctx, m, id, w); err != nil || len(brought) == 0 {
 			return err
 		}
 		return m.removeDependencies(ctx, transaction{remove: brought, purge: r.Purge}, all)
@@ -150,7 +151,7 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 			all.ids, all.names = append(all.ids, id), append(all.names, s.name)
 		}
 	}
-	_, kept, err := m.peers(ctx, db, "")
+	_, kept, err := m.peers(ctx, db, "", w)
 	if err != nil || len(all.names) == 0 {
 		return all, err
 	}
@@ -206,7 +207,7 @@ func (m manager) removeDependencies(ctx context.Context, t transaction, all *rem
 	if err != nil || len(t.remove) == 0 {
 		return err
 	}
-	if _, t.kept, err = m.peers(ctx, db, ""); err != nil {
+	if _, t.kept, err = m.peers(ctx, db, "", Want{}); err != nil {
 		return err
 	}
 	t.removed, err = m.simulate(ctx, t)

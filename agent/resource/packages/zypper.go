@@ -171,3 +171,8 @@ func (p zypper) commit(ctx context.Context, t transaction) error {
 func (p zypper) dependencies(ctx context.Context, names []string) ([]string, error) {
 	return p.rpm.dependencies(ctx, names)
 }
+
+func (p zypper) automatic(_ context.Context, names []string) ([]string, error) {
+	text, err := pkgmgr.ReadFile(p.sys, "/var/lib/zypp/AutoInstalled")
+	return without(names, without(names, strings.Split(text, "\n"))), err
+}

@@ -56,3 +56,10 @@ func FuzzDatabases(f *testing.F) {
 		}
 	})
 }
+
+func TestErrorsShowNoPasswordsOfRepositories(t *testing.T) {
+	got := reasonLines("Error: no answer for https://me:secret@example.com/repodata\n")
+	if got[0] != "Error: no answer for https://***@example.com/repodata" {
+		t.Error(got)
+	}
+}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/aptsource"
 	"github.com/muster-hq/muster/internal/pkgname"
 )
 
@@ -129,7 +130,7 @@ func reasonLines(text string) (lines []string) {
 	const keep = 6
 	text, _, _ = strings.Cut(text, "Problem repository:") // dnf goes on with all settings, also passwords
 	for line := range strings.Lines(text) {
-		if words := strings.Fields(line); len(words) > 0 {
+		if words := strings.Fields(aptsource.Redact(line)); len(words) > 0 {
 			lines = append(lines, fmt.Sprintf("%.300s", strings.Join(words, " ")))
 		}
 	}

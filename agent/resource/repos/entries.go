@@ -120,7 +120,7 @@ func parseEntry(entry string) (s aptsource.Source) {
 			urls = append(urls, aptsource.Redact(line))
 		case key+"=" == noteSignedBy, key == "gpgkey":
 			options[aptsource.SignedBy] = strings.Join(strings.Fields(strings.ReplaceAll(value, "file://", "")), ",")
-		case !assigns, line[0] == '#', slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
+		case !assigns, line[0] == '#', line[0] == ';', line == "path=/", slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
 		case key == "baseurl", key == "server":
 			urls = append(urls, value)
 		case key == "mirrorlist", key == "metalink":

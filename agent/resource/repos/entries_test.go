@@ -7,7 +7,7 @@ import (
 )
 
 func TestEntriesOfOthersShowNoPasswords(t *testing.T) {
-	got := entries{}.format(parseEntry("[x]\nbaseurl=https://me:secret@example.com/$basearch\npassword=secret\ngpgcheck=0\nenabled=0\n"))
+	got := entries{}.format(parseEntry("[x]\nbaseurl=https://me:secret@example.com/$basearch\npassword=secret\ngpgcheck=0\nenabled=0\npath=/\n;old=1\n"))
 	if want := "[enabled=0 password=*** trusted=yes] https://***@example.com/$basearch"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -44,9 +44,11 @@ func TestPackageManagers(t *testing.T) {
 				{"the agent applies an application", application},
 				{"holds survive upgrades", holds},
 				{"only what was asked for is removed", removals},
+				{"a package goes with the plugin that it brought", recommendations},
 				{"names are exact or virtual", names},
 				{"uninstalling restores", uninstalling},
 				{"a transaction outlives the agent", transactions},
+				{"pacman neither upgrades in part nor trusts its cache", pacmanTraps},
 				{"a broken repository does not matter", brokenRepository},
 				{"shared suite for packages", packageSuite},
 				{"shared suite for repositories", repositorySuite},
@@ -142,7 +144,7 @@ func holds(m machine) {
 }
 
 func removals(m machine) {
-	m.sh("by_hand app")
+	m.sh("by_hand app") // with rpm, lib recommends it
 	m.fails(m.try(m.packages, "lib", absent), "would also remove app")
 	m.refuses("rival", `{}`, "demo")
 	m.has("app 1.0 demo 2.0 lib 1.0")
@@ -150,13 +152,25 @@ func removals(m machine) {
 	m.has("demo 2.0")
 }
 
+func recommendations(m machine) {
+	if m.manager != "dnf" && m.manager != "zypper" {
+		return
+	}
+	m.sh("by_hand lib; rpm -q app")
+	m.apply("lib", absent)
+	m.has("demo 2.0")
+}
+
 func names(m machine) {
 	m.refuses("editor", `{}`, "providers instead: rival, slow")
 	m.fails(m.try(m.packages, "demo-1.0", `{}`), "does not exist")
-	m.apply("mailer", `{}`)
+	uninstall := m.install(step("packages", "mailer", `{}`))
+	if m.manager != "apt" {
+		m.apply("mailer", absent) // no package has that name
+	}
 	m.fails(m.try(m.packages, "heir", `{}`), "postman")
 	m.has("demo 2.0 postman 1.0")
-	m.apply("mailer", absent)
+	uninstall(1)
 	m.has("demo 2.0")
 }
 
@@ -188,6 +202,19 @@ func transactions(m machine) {
 	if d, err := m.packages.Check(m.Context(), "app", nil); err != nil || d.Settle != 0 {
 		m.Errorf("Check after the transaction = %+v, %v, want drift at once", d, err)
 	}
+}
+
+func pacmanTraps(m machine) {
+	if m.manager != "pacman" {
+		return
+	}
+	m.sh("package demo 0.9; mv $repo/demo-0.9*.gz /var/cache/pacman/pkg") // without its signature
+	m.fails(m.try(m.packages, "demo", `{"version":"0.9"}`), "do not have version 0.9")
+
+	m.sh("by_hand app; package lib 2.0; package app 2.0 needs=lib; package new 2.0 'needs=lib>=2.0'; index $repo/*-2.0-*.gz")
+	m.fails(m.try(m.packages, "new", `{}`), "pacman -Syu")
+	m.sh("index $repo/app-1.0*.gz $repo/lib-1.0*.gz; pacman -Syy")
+	m.apply("app", absent)
 }
 
 func brokenRepository(m machine) {

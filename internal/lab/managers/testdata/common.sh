@@ -17,9 +17,9 @@ make_keys() {
 	done
 }
 
-# package NAME VERSION [needs=NAME] [provides=NAME] [conflicts=NAME] [obsoletes=NAME] [script=COMMAND]
+# package NAME VERSION [needs=NAME] [recommends=NAME] [provides=NAME] [conflicts=NAME] [obsoletes=NAME] [script=COMMAND]
 package() (
-	name=$1 version=$2 needs= provides= conflicts= obsoletes= script=
+	name=$1 version=$2 needs= recommends= provides= conflicts= obsoletes= script=
 	shift 2
 	export name "$@"
 	cd "$(mktemp -d)"
@@ -39,7 +39,7 @@ prepare() {
 	make_keys
 	package demo 1.0
 	package demo 2.0
-	package lib 1.0
+	package lib 1.0 recommends=app
 	package app 1.0 needs=lib
 	package rival 1.0 conflicts=demo provides=editor
 	package postman 1.0 provides=mailer

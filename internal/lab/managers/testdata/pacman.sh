@@ -26,8 +26,10 @@ build() {
 
 publish() {
 	mv $repo/demo-1.0* /var/cache/pacman/pkg # a repository has one version
-	repo-add -q --sign --key right@example.com $repo/site.db.tar.gz $repo/*.pkg.tar.gz
+	index $repo/*.pkg.tar.gz
 }
+
+index() { repo-add -q --sign --key right@example.com $repo/site.db.tar.gz "$@"; }
 
 by_hand() { pacman --noconfirm -S "$1"; }
 upgrade() { pacman --noconfirm -Su; }

@@ -9,6 +9,7 @@ build() {
 	{
 		printf '%s\n' "Name: $name" "Version: $version" 'Release: 1' 'Summary: test' 'License: MIT' 'BuildArch: noarch'
 		field 'Requires: ' "$needs"
+		field 'Recommends: ' "$recommends"
 		field 'Provides: ' "$provides"
 		field 'Conflicts: ' "$conflicts"
 		field 'Obsoletes: ' "$obsoletes"
