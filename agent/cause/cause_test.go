@@ -40,6 +40,8 @@ func samples() []sample {
 		{"audit/audit.log", auditEvent, "files", "/etc/a b", "the process /usr/bin/vim (99) in a login of root"},
 		{"audit/audit.log", strings.Replace(auditEvent, "a2=241", "a2=0", 1), "files", "/etc/a b", ""},
 		{"auth.log", sudo, "files", "/etc/x", "`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
+		{"auth.log", sudo, "git", "/etc", "`sudo rm ...` by admin on pts/0 (unverified: from syslog)"},
+		{"auth.log", sudo, "directories", "/etc", ""},
 		{"auth.log", strings.Replace(sudo, "pts/0", "pts/1", 1), "files", "/etc/x", ""},
 	}
 }

@@ -106,6 +106,11 @@ func (s *search) isNamedBy(dir, arg string) bool {
 	return strings.HasPrefix(s.path+"/", resolve(dir, arg)+"/")
 }
 
+// hasMember reports whether a file is inside the resource, if that is a checkout or an archive.
+func (s *search) hasMember(file string) bool {
+	return oneOf("git archives", s.Collection) && strings.HasPrefix(file, s.path+"/")
+}
+
 // byRecord returns what systemd or a tool for accounts logged last about the resource, and sets the moment of the change.
 func (s *search) byRecord() string {
 	for _, r := range slices.Backward(s.records) {
@@ -228,7 +233,7 @@ func (s *search) byCommand() string {
 		program, args := split(command.command)
 		names := slices.ContainsFunc(append(args, program), func(arg string) bool {
 			name, _, _ := strings.Cut(arg, "=") // sysctl KEY=VALUE
-			return name != "" && s.isNamedBy(command.dir, name)
+			return name != "" && (s.isNamedBy(command.dir, name) || s.hasMember(resolve(command.dir, name)))
 		})
 		if names && s.mayChange(command) && command.overlaps(period{s.window.from, s.window.to.Add(logDelay)}) {
 			return s.describe(command)

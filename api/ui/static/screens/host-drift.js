@@ -29,7 +29,7 @@ function describe(resource, errors) {
     found,
     notApplied,
     key: `${resource.id ?? "other"}${notApplied ? " not applied" : ""}`,
-    title: path || parts.name || "Other resources",
+    title: (path && ["ini", "lines"].includes(parts.type) ? `${path}: ${parts.name}` : path) || parts.name || "Other resources",
     short: found?.differences?.join(", ") || resource.message,
   };
 }
@@ -83,6 +83,9 @@ function Reapply({ host, path, item, online, children }) {
   `;
 }
 
+/** withCode shows the parts of a text between backquotes as code. */
+const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? html`<span class="mono">${part}</span>` : part));
+
 /** Handling says what happens about a compliance error: its question or waiver, its mode, and its likely cause. */
 function Handling({ path, found }) {
   const { question, waiver, likelyCause, correction } = found;
@@ -94,7 +97,7 @@ function Handling({ path, found }) {
   return html`
     ${question && html`<p class="notice drift anywhere">${question.by} asks${question.to && ` ${question.to}`}: ${question.message ?? "reapply, adopt or waive?"}</p>`}
     ${waiver && html`<p class="notice anywhere">${exceeded}Waived by ${waiver.by} until <${Time} value=${waiver.until} form="clock" />: ${waiver.reason}</p>`}
-    ${likelyCause && html`<p class="anywhere">Likely cause: ${likelyCause}</p>`}
+    ${likelyCause && html`<p class="anywhere">Likely cause: ${withCode(likelyCause)}</p>`}
     <p class="anywhere ${correction ? "removed" : "muted"}">
       Drift mode: ${rule && `${rule.drift}, ${rule.from === "default" ? "by default" : `set on the ${rule.from}`}. `}${obstacle && `Not corrected: ${obstacle}.`}
     </p>
@@ -134,7 +137,7 @@ function Detail({ org, env, host, path, summary, act, item }) {
           </span>
         </div>
         ${inWords && html`<p>${sentence((found ?? item).message)}</p>`}
-        ${!inWords && (reason || item.type === "sudoers") && html`<p class="anywhere">${item.short}</p>`}
+        ${!inWords && (reason || ["sudoers", "hostname"].includes(item.type)) && html`<p class="anywhere">${item.short}</p>`}
         ${found && html`<${Handling} path=${path} found=${found} />`}
         ${found && !reason && html`<${Attributes} expected=${found.expectedState} actual=${found.currentState} />`}
         ${isFile && !online && html`<p class="muted">The lines are shown when the agent is online again.</p>`}
