@@ -16,7 +16,7 @@ const slowSample = 3
 // stage is one state in the cycle through which the fault test takes a resource.
 type stage struct {
 	want   string
-	calls  []call // of the Apply that leads to it
+	calls  []call // of the Apply that leads to it, as far as they have not failed yet
 	result string // the stable snapshot after an Apply without a failure
 }
 
@@ -32,7 +32,7 @@ func (s suite) faults(t *testing.T) {
 			s.mustApply(t, want) // the first round may leave what later ones find, such as a parent directory
 		}
 	}
-	rounds, failed := 0, 0
+	failed := 0
 	for i := range cycle {
 		st := &cycle[i]
 		var err error
@@ -40,19 +40,15 @@ func (s suite) faults(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Apply(%s): %v", st.want, err)
 		}
-		st.result, rounds = s.c.Stable(t), max(rounds, len(st.calls))
+		st.result = s.c.Stable(t)
 		failed += s.checkFaults(t, s.c.Want)
 		if st.want == s.c.Want && s.c.Absent != "" {
 			failed += s.checkFaults(t, s.c.Absent)
 		}
 	}
-	for n := range rounds {
-		for _, st := range cycle {
-			if n >= len(st.calls) {
-				s.mustApply(t, st.want)
-			} else if s.applyFault(t, st, st.calls[n]) {
-				failed++
-			}
+	for slices.ContainsFunc(cycle, func(st stage) bool { return len(st.calls) > 0 }) {
+		for i := range cycle {
+			failed += s.applyFaults(t, &cycle[i])
 		}
 	}
 	if failed == 0 {
@@ -95,12 +91,25 @@ func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	return failed
 }
 
-// applyFault tests that an Apply with a failure claims no false success, and that the next one completes it. It reports whether the
-// call was made.
-func (s suite) applyFault(t *testing.T, st stage, c call) bool {
+// applyFaults goes to a stage while the next of its calls fails. That Apply must claim no false success, and the next one must complete
+// it. A slow case tries further calls for as long as the failures change nothing. It returns the number of failures.
+func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	t.Helper()
+	if len(st.calls) == 0 {
+		s.mustApply(t, st.want)
+		return 0
+	}
 	var err error
-	fault := failDuring(t, c, func() { _, err = s.col.Apply(t.Context(), s.c.ID, json.RawMessage(st.want)) })
+	var fault string
+	for before := s.c.Stable(t); len(st.calls) > 0; {
+		fault = failDuring(t, st.calls[0], func() { _, err = s.col.Apply(t.Context(), s.c.ID, json.RawMessage(st.want)) })
+		if st.calls = st.calls[1:]; fault != "" {
+			failed++
+		}
+		if !s.c.Slow || err == nil || s.c.Stable(t) != before {
+			break
+		}
+	}
 	what := "succeeded"
 	if err != nil {
 		what = "was repeated"
@@ -114,7 +123,7 @@ func (s suite) applyFault(t *testing.T, st stage, c call) bool {
 	if got := s.c.Stable(t); got != st.result {
 		t.Fatalf("Apply(%s) %s after\n%s\nbut left:\n%s\ninstead of:\n%s", st.want, what, fault, got, st.result)
 	}
-	return fault != ""
+	return failed
 }
 
 func (s suite) mustApply(t *testing.T, want string) {
