@@ -4,6 +4,7 @@ package managers
 
 import (
 	"encoding/json"
+	"flag"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -33,7 +34,7 @@ func runInside(t *testing.T, agent string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--kill-child",
-		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout", "30m")
+		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout", flag.Lookup("test.timeout").Value.String())
 	cmd.Env = append(os.Environ(), insideVariable+"=1", "HOME=/root", "TMPDIR=/tmp", "PATH="+sys.SearchPath)
 	out, err := cmd.CombinedOutput()
 	t.Logf("on the overlay:\n%s", out)
