@@ -37,44 +37,73 @@ type BootJob struct {
 	Target string // that wants the unit
 }
 
-// bootFile returns the file of a job, and for systemd the link that enables it.
-func (m *Machine) bootFile(j BootJob) (name, link, content string, perm uint32) {
+// bootFile is a job in the form for one init system.
+type bootFile struct {
+	sign          string // a directory that exists where this form is used
+	name, content string
+	link          string // enables a unit
+	perm          uint32
+}
+
+// files returns the forms of a job, the preferred one first.
+func (j BootJob) files() []bootFile {
 	var forSystemd, forShell string
 	for _, word := range j.Argv {
 		forSystemd += " " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(word))
 		forShell += " '" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
-	switch units, unit := "/etc/systemd/system/", j.Name+".service"; {
-	case m.isDir("/run/systemd/system"):
-		return units + unit, units + j.Target + ".wants/" + unit, fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], j.Target), 0o644
-	case m.isDir("/run/openrc") && m.isDir("/etc/local.d"):
-		return "/etc/local.d/" + j.Name + ".start", "", "#!/bin/sh\nPATH=" + SearchPath + forShell + " &\n", 0o755
-	}
-	return "/etc/cron.d/" + j.Name, "", "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n", 0o644
+	units, unit := "/etc/systemd/system/", j.Name+".service"
+	return []bootFile{{
+		sign: "/run/systemd/system", name: units + unit, link: units + j.Target + ".wants/" + unit, perm: 0o644,
+		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], j.Target),
+	}, {
+		sign: "/etc/local.d", name: "/etc/local.d/" + j.Name + ".start", perm: 0o755,
+		content: "#!/bin/sh\nPATH=" + SearchPath + forShell + " &\n",
+	}, {
+		sign: "/etc", name: "/etc/cron.d/" + j.Name, perm: 0o644,
+		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
+	}}
 }
 
-// BootJobPaths returns the files and links of a job.
-func (m *Machine) BootJobPaths(j BootJob) []string {
-	name, link, _, _ := m.bootFile(j)
-	return strings.Fields(link + " " + name)
+// bootFile returns the form of a job for this machine.
+func (m *Machine) bootFile(j BootJob) (f bootFile, err error) {
+	for _, f = range j.files() {
+		if _, err = m.Lstat(f.sign); !errors.Is(err, fs.ErrNotExist) {
+			return f, err
+		}
+	}
+	return f, nil
 }
+
+// Paths returns the links and files that a job may have.
+func (j BootJob) Paths() (names []string) {
+	for _, f := range j.files() {
+		names = append(names, f.paths()...)
+	}
+	return names
+}
+
+func (f bootFile) paths() []string { return strings.Fields(f.link + " " + f.name) }
 
 // HasBootJob reports whether a job is as CreateBootJob leaves it.
 func (m *Machine) HasBootJob(j BootJob) (bool, error) {
-	name, link, content, _ := m.bootFile(j)
+	job, err := m.bootFile(j)
+	if err != nil {
+		return false, err
+	}
 	var found []byte
-	f, err := m.Open(name)
+	f, err := m.Open(job.name)
 	if err == nil {
 		defer f.Close()
-		found, err = io.ReadAll(io.LimitReader(f, int64(len(content))+1))
+		found, err = io.ReadAll(io.LimitReader(f, int64(len(job.content))+1))
 	}
-	if err == nil && link != "" {
-		_, err = m.Lstat(link)
+	if err == nil && job.link != "" {
+		_, err = m.Lstat(job.link)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return string(found) == content, err
+	return string(found) == job.content, err
 }
 
 // CreateBootJob makes a job run from the next boot on.
@@ -82,21 +111,24 @@ func (m *Machine) CreateBootJob(j BootJob) error {
 	if ok, err := m.HasBootJob(j); ok && err == nil {
 		return nil
 	}
-	for _, name := range m.BootJobPaths(j) {
+	job, err := m.bootFile(j)
+	if err != nil {
+		return err
+	}
+	for _, name := range job.paths() {
 		if err := m.MkdirAll(path.Dir(name)); err != nil {
 			return err
 		}
 	}
-	name, link, content, perm := m.bootFile(j)
-	if err := m.WriteFile(name, []byte(content), Attr{Perm: perm}); err != nil || link == "" {
+	if err := m.WriteFile(job.name, []byte(job.content), Attr{Perm: job.perm}); err != nil || job.link == "" {
 		return err
 	}
-	return m.Symlink(name, link, Attr{})
+	return m.Symlink(job.name, job.link, Attr{})
 }
 
 // DeleteBootJob deletes a job if it exists.
 func (m *Machine) DeleteBootJob(j BootJob) error {
-	for _, name := range m.BootJobPaths(j) {
+	for _, name := range j.Paths() {
 		if err := m.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -26,7 +26,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	ended := make(chan error)
 	go func() { ended <- watchTable(ctx, all) }()
 	go func() {
-		ended <- c.sys.Watch(ctx, append(c.sys.BootJobPaths(bootJob()), scriptFile), func(string) { all() })
+		ended <- c.sys.Watch(ctx, append(bootJob().Paths(), scriptFile), func(string) { all() })
 	}()
 	err := <-ended
 	cancel()
