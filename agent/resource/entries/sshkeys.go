@@ -18,7 +18,7 @@ import (
 type sshKeys struct{ editor *textfile.Editor }
 
 type keyCollection struct {
-	*textfile.Collection[collection.SSHKeys]
+	*textfile.Collection[*collection.SSHKeys]
 	kind sshKeys
 }
 

@@ -35,13 +35,13 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 // The collections that have further methods.
 type (
 	cronCollection struct {
-		*textfile.Collection[collection.CronEntry]
+		*textfile.Collection[*collection.CronEntry]
 	}
 	mountCollection struct {
-		*textfile.Collection[collection.Mount]
+		*textfile.Collection[*collection.Mount]
 	}
 	certificateCollection struct {
-		*textfile.Collection[collection.Certificate]
+		*textfile.Collection[*collection.Certificate]
 	}
 )
 

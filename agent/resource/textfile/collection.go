@@ -8,20 +8,21 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"reflect"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Kind is what distinguishes a collection. *A implements collection.Attributes.
-type Kind[A any] interface {
+// Kind is what distinguishes a collection. A is a pointer, so that all kinds share one compiled Collection.
+type Kind[A collection.Attributes] interface {
 	// Parts returns what a resource changes, always in the same order. The attributes are zero if only the id is known.
-	Parts(ctx context.Context, id string, a *A) ([]Part, error)
+	Parts(ctx context.Context, id string, a A) ([]Part, error)
 	// Read implements resource.Collection.
 	Read(ctx context.Context, id string) (resource.State, error)
 	// Plan returns the difference, and a function that removes it. A missing tool or user is an error of that function only, since an
 	// earlier step may bring it.
-	Plan(ctx context.Context, id string, a *A) (resource.Diff, func() error, error)
+	Plan(ctx context.Context, id string, a A) (resource.Diff, func() error, error)
 }
 
 // Live is a Kind with a state outside of its files.
@@ -33,8 +34,8 @@ type Live interface {
 }
 
 // Verifier is a Kind that can ask a tool about attributes without changing anything. Dry runs and Apply do; Check does not.
-type Verifier[A any] interface {
-	Verify(ctx context.Context, a *A) error
+type Verifier[A collection.Attributes] interface {
+	Verify(ctx context.Context, a A) error
 }
 
 // Options describes a collection.
@@ -50,14 +51,14 @@ type Options struct {
 
 // Collection implements resource.Collection, Watcher, Previewer and Restorer for a Kind. If the Kind is a resource.Watcher, its events are
 // added to those of the files.
-type Collection[A any] struct {
+type Collection[A collection.Attributes] struct {
 	editor  *Editor
 	kind    Kind[A]
 	options Options
 }
 
 // New returns the collection of a kind.
-func New[A any](e *Editor, kind Kind[A], o Options) *Collection[A] {
+func New[A collection.Attributes](e *Editor, kind Kind[A], o Options) *Collection[A] {
 	return &Collection[A]{e, kind, o}
 }
 
@@ -86,12 +87,16 @@ func (c *Collection[A]) available() error {
 	return nil
 }
 
-func (c *Collection[A]) decode(id string, want json.RawMessage) (*A, error) {
+func (c *Collection[A]) newAttributes() A {
+	return reflect.New(reflect.TypeFor[A]().Elem()).Interface().(A)
+}
+
+func (c *Collection[A]) decode(id string, want json.RawMessage) (A, error) {
+	a := c.newAttributes()
 	if err := c.available(); err != nil {
-		return nil, err
+		return a, err
 	}
-	a := new(A)
-	return a, collection.Decode(id, want, any(a).(collection.Attributes))
+	return a, collection.Decode(id, want, a)
 }
 
 // Read implements resource.Collection.
@@ -112,7 +117,7 @@ func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessa
 	return d, err
 }
 
-func (c *Collection[A]) verify(ctx context.Context, a *A) error {
+func (c *Collection[A]) verify(ctx context.Context, a A) error {
 	if v, ok := c.kind.(Verifier[A]); ok {
 		return v.Verify(ctx, a)
 	}
@@ -151,7 +156,7 @@ func (c *Collection[A]) Apply(ctx context.Context, id string, want json.RawMessa
 }
 
 // record is a resource as it was found. It is stored as a copy, which the agent renews until the resource's step begins.
-type record[A any] struct {
+type record[A collection.Attributes] struct {
 	Want  A                 `json:"want"`
 	Parts map[int]savedPart `json:"parts"`
 	Live  string            `json:"live,omitempty"`
@@ -174,7 +179,7 @@ func (c *Collection[A]) Record(ctx context.Context, id string, want json.RawMess
 	if err != nil {
 		return o, err
 	}
-	r := record[A]{Want: *a, Parts: map[int]savedPart{}}
+	r := record[A]{Want: a, Parts: map[int]savedPart{}}
 	for i, p := range parts {
 		f, err := c.editor.Get(p)
 		if err != nil {
@@ -198,6 +203,7 @@ func (c *Collection[A]) Record(ctx context.Context, id string, want json.RawMess
 }
 
 func (c *Collection[A]) load(release resource.Release) (r record[A], err error) {
+	r.Want = c.newAttributes() // a purge may have no record
 	if err := c.available(); err != nil || release.Copy == "" {
 		return r, err
 	}
@@ -215,7 +221,7 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	if err != nil || release.Copy == "" && c.options.Permanent {
 		return resource.Unchanged(), err
 	}
-	parts, err := c.kind.Parts(ctx, id, &r.Want)
+	parts, err := c.kind.Parts(ctx, id, r.Want)
 	if err != nil {
 		return resource.Plan{}, err
 	}

@@ -60,7 +60,7 @@ func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
 	if c.options.Triggers != nil {
 		names = c.options.Triggers(id)
 	}
-	parts, _ := c.kind.Parts(ctx, id, new(A))
+	parts, _ := c.kind.Parts(ctx, id, c.newAttributes())
 	for _, p := range parts {
 		if !p.Private {
 			at, _, _ := c.editor.locate(p)
