@@ -203,7 +203,12 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	if err := e.try(ctx, id, entry, dir); err != nil {
 		return fmt.Errorf("it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w", e.manager, err)
 	}
-	return e.put(ctx, id, entry)
+	if err = e.put(ctx, id, entry); err != nil {
+		if now, readErr := e.entry(id); readErr != nil || now != old {
+			added = nil // the entry may be in place, and then needs its keys
+		}
+	}
+	return err
 }
 
 func (e entries) remove(ctx context.Context, id string) error { return e.put(ctx, id, "") }

@@ -57,14 +57,19 @@ func (s suite) faults(t *testing.T) {
 	t.Logf("%d system calls were made to fail", failed)
 }
 
-// sample returns the calls that are to fail. Those of a slow case are the last ones that start a program, connect or rename.
+// sample returns the calls that are to fail. Those of a slow case are the last ones with an effect. With MUSTER_ALL_FAULTS, it leaves out
+// only repetitions of the others, such as opening the root directory again.
 func (s suite) sample(calls []call) []call {
-	if !s.c.Slow || os.Getenv("MUSTER_ALL_FAULTS") != "" {
-		return calls
+	hasEffect := func(c call) bool {
+		return slices.Contains([]string{"clone", "clone3", "connect", "renameat", "renameat2", "fsync"}, c.name)
 	}
-	calls = slices.DeleteFunc(calls, func(c call) bool {
-		return !slices.Contains([]string{"clone", "clone3", "connect", "renameat", "renameat2"}, c.name)
-	})
+	switch {
+	case !s.c.Slow:
+		return calls
+	case os.Getenv("MUSTER_ALL_FAULTS") != "":
+		return slices.DeleteFunc(calls, func(c call) bool { return c.repeated && !hasEffect(c) })
+	}
+	calls = slices.DeleteFunc(calls, func(c call) bool { return !hasEffect(c) })
 	return calls[max(0, len(calls)-slowSample):]
 }
 

@@ -26,12 +26,15 @@ type call struct {
 	name string
 	path string // if set, only the calls on this file are counted
 	nth  int    // from 1
+	// repeated says that the same call with the same names came before.
+	repeated bool
 }
 
 // parseCalls returns the calls in the output of strace that a test can make fail.
 func parseCalls(trace string) []call {
 	var calls []call
-	seen := map[call]int{}
+	seen, texts := map[call]int{}, map[string]bool{}
+	volatile := regexp.MustCompile(`0x\w+|\d+|\{.*| = .*`) // addresses, descriptors, process ids and results
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)\((?:\d+<(/[^>]*)>)?.*$`).FindAllStringSubmatch(trace, -1) {
 		c := call{name: m[1]}
 		switch {
@@ -45,7 +48,11 @@ func parseCalls(trace string) []call {
 			}
 		}
 		seen[c]++
-		c.nth = seen[c]
+		text := volatile.ReplaceAllString(m[0], "")
+		if c.name == "read" {
+			text = volatile.ReplaceAllString(c.path, "")
+		}
+		c.nth, c.repeated, texts[text] = seen[c], texts[text], true
 		calls = append(calls, c)
 	}
 	return calls
