@@ -12,7 +12,10 @@ import (
 	"strings"
 	"testing"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/pages"
 )
 
@@ -35,9 +38,12 @@ func TestDocumentationIsChecked(t *testing.T) {
 				commands++
 				checkLine(t, root, b.String(), line)
 			}
-		case "yaml": // TestPrintedSettingsStart
-			if b.File != "/etc/muster/server.yaml" {
-				t.Errorf("%s: the first line does not say that this is for /etc/muster/server.yaml", b)
+		case "yaml", "json":
+			if b.File == serverFile { // TestPrintedSettingsStart
+				continue
+			}
+			if err := validateApplication(b.Text); err != nil {
+				t.Errorf("%s is neither marked as %s nor a valid application: %v", b, serverFile, err)
 			}
 		case "ini", "haproxy": // internal/lab/e2e TestPrintedConfigurationsStart, which needs to know each file
 			if b.File == "" {
@@ -50,6 +56,21 @@ func TestDocumentationIsChecked(t *testing.T) {
 	if commands < 60 {
 		t.Errorf("only %d commands were found", commands)
 	}
+}
+
+const serverFile = "/etc/muster/server.yaml"
+
+// validateApplication validates an application in YAML or JSON.
+func validateApplication(text string) error {
+	var document map[string]any
+	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
+		return err
+	}
+	var app model.Application
+	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {
+		return err
+	}
+	return app.Validate()
 }
 
 // musterCommands returns the commands of a shell script that begin with muster, without redirections. It leaves out here documents.
@@ -70,7 +91,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 	writeCertificate(t, dir)
 	secrets := regexp.MustCompile(`/etc/muster/([a-z-]+)`)
 	for _, b := range pages.Written(t, repository) {
-		if b.Kind != "yaml" {
+		if b.File != serverFile {
 			continue
 		}
 		for _, m := range secrets.FindAllStringSubmatch(b.Text, -1) {

@@ -31,6 +31,11 @@ func Written(t testing.TB, root string) []Block {
 	if err != nil || len(files) < 10 {
 		t.Fatalf("%d pages in docs, %v", len(files), err)
 	}
+	collections, err := filepath.Glob(filepath.Join(root, "docs", "collections", "*.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	files = append(files, collections...)
 	var all []Block
 	for _, file := range append(files, filepath.Join(root, "README.md")) {
 		text, err := os.ReadFile(file)
