@@ -5,6 +5,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +18,7 @@ import (
 // The budgets of docs/design.md section 7.
 const (
 	binaryBudget = 15 // MB
+	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )
 
@@ -36,10 +39,21 @@ func build(tb testing.TB) (path string, size float64) {
 }
 
 func TestBinarySize(t *testing.T) {
-	_, size := build(t)
+	exe, size := build(t)
 	t.Logf("%.1f MB", size)
 	if size > binaryBudget {
 		t.Errorf("the agent has %.1f MB on disk; its budget is %d", size, binaryBudget)
+	}
+	cmd := exec.Command(exe, "--help")
+	cmd.Env = []string{"GODEBUG=inittrace=1"}
+	trace, err := cmd.CombinedOutput()
+	allocated := 0
+	for _, m := range regexp.MustCompile(`clock, (\d+) bytes`).FindAllStringSubmatch(string(trace), -1) {
+		n, _ := strconv.Atoi(m[1])
+		allocated += n
+	}
+	if err != nil || allocated == 0 || allocated > initBudget<<20 {
+		t.Errorf("the packages allocate %d bytes at the start; their budget is %d MB: %v\n%s", allocated, initBudget, err, trace)
 	}
 }
 

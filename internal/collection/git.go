@@ -37,7 +37,7 @@ func (c *Checkout) ID(string) string { return c.Path }
 var (
 	// gitURL matches a URL, a path, and [user@]host:path. No part that git passes to ssh begins like an option.
 	gitURL      = regexp.MustCompile(`^((https?|ssh|git)://(\w[^@/]*@)?[\w\[][^@/]*/.*|(file://)?/.+|(\w[\w.-]*@)?\w[\w.-]*:/?[\w~.].*)$`)
-	gitRevision = regexp.MustCompile(`^[\pL\w][\pL\w./+@#=,-]{0,254}$`)
+	gitRevision = regexp.MustCompile(`^[\pL\w][\pL\w./+@#=,-]*$`) // a counted repetition of all letters would take 7 MB
 )
 
 // Validate implements Attributes.
@@ -47,7 +47,7 @@ func (c *Checkout) Validate(string) error {
 	}
 	u, err := url.Parse(c.URL)
 	switch {
-	case c.Revision != "" && (!gitRevision.MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
+	case c.Revision != "" && (len(c.Revision) > 255 || !gitRevision.MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
 		return errors.New("revision must be the name of a branch or tag, or the id of a commit")
 	case c.Depth < 0:
 		return errors.New("depth must not be negative")
