@@ -70,6 +70,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.ours, names{"run": "-", "command": "-", "design": "-", "view": "-"})
 	w.callers = w.people()
+	w.settle(w.callers)
 	return w
 }
 
@@ -195,7 +196,6 @@ func (w *twoOrganizations) people() []testCaller {
 	}
 	list = append(list, testCaller{role: "session of admin of rival", headers: []string{"Authorization", "", "X-Comodit-Jwttoken", token.Token}, org: "rival"})
 	w.identities()
-	w.settle(list)
 	return list
 }
 

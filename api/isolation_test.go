@@ -223,15 +223,16 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 				asked += 2
 				w.compare(r, p, pairs[len(pairs)-1].dry())
 			}
+			if now := w.db.Local().Index(); now != before {
+				t.Errorf("%s %s as %s moved the state from %d to %d", r.Method, r.Pattern, p.role, before, now)
+				before = now
+			}
 		}
 	}
 	if all := len(spec.Routes()) * len(w.callers); tried+known != all {
 		t.Errorf("%d routes times %d callers are %d, but %d were tried and %d are allowed", len(spec.Routes()), len(w.callers), all, tried, known)
 	}
 	t.Logf("%d routes times %d callers: %d tried with %d requests, %d where the caller may know", len(spec.Routes()), len(w.callers), tried, asked, known)
-	if now := w.db.Local().Index(); now != before {
-		t.Errorf("the requests moved the state from %d to %d", before, now)
-	}
 }
 
 // askRoute sends a request with a body that the route accepts.
