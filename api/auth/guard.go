@@ -159,12 +159,13 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 			busy.waiting--
 			g.mu.Unlock()
 		}
+		if ctx.Err() == nil {
+			continue
+		}
 		if late := new(DelayError); errors.As(context.Cause(ctx), &late) {
 			return late
 		}
-		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("waiting to try a login: %w", err)
-		}
+		return fmt.Errorf("waiting to try a login: %w", ctx.Err())
 	}
 }
 
