@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/cluster/transport"
 )
 
-// connectionClosed wakes watchLeaderProcess if the leader's connection was closed.
-func (n *Node) connectionClosed(k transport.Kind, p transport.Peer) {
+// peerDisconnected wakes watchLeaderProcess if the leader's last raft connection was closed. Raft closes a connection
+// after it has stored the entries that came over it, so the log no longer grows while the voters compare theirs.
+func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	if k != transport.Raft || !n.authorizing.Load() {
 		return
 	}

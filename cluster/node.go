@@ -56,7 +56,7 @@ type Node struct {
 
 	leader       knownLeader
 	elections    electionLog
-	leaderClosed chan struct{}          // the leader's connection was closed
+	leaderClosed chan struct{}          // the leader's last connection was closed
 	goneLeader   atomic.Pointer[string] // the leader, while this node finds that its process has ended
 	reloadMu     sync.Mutex             // held while raft's configuration is changed
 	leading      atomic.Pointer[Lead]
@@ -123,7 +123,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.record.record, n.id, n.instance, n.keys = boot.record, pki.NewHolder(boot.id, n.cfg.Now), boot.Instance, boot.keys
 	n.membership.Store(&membership{})
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
-	n.cfg.Transport.Closed = n.connectionClosed
+	n.cfg.Transport.Disconnected = n.peerDisconnected
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
 	n.peers.add(boot.Peers...)
 	n.seeds = slices.Concat(n.cfg.Bootstrap.Join, boot.Seeds)

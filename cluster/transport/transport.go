@@ -43,9 +43,10 @@ type Options struct {
 	// the authority.
 	AuthorizeInbound  func(k Kind, p Peer) error
 	AuthorizeOutbound func(k Kind, p Peer) error
-	// Closed is called after an accepted connection of a node was closed, from any goroutine; nil: nothing is.
-	Closed func(k Kind, p Peer)
-	Log    *slog.Logger
+	// Disconnected is called, from any goroutine, after the last accepted connection of one kind from a node was
+	// closed. It may be nil.
+	Disconnected func(k Kind, p Peer)
+	Log          *slog.Logger
 }
 
 // Peer is the node at the other end of a connection, according to its certificate. It is zero if there was
@@ -92,8 +93,8 @@ type Mux struct {
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
-	open    map[net.Conn]struct{} // accepted connections, which Close closes
-	pending []net.Conn            // accepted connections without a kind, the oldest first
+	open    map[*acceptedConn]struct{} // accepted connections, which Close closes
+	pending []net.Conn                 // accepted connections without a kind, the oldest first
 }
 
 // New starts to accept connections on ln with that identity.
@@ -101,7 +102,7 @@ func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 	opt = opt.withDefaults()
 	m := &Mux{
 		opt: opt, ln: ln, server: id.ServerTLS(), client: id.ClientTLS(),
-		queues: map[Kind]*queue{}, open: map[net.Conn]struct{}{},
+		queues: map[Kind]*queue{}, open: map[*acceptedConn]struct{}{},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	for _, k := range []Kind{Raft, Forward, Hub, Join} {
@@ -307,9 +308,8 @@ func (m *Mux) Reauthorize() {
 	m.mu.Lock()
 	open := slices.Collect(maps.Keys(m.open))
 	m.mu.Unlock()
-	for _, c := range open {
-		t, ok := c.(*acceptedConn)
-		if !ok || !t.identified.Load() {
+	for _, t := range open {
+		if !t.identified.Load() {
 			continue
 		}
 		if err := m.opt.AuthorizeInbound(t.kind, t.peer); err != nil {
@@ -333,12 +333,23 @@ func (t *acceptedConn) Close() error {
 	t.mux.mu.Lock()
 	_, open := t.mux.open[t]
 	delete(t.mux.open, t)
+	last := open && t.identified.Load() && !t.mux.connected(t.kind, t.peer)
 	t.mux.mu.Unlock()
 	err := closePlain(t.Conn)
-	if open && t.identified.Load() && t.mux.opt.Closed != nil {
-		t.mux.opt.Closed(t.kind, t.peer)
+	if last && t.mux.opt.Disconnected != nil {
+		t.mux.opt.Disconnected(t.kind, t.peer)
 	}
 	return err
+}
+
+// connected reports whether an accepted connection of a kind from a node is open. The caller holds the lock.
+func (m *Mux) connected(k Kind, p Peer) bool {
+	for c := range m.open {
+		if c.identified.Load() && c.kind == k && c.peer.Name == p.Name {
+			return true
+		}
+	}
+	return false
 }
 
 // closePlain closes the underlying TCP connection, since closing the TLS connection may wait for a blocked

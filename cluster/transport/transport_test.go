@@ -36,6 +36,33 @@ func TestConnectionsReachListenerOfTheirKind(t *testing.T) {
 	}
 }
 
+func TestNodeIsDisconnectedWhenItsLastConnectionOfKindCloses(t *testing.T) {
+	ca := authority(t)
+	disconnected := make(chan string, 4)
+	m := node(t, ca, "alfa", transport.Options{Disconnected: func(_ transport.Kind, p transport.Peer) { disconnected <- p.Name }})
+	accept := func(from string, k transport.Kind) net.Conn {
+		c, err := node(t, ca, from, transport.Options{}).Dial(t.Context(), m.Addr().String(), k)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		s, err := m.Listener(k).Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	first, second := accept("bravo", transport.Raft), accept("bravo", transport.Raft)
+	accept("bravo", transport.Forward)
+	accept("charlie", transport.Raft)
+	if _ = first.Close(); len(disconnected) != 0 {
+		t.Fatal("a node with an open connection counts as disconnected")
+	}
+	if _ = second.Close(); len(disconnected) != 1 || <-disconnected != "bravo" {
+		t.Error("the end of the last connection was not reported")
+	}
+}
+
 func TestOnlyJoinNeedsNoCertificate(t *testing.T) {
 	ca := authority(t)
 	m := node(t, ca, "alfa", transport.Options{})
