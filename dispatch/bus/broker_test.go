@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -226,6 +227,7 @@ func suite(t *testing.T, b *broker) {
 		{"Prefetch", testPrefetch}, {"Declaring", testDeclaring}, {"Bounds", testBounds}, {"Exclusive", testExclusive},
 		{"Topics", testTopics}, {"GetPurgeDelete", testGetPurgeDelete}, {"Large", testLarge}, {"Concurrent", testConcurrent},
 		{"Supervised", testSupervised}, {"Nack", testNack}, {"Acks", testAcks}, {"Properties", testProperties},
+		{"AcksWhileConsumerEnds", testAcksWhileConsumerEnds},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(t, b) })
 	}
@@ -311,6 +313,33 @@ func testOrders(t *testing.T, b *broker) {
 	if err := bus.DeclareAgentQueue(t.Context(), o, "a.b"); err == nil {
 		t.Error("an id with a dot was declared")
 	}
+}
+
+// testAcksWhileConsumerEnds checks that the connection survives acknowledgements that race with the end of their consumer.
+func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
+	o, a := b.orchestrator(t), b.newAgent(t, "ending1")
+	must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
+	held := make([]bus.Delivery, 10)
+	for range held {
+		must(t, o.Publish(t.Context(), bus.ExchangeOrders, a.id, true, []byte("x")))
+	}
+	s := b.dial(t, a)
+	for range 20 {
+		ctx, cancel := context.WithCancel(t.Context())
+		orders, err := s.Consume(ctx, bus.AgentQueue(a.id), len(held))
+		must(t, err)
+		for i := range held {
+			held[i] = receive(t, orders)
+		}
+		cancel()
+		for _, d := range held {
+			runtime.Gosched()
+			_ = d.Nack(true) // fails once the consumer has ended
+		}
+		for range orders {
+		}
+	}
+	must(t, s.Err())
 }
 
 func testAgentMessages(t *testing.T, b *broker) {

@@ -276,22 +276,53 @@ func (p *publisher) reason(err error) error {
 	return p.closeErr
 }
 
-// Delivery is a message from a queue. Call Ack or Nack exactly once.
+// Delivery is a message from a queue. Call Ack or Nack exactly once. Both fail after the consumer has ended; the
+// broker has requeued the message then.
 type Delivery struct {
 	Body        []byte
 	Exchange    string
 	Key         string // routing key
 	User        string // publisher, as checked by the broker; may be empty
 	Redelivered bool   // it may have been delivered before
-	ack         amqp.Acknowledger
+	consumer    *consumer
 	tag         uint64
 }
 
 // Ack removes the message from its queue.
-func (d Delivery) Ack() error { return d.ack.Ack(d.tag, false) }
+func (d Delivery) Ack() error {
+	return d.consumer.send(func(ch *amqp.Channel) error { return ch.Ack(d.tag, false) })
+}
 
 // Nack rejects the message. It is requeued or dropped.
-func (d Delivery) Nack(requeue bool) error { return d.ack.Nack(d.tag, false, requeue) }
+func (d Delivery) Nack(requeue bool) error {
+	return d.consumer.send(func(ch *amqp.Channel) error { return ch.Nack(d.tag, false, requeue) })
+}
+
+// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the answer to
+// channel.close, and a broker answers those by closing the whole connection.
+type consumer struct {
+	ch *amqp.Channel
+
+	mu      sync.Mutex
+	closing bool
+}
+
+// send calls f unless the channel is closing.
+func (c *consumer) send(f func(*amqp.Channel) error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closing {
+		return amqp.ErrClosed
+	}
+	return f(c.ch)
+}
+
+func (c *consumer) close() {
+	c.mu.Lock()
+	c.closing = true
+	c.mu.Unlock()
+	_ = c.ch.Close() // it may be closed already
+}
 
 // Consume subscribes to a queue. The broker sends at most prefetch unacknowledged messages. The returned
 // channel is closed when ctx ends, the queue is deleted or the connection is lost. See IsRefused and
@@ -320,7 +351,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 			return nil, fmt.Errorf("consume %s: %w", queue, st.err)
 		}
 		to := make(chan Delivery)
-		go forward(ctx, st.ch, st.from, to)
+		go forward(ctx, &consumer{ch: st.ch}, st.from, to)
 		return to, nil
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()
@@ -333,14 +364,14 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 
 // forward copies deliveries until ctx or the consumer ends. Closing the channel requeues the others. from is
 // drained so that it does not block the library's reader.
-func forward(ctx context.Context, ch *amqp.Channel, from <-chan amqp.Delivery, to chan<- Delivery) {
+func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to chan<- Delivery) {
 	defer close(to)
 	defer func() {
 		go func() {
 			for range from { //nolint:revive // drain it
 			}
 		}()
-		_ = ch.Close() // it may be closed already
+		c.close()
 	}()
 	for {
 		select {
@@ -349,7 +380,7 @@ func forward(ctx context.Context, ch *amqp.Channel, from <-chan amqp.Delivery, t
 				return
 			}
 			out := Delivery{Body: d.Body, Exchange: d.Exchange, Key: d.RoutingKey, User: d.UserId,
-				Redelivered: d.Redelivered, ack: d.Acknowledger, tag: d.DeliveryTag}
+				Redelivered: d.Redelivered, consumer: c, tag: d.DeliveryTag}
 			select {
 			case to <- out:
 			case <-ctx.Done():
