@@ -20,6 +20,7 @@ type presence struct {
 	mu         sync.Mutex
 	startedAt  time.Time // agents count as down only after they had time to find the new leader, or a broker that works again
 	seen       map[string]lastSeen
+	stopped    map[string]stoppedConnection // by agent id
 	connected  map[string][]connection      // by agent id
 	unrecorded map[string]agents.Transition // by agent id, to be committed
 	onRecorded []func()                     // called once the transitions are committed
@@ -33,12 +34,15 @@ type lastSeen struct {
 	started time.Time
 }
 
+// stoppedConnection identifies the process and the connection that sent a stop message.
+type stoppedConnection struct{ started, opened time.Time }
+
 // maxMissedHeartbeats is the number of heartbeats that an agent may miss before it counts as down.
 const maxMissedHeartbeats = 3
 
 func newPresence(heartbeat time.Duration, now time.Time) *presence {
 	return &presence{
-		heartbeat: heartbeat, startedAt: now,
+		heartbeat: heartbeat, startedAt: now, stopped: map[string]stoppedConnection{},
 		seen: map[string]lastSeen{}, connected: map[string][]connection{}, unrecorded: map[string]agents.Transition{}, wake: make(chan struct{}, 1),
 	}
 }
@@ -72,6 +76,7 @@ func (p *presence) forget(agentID string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.seen, agentID)
+	delete(p.stopped, agentID)
 	delete(p.connected, agentID)
 	delete(p.unrecorded, agentID)
 }
@@ -85,11 +90,16 @@ func (p *presence) mayBeCopied(agentID string) bool {
 
 // markSeen records a message of an agent. hb is its content if it is a heartbeat, and empty otherwise.
 // markSeen returns true if the agent has connected: it is new to this leader, was down, restarted, or uses
-// another hub.
+// another hub. After markStopped, only a heartbeat over another connection counts, since the stop message may
+// overtake earlier messages.
 func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time) bool {
 	started := hb.Started
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if s, ok := p.stopped[agentID]; ok && (started.IsZero() || s.started.Equal(started) && s.opened.Equal(hb.Connected)) {
+		return false
+	}
+	delete(p.stopped, agentID)
 	last, known := p.seen[agentID]
 	if started.IsZero() {
 		started = last.started
@@ -122,6 +132,7 @@ func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bo
 		return false
 	}
 	delete(p.seen, agentID)
+	p.stopped[agentID] = stoppedConnection{hb.Started, hb.Connected}
 	p.onRecorded = append(p.onRecorded, done)
 	p.addTransition(agents.Transition{AgentID: agentID})
 	return true

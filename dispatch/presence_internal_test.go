@@ -68,6 +68,23 @@ func TestLateStopMessageIsIgnored(t *testing.T) {
 	}
 }
 
+func TestMessagesOvertakenByStopMessageLeaveAgentDown(t *testing.T) {
+	now := time.Now()
+	p := newPresence(heartbeat, now)
+	hb := wire.Presence{Version: "v1", Started: now, Connected: now}
+	p.markSeen("a", "h1", hb, now)
+	p.markStopped("a", hb, func() {})
+	p.markSeen("a", "h1", wire.Presence{}, now) // a reply
+	p.markSeen("a", "h1", hb, now)
+	if got := takeTransition(p, "a"); got != "down" || p.online("a") {
+		t.Errorf("after late messages the agent is %q, want down", got)
+	}
+	hb.Connected = now.Add(time.Second)
+	if !p.markSeen("a", "h1", hb, now) || !p.online("a") {
+		t.Error("a heartbeat over a new connection does not count as a connect")
+	}
+}
+
 func TestUnrecordedTransitionsAreRetried(t *testing.T) {
 	now := time.Now()
 	p := newPresence(heartbeat, now)
