@@ -54,12 +54,13 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 // serveConnection consumes orders and reports over one connection.
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 	a.link.setFailure(nil)
+	// The consumer gets this context, since the parent ends a moment earlier: a stop could look like a lost consumer.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	deliveries, err := s.Consume(ctx, bus.AgentQueue(a.identity.Agent), prefetch)
 	if err != nil {
 		return fmt.Errorf("listen for orders: %w", err)
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -269,6 +269,11 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	timer := time.NewTimer(rand.N(a.heartbeat))
 	defer timer.Stop()
 	connected := time.Now()
+	defer func() { // also if the stop interrupts a heartbeat
+		if errors.Is(context.Cause(ctx), context.Canceled) {
+			_ = a.sendPresence(context.WithoutCancel(ctx), l, connected, true)
+		}
+	}()
 	a.enforcer.awaitPolicy(connected)
 	if err := a.sendPresence(ctx, l, connected, false); err != nil {
 		return err
@@ -280,9 +285,6 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	for {
 		select {
 		case <-ctx.Done():
-			if errors.Is(context.Cause(ctx), context.Canceled) {
-				_ = a.sendPresence(context.WithoutCancel(ctx), l, connected, true)
-			}
 			return ctx.Err()
 		case <-a.enforcer.pauseChanged:
 			timer.Reset(min(time.Second, a.heartbeat)) // not at once, since the rate of heartbeats is limited
