@@ -37,10 +37,9 @@ func IsAgent(collection, id string) bool {
 
 func (m *Machine) bootJob() sys.BootJob {
 	return sys.BootJob{
-		Name:   "muster-guard-" + wire.Digest([]byte(m.State))[:8],
-		Argv:   append(append([]string{}, m.Guard.Argv...), m.State),
-		Unit:   "[Unit]\nDescription=Undo a risky change of Muster that was not confirmed\nAfter=dbus.service\n[Service]\n",
-		Target: "multi-user.target",
+		Name: "muster-guard-" + wire.Digest([]byte(m.State))[:8],
+		Argv: append(append([]string{}, m.Guard.Argv...), m.State),
+		Unit: "[Unit]\nDescription=Undo a risky change of Muster that was not confirmed\nAfter=dbus.service\n[Service]\n",
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,19 +30,19 @@ func SinceBoot() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// BootJob is a program that runs once at each boot, without the agent: by systemd, else by OpenRC's service local, else by cron.
+// BootJob is a program that runs once at each boot, without the agent: as a service of systemd or OpenRC, else by cron.
 type BootJob struct {
-	Name   string
-	Argv   []string
-	Unit   string // the systemd unit, up to the line ExecStart
-	Target string // that wants the unit
+	Name  string
+	Argv  []string
+	Unit  string // the systemd unit, up to the line ExecStart
+	Early bool   // the boot waits for the job before it starts the network, where the init system allows that
 }
 
 // bootFile is a job in the form for one init system.
 type bootFile struct {
-	sign          string // a directory that exists where this form is used
+	sign          string // a path that exists where this form is used
 	name, content string
-	link          string // enables a unit
+	links         []string // enable a service
 	perm          uint32
 }
 
@@ -52,13 +53,19 @@ func (j BootJob) files() []bootFile {
 		forSystemd += " " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(word))
 		forShell += " '" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
+	target, depend, background := "multi-user.target", "after net", " </dev/null >/dev/null 2>&1 &"
+	runlevels := []string{"/etc/runlevels/default/" + j.Name}
+	if j.Early { // the service nftables deletes all firewall rules
+		target, depend, background = "sysinit.target", "after localmount nftables; before net muster-agent", ""
+		runlevels = append(runlevels, "/etc/runlevels/boot/"+j.Name) // Debian never enters this one
+	}
 	units, unit := "/etc/systemd/system/", j.Name+".service"
 	return []bootFile{{
-		sign: "/run/systemd/system", name: units + unit, link: units + j.Target + ".wants/" + unit, perm: 0o644,
-		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], j.Target),
+		sign: "/run/systemd/system", name: units + unit, links: []string{units + target + ".wants/" + unit}, perm: 0o644,
+		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], target),
 	}, {
-		sign: "/etc/local.d", name: "/etc/local.d/" + j.Name + ".start", perm: 0o755,
-		content: "#!/bin/sh\nPATH=" + SearchPath + forShell + " &\n",
+		sign: "/run/openrc/softlevel", name: "/etc/init.d/" + j.Name, links: runlevels, perm: 0o755,
+		content: fmt.Sprintf("#!/sbin/openrc-run\ndepend() { %s; }\nstart() {\n\tenv -i PATH=%s%s%s\n}\n", depend, SearchPath, forShell, background),
 	}, {
 		sign: "/etc", name: "/etc/cron.d/" + j.Name, perm: 0o644,
 		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
@@ -83,7 +90,7 @@ func (j BootJob) Paths() (names []string) {
 	return names
 }
 
-func (f bootFile) paths() []string { return strings.Fields(f.link + " " + f.name) }
+func (f bootFile) paths() []string { return append(slices.Clone(f.links), f.name) }
 
 // HasBootJob reports whether a job is as CreateBootJob leaves it.
 func (m *Machine) HasBootJob(j BootJob) (bool, error) {
@@ -97,8 +104,8 @@ func (m *Machine) HasBootJob(j BootJob) (bool, error) {
 		defer f.Close()
 		found, err = io.ReadAll(io.LimitReader(f, int64(len(job.content))+1))
 	}
-	if err == nil && job.link != "" {
-		_, err = m.Lstat(job.link)
+	for i := 0; i < len(job.links) && err == nil; i++ {
+		_, err = m.Lstat(job.links[i])
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -120,10 +127,11 @@ func (m *Machine) CreateBootJob(j BootJob) error {
 			return err
 		}
 	}
-	if err := m.WriteFile(job.name, []byte(job.content), Attr{Perm: job.perm}); err != nil || job.link == "" {
-		return err
+	err = m.WriteFile(job.name, []byte(job.content), Attr{Perm: job.perm})
+	for i := 0; i < len(job.links) && err == nil; i++ {
+		err = m.Symlink(job.name, job.links[i], Attr{})
 	}
-	return m.Symlink(job.name, job.link, Attr{})
+	return err
 }
 
 // DeleteBootJob deletes a job if it exists.

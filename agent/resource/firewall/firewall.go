@@ -43,7 +43,7 @@ Type=oneshot
 `
 
 func bootJob() sys.BootJob {
-	return sys.BootJob{Name: "muster-firewall", Argv: []string{"nft", "-f", scriptFile}, Unit: unit, Target: "sysinit.target"}
+	return sys.BootJob{Name: "muster-firewall", Argv: []string{"nft", "-f", scriptFile}, Unit: unit, Early: true}
 }
 
 // Collection implements resource.Collection, resource.Watcher and resource.Restorer. An id is the name of a set.
@@ -52,6 +52,7 @@ type Collection struct {
 
 	mu              sync.Mutex // all sets share the table
 	script, listing string     // the last result of expected
+	stored          string     // the last intact content of scriptFile
 }
 
 // New returns the collection for a machine.
@@ -108,6 +109,13 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	}
 	if err != nil {
 		return err
+	}
+	// If the file was deleted or damaged, correcting one set must not take the others out of the table: one may allow what another drops.
+	switch {
+	case len(f.sets) > 0:
+		c.stored = f.script
+	case f.listing != "":
+		f.sets = parseScript(c.stored)
 	}
 	return do(f)
 }
@@ -216,6 +224,7 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 	if _, err := c.run(ctx, cmp.Or(load, script), "nft", "-f", "-"); err != nil {
 		return err
 	}
+	c.stored = script
 	if len(all) == 0 {
 		if err := c.sys.DeleteBootJob(bootJob()); err != nil {
 			return err

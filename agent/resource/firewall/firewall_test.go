@@ -80,6 +80,19 @@ func TestFirewallInGuest(t *testing.T) {
 			}
 		}
 	})
+	t.Run("correcting a lost file keeps the other sets", func(t *testing.T) {
+		const base = `{"policy":{"input":"drop"}}`
+		apply(t, c, "base", base)
+		apply(t, c, "ssh", `{"rules":[{"action":"accept","ports":[22]}]}`)
+		const show = "nft list " + table + "; cat " + scriptFile
+		before := sh(t, show)
+		for _, damage := range []string{"rm -r " + dir, "echo > " + scriptFile} {
+			sh(t, damage)
+			if apply(t, c, "base", base); sh(t, show) != before {
+				t.Errorf("after %s, the rules became %s", damage, sh(t, show))
+			}
+		}
+	})
 	t.Run("traffic", func(t *testing.T) { testTraffic(t, c) })
 	if now := sh(t, "nft list table inet other"); now != other {
 		t.Errorf("another table became %s", now)

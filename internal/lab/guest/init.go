@@ -15,7 +15,7 @@ import (
 // Init is the service manager of a guest, by the name of its Debian package.
 type Init string
 
-// The service managers. Guests with OpenRC or System V also have BusyBox, and keep the programs of systemd, which does not run.
+// The service managers. Guests with OpenRC or System V also have BusyBox, and the programs of cron and systemd, which do not run.
 const (
 	Systemd Init = ""
 	OpenRC  Init = "openrc"
@@ -30,7 +30,7 @@ const replaceInit = `
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
 apt-get -q update
-apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install sysvinit-core "$1" busybox
+apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install sysvinit-core "$1" busybox cron
 apt-get clean
 rm -rf /usr/sbin/policy-rc.d /var/lib/apt/lists/* /etc/rc[S06].d/[SK]* /etc/runlevels/*/*
 for script in /etc/init.d/*; do

@@ -28,6 +28,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 	r.pack("1.0.0", dist, filepath.Join(r.bin, "muster-agent"))
 	r.create(`{"name":"app","files":[{"name":"s","path":"/etc/init.d/sleeper","mode":"755"}],"services":[{"name":"sleeper","enabled":true}]}`, "s", sleeperScript)
 	r.create(`{"name":"broken","risky":{"timeout":3600},"files":[{"name":"c","path":"/etc/muster-agent/agent.yaml"}]}`, "c", "nonsense: 1")
+	r.create(`{"name":"wall","resources":[{"collection":"firewall","name":"wall","attributes":{"rules":[{"action":"drop","ports":[81]}]}}]}`)
 	piped := "wget -qO- " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | busybox sh -s -- "
 	// The guest with OpenRC poses as a system for which there is no package.
 	for _, m := range []struct {
@@ -58,6 +59,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.waitMuster([]string{"host", "timeline", m.name}, "undone: the machine was restarted")
 		r.waitUnguarded()
 		r.muster("host", "uninstall", m.name, "broken", "--wait")
+		r.checkBootJobs(m.init, m.name)
 		r.waitMuster([]string{"host", "show", m.name}, "READY")
 		r.muster("host", "uninstall", m.name, "app", "--wait")
 		r.paste(piped+"--uninstall", 0, "removed")
@@ -65,4 +67,22 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.waitSh("! pgrep 'muster|sleep'")
 		r.guest.Close()
 	}
+}
+
+// checkBootJobs checks that a boot without the agent loads the firewall and undoes a risky change.
+func (r *rig) checkBootJobs(init guest.Init, name string) {
+	if init == guest.SysV {
+		r.sh("echo cr:2:once:/usr/sbin/cron >>/etc/inittab")
+	}
+	r.muster("host", "install", name, "wall", "--wait")
+	r.muster("host", "install", name, "broken")
+	r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")
+	r.sh("rm -f /etc/rc?.d/S*muster-agent /etc/runlevels/*/muster-agent; nft delete table inet muster")
+	r.sh("rm /var/lib/muster-firewall/boot") // or the agent, which the guard starts, would load the rules
+	r.guest.Reboot(r.t)
+	r.waitSh("nft list table inet muster | grep 81")
+	r.waitSh("! grep nonsense /etc/muster-agent/agent.yaml")
+	r.waitUnguarded()
+	r.muster("host", "uninstall", name, "broken", "--wait")
+	r.muster("host", "uninstall", name, "wall", "--wait")
 }
