@@ -9,26 +9,24 @@ import (
 
 const module = "github.com/muster-hq/muster/"
 
-// list runs go list and keeps the packages of the module, without the module's path.
-func list(t *testing.T, args ...string) []string {
+// dependencies returns, for each package of the module, those of the module that it depends on. The paths are relative to the module.
+func dependencies(t *testing.T) map[string][]string {
 	t.Helper()
-	out, err := exec.Command("go", append([]string{"list"}, args...)...).Output()
+	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
 	if err != nil {
-		t.Fatalf("go list %v: %v", args, err)
+		t.Fatalf("go list: %v", err)
 	}
-	var ours []string
-	for _, l := range strings.Fields(string(out)) {
-		if p, ok := strings.CutPrefix(l, module); ok {
-			ours = append(ours, p)
+	all := map[string][]string{}
+	for line := range strings.Lines(string(out)) {
+		var ours []string
+		for path := range strings.FieldsSeq(line) {
+			if p, ok := strings.CutPrefix(path, module); ok {
+				ours = append(ours, p)
+			}
 		}
+		all[ours[0]] = ours[1:]
 	}
-	return ours
-}
-
-// deps lists the packages of ours that pkg depends on, itself included.
-func deps(t *testing.T, pkg string) []string {
-	t.Helper()
-	return list(t, "-deps", module+pkg)
+	return all
 }
 
 func under(p string, dirs ...string) bool {
@@ -85,7 +83,7 @@ func rules() []rule {
 
 // TestImportTable holds the code against the table of docs/design.md, section 2.
 func TestImportTable(t *testing.T) {
-	for _, p := range list(t, module+"...") {
+	for p, deps := range dependencies(t) {
 		for _, r := range rules() {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
@@ -96,7 +94,7 @@ func TestImportTable(t *testing.T) {
 			if strings.HasSuffix(p, "test") {                                                                                               // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}
-			for _, d := range deps(t, p) {
+			for _, d := range deps {
 				if !under(d, r.pkg...) && !under(d, may...) {
 					t.Errorf("%s depends on %s: %s", p, d, r.why)
 				}
@@ -107,7 +105,7 @@ func TestImportTable(t *testing.T) {
 
 // TestImportTableSeesABreach tries the means of the check: the command does depend on the server's packages.
 func TestImportTableSeesABreach(t *testing.T) {
-	ds := deps(t, "cmd/muster")
+	ds := dependencies(t)["cmd/muster"]
 	for _, want := range []string{"api", "cluster", "dispatch", "fsm/orchestrate"} {
 		if !slices.Contains(ds, want) {
 			t.Errorf("go list -deps cmd/muster does not name %s: the check of the table would see nothing", want)
