@@ -23,7 +23,23 @@ const pacmanCache = "/var/cache/pacman/pkg"
 
 func (pacman) holds() holdList { return holdList{pkgmgr.PacmanConf, "options", []string{"IgnorePkg"}} }
 
+var pacmanDBPath = regexp.MustCompile(`(?m)^[ \t]*DBPath[ \t]*=[ \t]*(\S+)`)
+
+// checkDatabase returns an error if pacman keeps its database where the agent does not look, so that all packages would seem missing.
+func (p pacman) checkDatabase() error {
+	conf, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
+	for _, dir := range captures(pacmanDBPath, conf) {
+		if usual := path.Dir(pkgmgr.PacmanLocal); path.Clean(dir) != usual {
+			return fmt.Errorf("%s sets DBPath to %s, but the agent reads only %s: move the database there and remove the setting", pkgmgr.PacmanConf, dir, usual)
+		}
+	}
+	return err
+}
+
 func (p pacman) read(context.Context) (db database, err error) {
+	if err := p.checkDatabase(); err != nil {
+		return db, err
+	}
 	entries, err := p.sys.ReadDir(pkgmgr.PacmanLocal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return db, err

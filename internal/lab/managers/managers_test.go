@@ -208,6 +208,10 @@ func pacmanTraps(m machine) {
 	if m.manager != "pacman" {
 		return
 	}
+	m.sh("sed -i '1a DBPath = /srv/db' /etc/pacman.conf")
+	m.fails(m.try(m.packages, "demo", `{}`), "sets DBPath to /srv/db")
+	m.sh("sed -i 's,/srv/db,/var/lib/pacman/,' /etc/pacman.conf")
+
 	m.sh("package demo 0.9; mv $repo/demo-0.9*.gz /var/cache/pacman/pkg") // without its signature
 	m.fails(m.try(m.packages, "demo", `{"version":"0.9"}`), "do not have version 0.9")
 
