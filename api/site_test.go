@@ -92,14 +92,15 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	server.Start()
 	t.Cleanup(server.Close)
 	s.url, s.server = server.URL+"/api", server
-	hash := auth.HashPassword(adminPassword)
 	s.update(func(tx *state.Tx) error {
-		_, err := account.FirstStart(tx, "admin", hash)
+		_, err := account.FirstStart(tx, "admin", adminHash())
 		return err
 	})
 	s.admin = s.as("admin", adminPassword)
 	return s
 }
+
+var adminHash = sync.OnceValue(func() string { return auth.HashPassword(adminPassword) })
 
 // secondServer starts another API with the same store, like a second node, and returns its address.
 func (s *site) secondServer() string {

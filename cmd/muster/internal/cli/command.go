@@ -332,10 +332,13 @@ var routes = sync.OnceValue(spec.Routes)
 // routeNamed returns the route of an operation at a level. Some levels have other names for it, like host.groups.list and
 // hostgroups.settings.list.
 func routeNamed(name, level string) spec.Route {
-	t, _ := model.TypeNamed(level)
-	names := []string{name, level + "." + name, t.Route + "." + name}
+	var otherNames []string
+	if level != "" {
+		t, _ := model.TypeNamed(level)
+		otherNames = []string{level + "." + name, t.Route + "." + name}
+	}
 	for _, r := range routes() {
-		if r.Name == name && (level == "" || r.Level == level || r.Level == "" && level == "organization") || r.Level == "" && slices.Contains(names[1:], r.Name) {
+		if r.Name == name && (level == "" || r.Level == level || r.Level == "" && level == "organization") || r.Level == "" && slices.Contains(otherNames, r.Name) {
 			return r
 		}
 	}
@@ -344,9 +347,11 @@ func routeNamed(name, level string) spec.Route {
 
 func placeholders(route string) []string { return placeholdersOf(routeNamed(route, "").Pattern) }
 
+var placeholderPattern = regexp.MustCompile(`\{(\w+)`)
+
 // placeholdersOf returns the names of the path parameters in a pattern.
 func placeholdersOf(pattern string) (all []string) {
-	for _, m := range regexp.MustCompile(`\{(\w+)`).FindAllStringSubmatch(pattern, -1) {
+	for _, m := range placeholderPattern.FindAllStringSubmatch(pattern, -1) {
 		all = append(all, m[1])
 	}
 	return all
