@@ -54,6 +54,8 @@ type guard struct {
 	mu       sync.Mutex
 	unsent   int           // bytes that remain of the packet being written
 	expected socket.Header // zero when no call runs
+	replied  bool          // the reply of the running stream has arrived
+	drained  bool          // all data of the running stream has arrived
 }
 
 // Dial implements socket.Dialer.
@@ -71,7 +73,7 @@ func (g *guard) Write(p []byte) (int, error) {
 		g.unsent = int(binary.BigEndian.Uint32(p))
 		if h := parseHeader(p); h.Type == socket.Call {
 			h.Type = socket.Reply
-			g.expected = h
+			g.expected, g.replied, g.drained = h, false, false
 		}
 	}
 	g.unsent -= len(p)
@@ -90,9 +92,7 @@ func (g *guard) Read(p []byte) (int, error) {
 			g.Close()
 			return 0, io.EOF
 		}
-		if g.expects(parseHeader(packet), len(packet) == headerSize) {
-			g.unread = packet
-		}
+		g.unread = g.admit(packet)
 		if h := parseHeader(packet); h.Type != socket.Stream || h.Status == socket.StatusError {
 			g.received += len(packet)
 		}
@@ -116,26 +116,60 @@ func readPacket(r io.Reader) []byte {
 	return packet
 }
 
-func (g *guard) expects(h socket.Header, empty bool) bool {
+// admit returns what go-libvirt gets for a packet, or nil if no call expects it.
+func (g *guard) admit(packet []byte) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch want := g.expected; {
+	switch h, want := parseHeader(packet), g.expected; {
 	case h.Program != remoteProgram:
-		return false
-	case h.Type == socket.Message:
-		return h.Procedure == procLifecycleEvent
-	case want.Program == 0 || h.Serial != want.Serial || h.Procedure != want.Procedure:
-		return false
-	case h.Status == socket.StatusError:
-		g.expected = socket.Header{}
-	case h.Type != want.Type:
-		return false
-	case h.Type == socket.Reply && slices.Contains([]uint32{procOpenConsole, procUpload, procDownload, procScreenshot}, h.Procedure):
-		g.expected.Type = socket.Stream
-	case h.Type == socket.Reply || empty:
-		g.expected = socket.Header{}
+		return nil
+	case h.Type == socket.Message && h.Procedure == procLifecycleEvent:
+		return packet
+	case h.Type == socket.Message || want.Program == 0 || h.Serial != want.Serial || h.Procedure != want.Procedure:
+		return nil
+	case h.Status == socket.StatusError: // ends any call
+	case slices.Contains([]uint32{procOpenConsole, procUpload, procDownload, procScreenshot}, h.Procedure):
+		return g.admitStream(h, packet)
+	case h.Type != socket.Reply:
+		return nil
 	}
-	return true
+	g.expected = socket.Header{}
+	return packet
+}
+
+// admitStream is admit for a call that has a stream.
+func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
+	// Data can overtake the reply, but go-libvirt takes the first packet for the reply. It ignores the content, so an empty one stands in.
+	if g.expected.Type == socket.Reply {
+		admitted = emptyPacket(g.expected)
+		g.expected.Type = socket.Stream
+	}
+	finished := g.replied && g.drained
+	switch {
+	case h.Type == socket.Reply:
+		g.replied = true
+	case h.Type != socket.Stream:
+	case len(packet) > headerSize:
+		return append(admitted, packet...)
+	case h.Status == socket.StatusContinue && (h.Procedure == procDownload || h.Procedure == procScreenshot):
+		g.drained = true
+	default:
+		g.expected = socket.Header{}
+		return append(admitted, packet...)
+	}
+	// go-libvirt does not finish what it receives, and libvirtd 9.0 can crash if the connection closes too early.
+	// So the call ends only with libvirtd's answer to this packet.
+	if !finished && g.replied && g.drained {
+		if _, err := g.Conn.Write(emptyPacket(g.expected)); err != nil {
+			g.Close()
+		}
+	}
+	return admitted
+}
+
+func emptyPacket(h socket.Header) []byte {
+	packet, _ := binary.Append(binary.BigEndian.AppendUint32(nil, headerSize), binary.BigEndian, h) // a header has a fixed size
+	return packet
 }
 
 // wellFormed reports whether the lists and texts in a packet are as long as they announce.

@@ -12,9 +12,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	virt "github.com/digitalocean/go-libvirt"
 	"github.com/digitalocean/go-libvirt/socket"
 
 	"github.com/muster-hq/muster/drivers"
@@ -157,6 +160,66 @@ func TestFloodOfEventsEndsTheConnection(t *testing.T) {
 	}()
 	if n, _ := io.Copy(io.Discard, struct{ io.Reader }{&guard{Conn: ours}}); n != maxReceived+1<<20 {
 		t.Errorf("%d bytes pass", n)
+	}
+}
+
+func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		procedure uint32
+		receive   func(*virt.Libvirt, io.Writer) error
+	}{
+		{"console", procOpenConsole, func(l *virt.Libvirt, w io.Writer) error { return l.DomainOpenConsole(virt.Domain{}, nil, w, 0) }},
+		{"volume", procDownload, func(l *virt.Libvirt, w io.Writer) error { return l.StorageVolDownload(virt.StorageVol{}, w, 0, 0, 0) }},
+		{"screenshot", procScreenshot, func(l *virt.Libvirt, w io.Writer) error {
+			_, _ = l.DomainScreenshot(virt.Domain{}, w, 0, 0) // always fails to decode its result
+			return nil
+		}},
+	} {
+		for before := range 4 {
+			t.Run(fmt.Sprintf("%s with %d packets before the reply", c.name, before), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					ours, theirs := net.Pipe()
+					defer theirs.Close()
+					var finished atomic.Int32
+					go streamingDaemon(theirs, c.procedure, before, &finished)
+					l := virt.NewWithDialer(&guard{Conn: ours})
+					if err := l.Connect(); err != nil {
+						t.Fatal(err)
+					}
+					defer time.AfterFunc(time.Minute, func() { theirs.Close() }).Stop()
+					for range 2 { // a late reply must not disturb the next call
+						var got strings.Builder
+						if err := c.receive(l, &got); err != nil || got.String() != "one two " {
+							t.Errorf("received %q, %v", &got, err)
+						}
+					}
+					if c.procedure != procOpenConsole && finished.Load() != 2 {
+						t.Errorf("%d of 2 streams were finished", finished.Load())
+					}
+				})
+			})
+		}
+	}
+}
+
+// streamingDaemon answers each call. That of procedure also gets a stream of three packets, some of them before the reply.
+// It counts the streams that the client finishes; one that does so before the reply blocks both sides.
+func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atomic.Int32) {
+	for call := readPacket(conn); call != nil; call = readPacket(conn) {
+		h := parseHeader(call)
+		packet := func(kind, status uint32, payload string) []byte {
+			return append(words(headerSize+uint32(len(payload)), remoteProgram, 1, h.Procedure, kind, uint32(h.Serial), status), payload...)
+		}
+		packets := [][]byte{packet(socket.Reply, socket.StatusOK, string(words(0)))}
+		if h.Type == socket.Stream && h.Status == socket.StatusOK {
+			finished.Add(1)
+			packets = [][]byte{call}
+		} else if h.Procedure == procedure {
+			data := func(text string) []byte { return packet(socket.Stream, socket.StatusContinue, text) }
+			packets = slices.Insert([][]byte{data("one "), data("two "), data("")}, before, packets[0])
+		}
+		conn.Write(slices.Concat(packets...))
 	}
 }
 
