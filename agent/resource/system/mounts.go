@@ -148,9 +148,7 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 	if !sameType(a, live) {
 		d.Add("fstype", a.FSType, live.FSType)
 	}
-	if !optionsInEffect(a, live) {
-		d.Add("options", a.Options, live.attributes().Options)
-	}
+	compare(d, "options", a.Options, optionsInEffect(a, live))
 	return err
 }
 

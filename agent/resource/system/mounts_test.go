@@ -1,11 +1,13 @@
 package system
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
@@ -66,6 +68,26 @@ func testAutomount(t *testing.T, h host) {
 	installed := h.Install(t, "mounts", "x", `{"path":"/mnt/auto","device":"tmpfs","fstype":"tmpfs","options":"x-systemd.automount"}`)
 	sh(t, `umount /mnt/auto`)
 	installed.Repair(t, "mounted")
+}
+
+// An adoption writes the reported options into fstab, where a lost nofail or _netdev can stop the boot.
+func TestDriftOfMountKeepsOptionsThatTheKernelDoesNotShow(t *testing.T) {
+	for _, c := range []struct{ stated, live, want string }{
+		{"size=8m,nofail,mode=0750", "rw,relatime - tmpfs none rw,size=8192k,mode=750", ""},
+		{"size=8m,nofail,mode=0750", "rw,relatime - tmpfs none rw,size=16384k,mode=750", "nofail,mode=0750,size=16384k"},
+		{"defaults,_netdev", "ro,relatime - tmpfs none ro", "defaults,_netdev,ro"},
+		{"ro,noexec,x-systemd.automount,nodev", "rw,nodev - tmpfs none rw", "x-systemd.automount,nodev,exec,rw"},
+		{"suid,noatime,nofail", "rw,nosuid,relatime - tmpfs none rw", "nofail,atime,nosuid"},
+	} {
+		live := findMount("2 1 0:1 / /a "+c.live, "/a")
+		for options, want := range map[string]string{c.stated: c.want, cmp.Or(c.want, c.stated): ""} {
+			var d resource.Diff
+			err := mounts{}.compareLive(t.Context(), &d, &collection.Mount{FSType: "tmpfs", Options: options}, live)
+			if got, _ := d.Observed["options"].(string); err != nil || got != want {
+				t.Errorf("%s, mounted as %s, is reported as %q, %v; want %q", options, live.Options, got, err, want)
+			}
+		}
+	}
 }
 
 // TestMountsOfDevices runs in a mount namespace with its own /etc and /run, since guests have no loop devices.

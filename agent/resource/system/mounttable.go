@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -182,13 +183,18 @@ func sameType(a *collection.Mount, live *liveMount) bool {
 	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) || strings.HasPrefix(live.FSType, "fuse")
 }
 
-// optionsInEffect compares the options that the kernel reports reliably. It adds, renames and negotiates the others.
-func optionsInEffect(a *collection.Mount, live *liveMount) bool {
+// optionsInEffect returns the stated options, in which those that the kernel contradicts are replaced. It compares only what the kernel
+// reports reliably. The others stay, so that adopting the result does not take options such as nofail out of fstab.
+func optionsInEffect(a *collection.Mount, live *liveMount) string {
+	options := strings.Split(a.Options, ",")
+	replace := func(stated, found string) {
+		options = append(slices.DeleteFunc(options, func(o string) bool { return o == stated || strings.HasPrefix(o, stated+"=") }), found)
+	}
 	flags := map[string]bool{}
 	if !a.HasOption("bind") && !slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {
 		flags["ro"] = false
 	}
-	for option := range strings.SplitSeq(a.Options, ",") {
+	for _, option := range options {
 		switch option {
 		case "ro", "rw":
 			flags["ro"] = option == "ro"
@@ -198,18 +204,31 @@ func optionsInEffect(a *collection.Mount, live *liveMount) bool {
 			flags["no"+option] = false
 		}
 	}
-	for flag, set := range flags {
-		if live.HasOption(flag) != set {
-			return false
+	for _, flag := range slices.Sorted(maps.Keys(flags)) {
+		opposite := strings.TrimPrefix(flag, "no")
+		if flag == "ro" {
+			opposite = "rw"
+		}
+		switch found := live.HasOption(flag); {
+		case found && !flags[flag]:
+			replace(opposite, flag)
+		case !found && flags[flag]:
+			replace(flag, opposite)
 		}
 	}
-	wanted, found := sizeInPages(a.Options), sizeInPages(live.Options)
-	return live.FSType != "tmpfs" || wanted == 0 || found == 0 || wanted == found
+	if wanted, found := sizeInPages(a.Options), sizeInPages(live.Options); live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
+		replace("size", "size="+sizeOption(live.Options))
+	}
+	return strings.Join(options, ",")
+}
+
+func sizeOption(options string) string {
+	return assignments(strings.ReplaceAll(options, ",", "\n"))["size"]
 }
 
 // sizeInPages returns the option size of a tmpfs, or 0 if it is missing or a percentage.
 func sizeInPages(options string) uint64 {
-	text := strings.ToLower(assignments(strings.ReplaceAll(options, ",", "\n"))["size"])
+	text := strings.ToLower(sizeOption(options))
 	digits := strings.TrimRight(text, "kmgt")
 	size, err := strconv.ParseUint(digits, 0, 64)
 	if err != nil {
