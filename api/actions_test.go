@@ -186,7 +186,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
 	w.play([]exchange{
 		{"PUT", h + "/_resume", "", 409, "muster host power"},
-		{"PUT", h + "/_pause", `{"for": "1h"}`, 200, `"by":"admin"`},
+		{"PUT", h + "/_pause", `{"for": "1d"}`, 200, `"by":"admin"`},
 		{"PUT", h + "/compliance/applications/web/services/nginx/_fix", "", 404, "no compliance error"},
 		{"PUT", h + "/compliance/applications/web/files/site.conf/_fix", "", 200, "paused by admin until"},
 		{"PUT", h + "/compliance/_fix", "", 200, "Reapply applications/web/files/site.conf"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Limits of a pause, as on the orchestrator.
@@ -23,16 +24,17 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	var f runFlags
 	f.defineState(set)
-	length, reason := time.Hour, ""
+	lengthText, reason := "1h", ""
 	if name == "pause" {
-		set.DurationVar(&length, "for", length, "length of the pause, up to 720h")
+		set.StringVar(&lengthText, "for", lengthText, "`DURATION` of the pause, up to 30d")
 		set.StringVar(&reason, "reason", "", "`TEXT` that others read in the status of the host")
 	}
 	if err := parseWithConfig(set, args, stderr); err != nil {
 		return needsRoot(err)
 	}
+	length := model.ParseDuration(lengthText)
 	if length < time.Second || length > maxPause {
-		return usageError("--for must be between 1s and 720h, like 2h")
+		return usageError("--for must be between 1s and 30d, like 2h")
 	}
 	if len(reason) > maxPauseReason {
 		return usageError(fmt.Sprintf("--reason has %d bytes; give at most %d", len(reason), maxPauseReason))

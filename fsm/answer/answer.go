@@ -98,7 +98,7 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 		return now, model.Errorf(model.Invalid, "a waiver needs one end: give either until, a date like %s, or for, a duration like 7d", now.Add(7*day).Format(time.DateOnly))
 	}
 	if a.For != "" {
-		length := parseDuration(a.For)
+		length := model.ParseDuration(a.For)
 		if length < time.Second || length > maxWaiver {
 			return now, model.Errorf(model.Invalid, "for is %.40q: give a duration from 1s to 3650d, like 12h or 7d", a.For)
 		}
@@ -113,16 +113,6 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 			a.Until, example.Format(time.DateOnly), example.Format(time.RFC3339))
 	}
 	return until, nil
-}
-
-// parseDuration parses a duration like 90m or 7d. It returns 0 for other texts.
-func parseDuration(text string) time.Duration {
-	count, inDays := strings.CutSuffix(text, "d")
-	if days, err := strconv.ParseUint(count, 10, 16); inDays && err == nil {
-		return time.Duration(days) * day
-	}
-	length, _ := time.ParseDuration(text)
-	return length
 }
 
 func checkLength(field, text string, limit int) error {
@@ -158,7 +148,7 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 // Ask opens a question about the drift of a resource, and sends it. It replaces an earlier question or a waiver. Errors: Invalid,
 // NotFound, Conflict (the host has too many).
 func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
-	remind := parseDuration(cmp.Or(a.Remind, "1d"))
+	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
 	if remind < minRemind || remind > maxRemind {
 		return nil, model.Errorf(model.Invalid, "remind is %.40q: give the time between reminders, from 1m to 30d", a.Remind)
 	}

@@ -15,12 +15,12 @@ const (
 	maxPauseReason = 200 // bytes
 )
 
-// PauseHost begins or replaces the maintenance window of a host. length is like "2h". A change that the agent has already continues.
+// PauseHost begins or replaces the maintenance window of a host. length is like "2h" or "7d". A change that the agent has already continues.
 // Errors: NotFound, Invalid.
 func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
-	d, err := time.ParseDuration(length)
-	if err != nil || d < time.Second || d > maxPause {
-		return model.Errorf(model.Invalid, "for is %.40q: give the length of the pause, from 1s to 720h, like 2h", length)
+	d := model.ParseDuration(length)
+	if d < time.Second || d > maxPause {
+		return model.Errorf(model.Invalid, "for is %.40q: give the length of the pause, from 1s to 30d, like 2h", length)
 	}
 	if len(reason) > maxPauseReason {
 		return model.Errorf(model.Invalid, "reason has %d bytes: give at most %d", len(reason), maxPauseReason)
