@@ -115,14 +115,33 @@ func Unmarshal(want json.RawMessage, into any) error {
 	if err := decoder.Decode(into); err != nil {
 		var wrong *json.UnmarshalTypeError
 		if errors.As(err, &wrong) {
-			if wrong.Type.Kind() == reflect.String && (wrong.Value == "number" || wrong.Value == "bool") {
-				return fmt.Errorf("attribute %q cannot be a %s: write it in quotes", wrong.Field, wrong.Value)
-			}
-			return fmt.Errorf("attribute %q cannot be a %s", wrong.Field, wrong.Value)
+			return typeError(wrong)
 		}
 		return fmt.Errorf("the wanted attributes: %w", err)
 	}
 	return nil
+}
+
+// typeError says what to write in place of a value of the wrong type.
+func typeError(wrong *json.UnmarshalTypeError) error {
+	found, wanted := "a "+wrong.Value, "a whole number"
+	if wrong.Value == "array" || wrong.Value == "object" {
+		found = "an " + wrong.Value
+	}
+	switch wrong.Type.Kind() {
+	case reflect.String:
+		wanted = "a text"
+		if wrong.Value == "number" || wrong.Value == "bool" {
+			wanted = "it in quotes"
+		}
+	case reflect.Bool:
+		wanted = "true or false"
+	case reflect.Slice:
+		wanted = "a list"
+	case reflect.Map, reflect.Struct:
+		wanted = "an object"
+	}
+	return fmt.Errorf("attribute %q cannot be %s: write %s", wrong.Field, found, wanted)
 }
 
 func attributes(t reflect.Type) []string {

@@ -68,6 +68,7 @@ func testTimers(t *testing.T, h host) {
 		Invalid: map[string]string{`{"calendar":"daily\nA=b","command":["true"]}`: "calendar", `{"calendar":"daily","command":["+/bin/true"]}`: "command"},
 	})
 	h.Refuse(t, "timers", `{"calendar":"sometimes","command":["true"]}`, "sometimes")
+	h.Refuse(t, "timers", `{"calendar":"30 2 * * *","command":["true"]}`, "systemd.time(7)")
 	const odd = "a \"b\" 'c' $A ${A} %h \\ é\t"
 	installed := h.Install(t, "timers", "x", fmt.Sprintf(`{"calendar":"*:*:*","user":"app","environment":{"A":%q},
 		"command":["sh","-c",%q,"sh",%[1]q,";","","\n"]}`, odd, `printf '%s|' $USER "$A" "$@" >/out/timer`))

@@ -192,7 +192,11 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 	if booted, err := exists(systemdDir); !booted {
 		return cmp.Or(err, errors.New("timers need systemd, which does not run on this machine: use the collection cron"))
 	}
-	return k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
+	err := k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
+	if _, refused := errors.AsType[*resource.ExitError](err); refused {
+		return fmt.Errorf(`%w; write the calendar as in systemd.time(7), such as "daily" or "Mon..Fri 02:30"`, err)
+	}
+	return err
 }
 
 func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d resource.Diff, apply func() error, err error) {
