@@ -60,7 +60,7 @@ type Package struct {
 
 // Service is a service of an application.
 type Service struct {
-	Name    string `json:"name"`    // name of the systemd unit, with or without .service; required
+	Name    string `json:"name"`    // name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
 	Handling
 

@@ -13,18 +13,17 @@ import (
 
 // Archive is a tar or zip archive that is unpacked into a directory.
 type Archive struct {
-	Ensure   string `json:"ensure,omitempty" enum:"present,absent"` // whether the archive is unpacked
-	Path     string `json:"path" id:"true"`                         // the directory that receives the members
-	Source   string `json:"source,omitempty"`                       // a path on the machine, or an http or https URL; required unless absent
-	Checksum string `json:"checksum,omitempty"`                     // sha256:HEX or sha512:HEX of the archive; required with a URL
-	Strip    int    `json:"strip,omitempty"`                        // how many leading directories are removed from the names of members
-	Owner    string `json:"owner,omitempty"`                        // of the members; the owner of the directory unless stated
-	Group    string `json:"group,omitempty"`                        // of the members; the owner's group unless stated
-	// Exclude has patterns of members that are neither unpacked nor compared, such as "conf/*.xml", after strip.
-	Exclude  []string `json:"exclude,omitempty"`
-	MaxSize  int      `json:"maxSize,omitempty"`                // in MiB, of the archive and of its members together; 4096 unless stated
-	Username string   `json:"username,omitempty"`               // for the URL
-	Password string   `json:"password,omitempty" secret:"true"` // for the URL; take it from a secret setting
+	Ensure   string   `json:"ensure,omitempty" enum:"present,absent"` // whether the archive is unpacked
+	Path     string   `json:"path" id:"true"`                         // the directory that receives the members
+	Source   string   `json:"source,omitempty"`                       // a path on the machine, or an http or https URL; required unless absent
+	Checksum string   `json:"checksum,omitempty"`                     // sha256:HEX or sha512:HEX of the archive; required with a URL
+	Strip    int      `json:"strip,omitempty"`                        // how many leading directories are removed from the names of members
+	Owner    string   `json:"owner,omitempty"`                        // of the members; the owner of the directory unless stated
+	Group    string   `json:"group,omitempty"`                        // of the members; the owner's group unless stated
+	Exclude  []string `json:"exclude,omitempty"`                      // patterns of members that are neither unpacked nor compared, such as "conf/*.xml", after strip
+	MaxSize  int      `json:"maxSize,omitempty"`                      // in MiB, of the archive and of its members together; by default 100 times its size, from 128 to 4096
+	Username string   `json:"username,omitempty"`                     // for the URL
+	Password string   `json:"password,omitempty" secret:"true"`       // for the URL; take it from a secret setting
 }
 
 func archives() Definition {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// SSHKeys are public keys with which a user can log in.
+// SSHKeys is a set of public keys with which a user can log in.
 type SSHKeys struct {
 	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the keys are authorized
 	User      string   `json:"user" id:"true"`                         // whose ~/.ssh/authorized_keys has them
