@@ -45,7 +45,7 @@ test-lab: setup ## only the packages that test with guest systems, real daemons 
 	@scripts/gotest -timeout 40m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
 
 .PHONY: test-faults
-test-faults: setup ## make each distinct system call fail also in collections with slow tools (root; slow)
+test-faults: setup ## make each distinct system call fail also in collections with slow tools (root; 8 minutes)
 	@MUSTER_ALL_FAULTS=1 scripts/gotest -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
 
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.

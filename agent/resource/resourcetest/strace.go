@@ -46,6 +46,9 @@ func parseCalls(trace string) []call {
 			if c.path = m[2]; c.path == "" {
 				continue // cannot be told from the runtime's own
 			}
+			if strings.HasSuffix(c.path, "/testlog.txt") {
+				continue // go test records the opened files there, and fails the package if it cannot
+			}
 		}
 		seen[c]++
 		text := volatile.ReplaceAllString(m[0], "")
