@@ -100,13 +100,23 @@ func (co *checkout) giveTo(ctx context.Context, next repository) error {
 	return err
 }
 
-// recover cleans up after an interrupted call. Its half-written files cannot be told from later edits, so they are kept as a stash.
+// recover makes hidden edits visible to git, and cleans up after an interrupted call. Its half-written files cannot be told from later
+// edits, so they are kept as a stash.
 func (co *checkout) recover(ctx context.Context) error {
-	if !slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.marked) {
-		return nil
+	if slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.marked) {
+		if err := co.tool(ctx, "find", ".git", "-type", "f", "-name", "*.lock", "-delete"); err != nil {
+			return err
+		}
 	}
-	if err := co.tool(ctx, "find", ".git", "-type", "f", "-name", "*.lock", "-delete"); err != nil || !co.marked(writing) {
-		return err
+	for _, f := range co.hidden {
+		for _, flag := range []string{"--no-assume-unchanged", "--no-skip-worktree"} { // git applies only one at a time
+			if _, err := f.git(ctx, "update-index", flag, "--", f.name); err != nil {
+				return err
+			}
+		}
+	}
+	if !co.marked(writing) {
+		return nil
 	}
 	for _, r := range co.edited {
 		stash, err := r.git(ctx, "stash", "create")
@@ -138,7 +148,7 @@ func (ch *change) move(ctx context.Context) error {
 
 // switchTo checks out a commit that the repository has.
 func (co *checkout) switchTo(ctx context.Context, to position, force, submodules bool) error {
-	if !force && !co.marked(writing) {
+	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted { // that leaves untracked files of the commit
 		if err := co.checkUntracked(ctx, to.Commit); err != nil {
 			return err
 		}
@@ -156,8 +166,11 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 			[]string{"config", "branch." + to.Branch + ".merge", "refs/heads/" + to.Branch})
 	}
 	if submodules {
-		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"},
-			[]string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout", "--force"})
+		update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
+		if force || len(co.edited) > 0 { // recover has kept the edits; --force also overwrites untracked files
+			update = append(update, "--force")
+		}
+		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
 	}
 	if err := co.mark(writing); err != nil {
 		return err

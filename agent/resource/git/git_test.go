@@ -130,6 +130,45 @@ func TestSubmodules(t *testing.T) {
 	d.Sh("test ! -e app")
 }
 
+func TestEditsThatGitHidesAreKeptUnlessForced(t *testing.T) {
+	for _, flag := range []string{"assume-unchanged", "skip-worktree"} {
+		t.Run(flag, func(t *testing.T) {
+			d := start(t)
+			uninstall := d.Install(at("v1"))
+			d.Sh("cd app; git update-index --" + flag + " file; echo edit > file")
+			d.Observes(at("v1"), `{"edits":["file (hidden from git)"]}`)
+			uninstall(resource.Stays)
+			d.Refuses(at("main"), "local changes")
+			d.Apply(at("v1", force))
+			d.Expect("cat app/file", "1")
+		})
+	}
+}
+
+func TestFailedCheckoutLetsNoOtherCommitOverwriteUntrackedFiles(t *testing.T) {
+	d := start(t)
+	d.Sh("cp -r origin lib; cd origin; git checkout -qb lib v1; git submodule -q add ../lib; git commit -qm lib; rm -r ../lib")
+	d.Refuses(at("lib", `"submodules":true`), "git submodule")
+	d.Sh("mkdir app/new; echo mine > app/new/file")
+	d.Refuses(at("main"), `untracked "new/file"`)
+}
+
+func TestWorkInSubmodulesIsKept(t *testing.T) {
+	d := start(t)
+	d.Sh(`cp -r origin lib; cd origin; git submodule -q add ../lib; git commit -qm lib; git tag v2
+		cd ../lib; touch data; git add data; git commit -qm data; cd ../origin; git -C lib pull -q; git commit -qam data`)
+	uninstall := d.Install(at("v2", `"submodules":true`))
+	d.Sh("cd app/lib; echo edit > file; git stash -q")
+	uninstall(resource.Stays)
+	d.Sh("cd app/lib; git stash drop -q; git branch mine $(git commit-tree -m mine HEAD:)")
+	uninstall(resource.Stays)
+	d.Sh("echo mine > app/lib/data")
+	for range 2 {
+		d.Refuses(at("main", `"submodules":true`), "would be overwritten")
+	}
+	d.Apply(at("main", `"submodules":true`, force))
+}
+
 func TestRootRunsNothingOfUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")

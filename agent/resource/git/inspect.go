@@ -54,10 +54,17 @@ type checkout struct {
 
 	edits      []string     // tracked files that differ, also in submodules
 	edited     []repository // that have them
+	hidden     []hiddenFile // they count as edits
 	ahead      bool         // there are local commits
 	submodules []repository // that are checked out
 	outdated   bool         // a submodule is missing, or at another commit
 	files      []string     // to watch
+}
+
+// hiddenFile is a file with the flag assume-unchanged or skip-worktree. Git shows none of its edits, but may overwrite them.
+type hiddenFile struct {
+	repository
+	name string
 }
 
 func (co *checkout) marked(marker string) bool { return slices.Contains(co.internal, marker) }
@@ -124,12 +131,6 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		return err
 	}
 	at, edits := parseStatus(out)
-	for _, name := range edits {
-		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
-	}
-	if len(edits) > 0 && at.Commit != "" {
-		co.edited = append(co.edited, r)
-	}
 	if pinned == "" {
 		co.position = at
 	} else if at.Commit != pinned {
@@ -138,24 +139,42 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 			return err
 		}
 	}
-	if out, err = r.git(ctx, "ls-files", "--stage", "-z"); err != nil {
+	if out, err = r.git(ctx, "ls-files", "-v", "--stage", "-z"); err != nil {
 		return err
 	}
 	for line := range strings.SplitSeq(out, "\x00") {
 		stage, name, _ := strings.Cut(line, "\t")
-		if !fs.ValidPath(name) {
+		fields := strings.Fields(stage) // tag, mode, object, stage
+		if !fs.ValidPath(name) || len(fields) != 4 {
 			continue
 		}
 		if len(co.files) < resource.MaxPaths {
 			co.files = append(co.files, path.Join(r.dir, name))
 		}
-		if fields := strings.Fields(stage); len(fields) == 3 && fields[0] == "160000" {
-			if err := co.readSubmodule(ctx, path.Join(r.dir, name), fields[1]); err != nil {
+		if fields[1] == "160000" {
+			if err := co.readSubmodule(ctx, path.Join(r.dir, name), fields[2]); err != nil {
 				return err
 			}
+		} else if r.isHidden(fields[0], name) {
+			co.hidden, edits = append(co.hidden, hiddenFile{r, name}), append(edits, name+" (hidden from git)")
 		}
 	}
+	for _, name := range edits {
+		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
+	}
+	if len(edits) > 0 && at.Commit != "" {
+		co.edited = append(co.edited, r)
+	}
 	return nil
+}
+
+// isHidden reports whether a file with a tag of ls-files -v is a hiddenFile. Those that a sparse checkout leaves out are not.
+func (r repository) isHidden(tag, name string) bool {
+	if !strings.EqualFold(tag, "S") {
+		return tag == "h"
+	}
+	_, err := r.sys.Lstat(path.Join(r.dir, name))
+	return !isMissing(err)
 }
 
 func (co *checkout) readSubmodule(ctx context.Context, dir, pinned string) error {

@@ -115,11 +115,17 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 	if work := co.localWork(); len(work) > 0 && !co.marked(removing) {
 		return strings.Join(work, ", "), nil
 	}
-	for _, refs := range []string{"--all", "--branches"} {
-		if ahead, err := co.hasLocalCommits(ctx, refs); err != nil {
-			return "", err
-		} else if ahead {
-			return "(commits on other branches, or stashes)", nil
+	for _, r := range append([]repository{co.repository}, co.submodules...) {
+		others := "--all"
+		if r.dir != co.dir { // the commit of a submodule need not be on a remote branch
+			others = "refs/stash"
+		}
+		for _, refs := range []string{others, "--branches"} {
+			if ahead, err := r.hasLocalCommits(ctx, refs); err != nil {
+				return "", err
+			} else if ahead {
+				return "(commits on other branches, or stashes)", nil
+			}
 		}
 	}
 	for _, r := range co.submodules { // their directories are deleted as a whole
