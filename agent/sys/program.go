@@ -16,9 +16,9 @@ const maxProgramCopy = 256 << 20
 
 // writableByUsers reports whether an unprivileged user may change a file, or replace root's entries of a directory. The group's bits are
 // also the mask of an access control list.
-func writableByUsers(st *unix.Stat_t) bool {
+func (w *walk) writableByUsers(st *unix.Stat_t) bool {
 	sticky := st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Mode&unix.S_ISVTX != 0
-	return !trusted(st.Uid) || st.Mode&0o022 != 0 && !sticky
+	return !trusted(st.Uid) && st.Uid != w.user || st.Mode&0o022 != 0 && !sticky
 }
 
 // copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the program has the
@@ -34,7 +34,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		return nil, err
 	}
 	var st unix.Stat_t
-	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || !w.exposed && !writableByUsers(&st) {
+	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || !w.exposed && !w.writableByUsers(&st) {
 		return nil, err
 	}
 	f, _, err := m.OpenContent(name)
@@ -64,12 +64,16 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 
 // StatProtected describes the file or directory to which name leads. It returns ErrUnsafePath if an unprivileged user can change or
 // replace it.
-func (m *Machine) StatProtected(name string) (Info, error) {
+func (m *Machine) StatProtected(name string) (Info, error) { return m.StatProtectedFor(name, 0) }
+
+// StatProtectedFor is like StatProtected, but also trusts one user.
+func (m *Machine) StatProtectedFor(name string, uid int) (Info, error) {
 	w, err := m.newWalk()
 	if err != nil {
 		return Info{}, err
 	}
 	defer w.close()
+	w.user = uint32(uid)
 	base, err := w.follow(name, true)
 	if err != nil {
 		return Info{}, err
@@ -78,7 +82,7 @@ func (m *Machine) StatProtected(name string) (Info, error) {
 	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH); err != nil {
 		return Info{}, &os.PathError{Op: string(OpStat), Path: name, Err: err}
 	}
-	if w.exposed || !trusted(st.Uid) || st.Mode&0o022 != 0 {
+	if w.exposed || w.writableByUsers(&st) || st.Mode&0o022 != 0 {
 		return Info{}, fmt.Errorf("%w: others than root can change %s or a directory above it; use chown root and chmod go-w", ErrUnsafePath, name)
 	}
 	return infoOf(&st), nil

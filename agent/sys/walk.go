@@ -28,7 +28,8 @@ type walk struct {
 	m       *Machine
 	dirs    []directory // open ones, from the root to the current one
 	links   int
-	exposed bool // an unprivileged user can replace a part of the path
+	exposed bool   // an unprivileged user can replace a part of the path
+	user    uint32 // what this user owns does not count as exposed
 }
 
 // directory is an open directory.
@@ -70,7 +71,7 @@ func (w *walk) push(fd int, name string) error {
 		_ = unix.Close(fd)
 		return err
 	}
-	w.exposed = w.exposed || writableByUsers(&st)
+	w.exposed = w.exposed || w.writableByUsers(&st)
 	w.dirs = append(w.dirs, directory{fd: fd, uid: st.Uid, mode: st.Mode, name: name})
 	return nil
 }

@@ -121,6 +121,38 @@ func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {
 	d.Refuses(want("$D/2", `"owner":"root"`), "needs a checksum")
 }
 
+func TestSourceOfAnotherUserNeedsChecksum(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Sh("mkdir home; mv 1 home; chown -R nobody home")
+	d.Refuses(want("$D/home/1", `"owner":"daemon"`), "needs a checksum")
+	d.Apply(want("$D/home/1", `"owner":"nobody"`))
+}
+
+func TestSourceThatAppearsAfterItsCheckIsNotUnpacked(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Apply(want("$D/1"))
+	d.Sh("rm 1 opt/app/old; chown nobody 2")
+	opened := 0
+	m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
+		if op == sys.OpOpen && name == d.Path+"/1" {
+			if opened++; opened == 2 { // the first time is for the comparison
+				d.Sh("mv 2 1")
+			}
+		}
+		return nil
+	}})
+	d.Must(err)
+	_, err = New(m, d.Path+"/state").Apply(t.Context(), d.ID, []byte(d.Expand(want("$D/1"))))
+	d.Must(err)
+	d.Expect("cat opt/app/bin/run", "one")
+}
+
 // pack returns a tar archive with a harmless file, followed by entries without content.
 func pack(t testing.TB, headers ...tar.Header) []byte {
 	var b bytes.Buffer

@@ -42,12 +42,7 @@ func (ch *change) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if ch.want.Checksum == "" && owner.UID == 0 {
-		if _, err := ch.sys.StatProtected(ch.want.Source); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("the source needs a checksum: %w", err)
-		}
-	}
-	if err := ch.readArchive(ctx); err != nil {
+	if err := ch.readArchive(ctx, owner.UID); err != nil {
 		return err
 	}
 	ch.members[ch.want.Path] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true}
@@ -108,8 +103,20 @@ func (ch *change) resolveOwner(ctx context.Context, dir sys.Info) (posix.Stated,
 	return owner, err
 }
 
-func (ch *change) readArchive(ctx context.Context) (err error) {
-	if ch.checksum, ch.sourceStamp, err = ch.identify(ctx, ch.want, ch.have); err != nil {
+// readArchive lists the members. Only root and their owner may be able to choose a source without a checksum.
+func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
+	source := ch.want
+	if source.Checksum == "" && owner >= 0 {
+		switch _, err := ch.sys.StatProtectedFor(source.Source, owner); {
+		case errors.Is(err, fs.ErrNotExist) && source.Source == ch.have.Stated.Source: // another user may create it at any moment
+			source.Checksum = ch.have.Checksum
+		case errors.Is(err, sys.ErrUnsafePath):
+			return fmt.Errorf("the source needs a checksum: %w", err)
+		case err != nil:
+			return fmt.Errorf("source: %w", err)
+		}
+	}
+	if ch.checksum, ch.sourceStamp, err = ch.identify(ctx, source, ch.have); err != nil {
 		return err
 	}
 	if err := ch.obtain(ctx, ch.store, ch.want, ch.checksum); err != nil {
