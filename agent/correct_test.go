@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -382,6 +383,21 @@ func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
 		s.restart()
 		s.expectWork(5 * time.Minute)
 		s.expectAlerts("drifted", "gave up undone in part: the agent stopped before the change was confirmed")
+	})
+}
+
+func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
+	withEnforcement(t, func(s *enforcing) {
+		s.deliver(s.policy(func(r *wire.Rules) {
+			plain := wire.RuleGroup{Rule: r.Applications[0][1].Rule, Collection: "files", Resources: []string{"/b"}}
+			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
+			r.Applications = slices.Insert(r.Applications, 0, []wire.RuleGroup{plain})
+		}))
+		s.files.set("/b", "2")
+		s.expectWork(time.Minute, "/b=1", "restart s")
+		if trial, err := risky.ReadRecord(s.dir); err != nil || len(trial.Marks) == 0 {
+			s.t.Errorf("the correction was not risky: %+v, %v", trial, err)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -252,21 +253,44 @@ type repair struct {
 
 func (r repair) key() string { return journal.Key(r.collection, r.id) }
 
-// listRepairs returns what is to be done now in an application, in order.
+// listRepairs returns what is to be done now in an application, in order. A repair has the mark and the restarts of all applications
+// that declare its resource.
 func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.due(groups)
+	repairs, byKey := e.due(groups), map[string]*repair{}
+	for i := range repairs {
+		byKey[repairs[i].key()] = &repairs[i]
+	}
+	for _, application := range e.policy.Rules.Applications {
+		services := servicesOf(application)
+		for _, g := range application {
+			for _, id := range g.Resources {
+				r := byKey[journal.Key(g.Collection, id)]
+				if r == nil {
+					continue
+				}
+				if r.risky = cmp.Or(r.risky, g.Risky); r.apply && g.Restarts {
+					r.restarts = append(r.restarts, services...)
+				}
+			}
+		}
+	}
+	return repairs
 }
 
-// due implements listRepairs. What follows a resource in a transitional state waits for it, unless that is a service.
-func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
-	var services []string
-	for _, g := range groups {
+func servicesOf(application []wire.RuleGroup) (services []string) {
+	for _, g := range application {
 		if g.Collection == servicesCollection {
 			services = append(services, g.Resources...)
 		}
 	}
+	return services
+}
+
+// due returns the repairs of an application without their restarts. What follows a resource in a transitional state waits for it, unless
+// that is a service.
+func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 	restarts := false
 	for _, g := range groups {
 		isService := g.Collection == servicesCollection
@@ -277,9 +301,7 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 				return out
 			}
 			r.apply = found == foundDrift && e.mayAttempt(r)
-			if r.apply && g.Restarts {
-				r.restarts, restarts = services, true
-			}
+			restarts = restarts || r.apply && g.Restarts
 			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r) {
 				out = append(out, r)
 			}
