@@ -85,3 +85,16 @@ func TestUndoKeepsWhatAnEarlierChangeReplaced(t *testing.T) {
 	uninstall(resource.Restored)
 	d.Expect("cat link", "data")
 }
+
+func TestUndoPutsBackFileThatFollowedTheOriginal(t *testing.T) {
+	d := start(t)
+	h, forced := resourcetest.Host{d.Collection}, d.Expand(`{"path":"$D/link","target":"a","force":true}`)
+	d.Sh("echo data > link")
+	installed := h.Install(t, "links", "x", forced)
+	d.Sh("rm link; echo drift > link; chmod 640 link")
+	h.Install(t, "links", "x", forced).Undo(t)
+	d.Expect("cat link; stat -c %a link", "drift 640")
+	d.Apply(forced)
+	installed.Release(t)
+	d.Expect("ls -A; cat link", "link data")
+}

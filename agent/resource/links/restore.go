@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"path"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -12,29 +13,54 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// original is what was at the path of a link. A file or directory has neither field.
+// maxCopy is the size in bytes of the largest file of which Record keeps a copy.
+const maxCopy = 8 << 20
+
+// original is what was at the path of a link. A file or directory has no target.
 type original struct {
 	sys.Attr
 	Symbolic []byte `json:",omitempty"` // target of a symbolic link
 	Hard     string `json:",omitempty"` // target of a hard link that the application removes
+	Later    bool   `json:",omitempty"` // a file or directory that is not the one at originalOf
 }
 
 // Canonical implements resource.Aliaser.
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
-// Record implements resource.Restorer. It needs no copy, since Apply only renames what is in the way.
-func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, _ resource.Copies) (o resource.Original, err error) {
+// Record implements resource.Restorer. Apply renames what is in the way, so only a file that follows a kept original needs a copy.
+func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
 	e, err := c.inspect(id)
-	if err == nil && e.exists {
-		was := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
-		var l collection.Link
-		if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
-			was.Hard = l.Target
-		}
-		o, err = resource.Found(was)
+	kept, keptErr := c.inspect(originalOf(id))
+	if err = errors.Join(err, keptErr); err != nil || !e.exists {
+		return resource.Original{Dir: path.Dir(id)}, err
 	}
-	o.Dir = path.Dir(id)
+	was, digest := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}, ""
+	var l collection.Link
+	if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
+		was.Hard = l.Target
+	}
+	if was.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked); was.Later && e.Type.IsRegular() && e.Size <= maxCopy {
+		if digest, was.Attr, err = c.keep(id, copies); err != nil {
+			return resource.Original{}, err
+		}
+	}
+	o, err := resource.Found(was)
+	o.Dir, o.Copy = path.Dir(id), digest
 	return o, err
+}
+
+// keep copies a file.
+func (c *Collection) keep(name string, copies resource.Copies) (digest string, _ sys.Attr, err error) {
+	f, err := c.sys.Open(name)
+	if err != nil {
+		return "", sys.Attr{}, err
+	}
+	defer f.Close()
+	i, err := sys.Stat(f) // not by name: a user could exchange the file
+	if err == nil {
+		digest, err = copies.Keep(io.LimitReader(f, maxCopy))
+	}
+	return digest, posix.AttrOf(c.sys, i), err
 }
 
 // Restore implements resource.Restorer. It deletes neither a directory nor the last name of a file at the path.
@@ -50,6 +76,12 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	switch {
 	case is.hasData() && !(is.Type.IsRegular() && is.Linked):
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
+	case r.Undo && was.Later && r.Copy == "":
+		return resource.InUse("what the link has replaced was a directory, or too large for a copy"), nil
+	case r.Undo && was.Later:
+		data, err := r.Copies.Copy(r.Copy)
+		p.Do = func(context.Context) error { return c.sys.WriteFile(id, data, was.Attr) }
+		return p, err
 	case displaced:
 		p.Detail = "what the link had replaced"
 		p.Do = func(context.Context) error { return c.putBack(id, is.exists && kept.Type.IsDir()) }
