@@ -187,6 +187,15 @@ func TestRootRunsNothingOfUser(t *testing.T) {
 	d.Expect(`uniq ran; find app -printf '%u\n' | uniq`, "nobody nobody")
 }
 
+func TestCredentialsGoOnlyToStatedOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Sh("chmod 1777 .; mkdir app; chown nobody app")
+	d.Refuses(at("v1", `"key":"sesame"`), "state the owner")
+}
+
 func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 	d := start(t)
 	const password = `sesame43 '"$x`

@@ -23,6 +23,9 @@ func (ch *change) isLocal() bool {
 
 // connect gives git the network and the credentials. disconnect deletes the files that it needs for that.
 func (ch *change) connect() (disconnect func(), err error) {
+	if ch.as != nil && ch.want.Owner == "" && ch.want.Password+ch.want.Key != "" { // any user may have made a directory in /var/tmp
+		return nil, fmt.Errorf("it belongs to %s, who could read the credentials: state the owner", ch.owner.Name)
+	}
 	protocols := "https:http:ssh:git"
 	if ch.isLocal() { // submodules of a remote repository must not read this machine
 		protocols += ":file"
