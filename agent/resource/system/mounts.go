@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"strings"
 	"syscall"
 	"time"
 
@@ -181,20 +182,31 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 
 // checkPaths refuses paths that a user could redirect while mount(8) follows them.
 func (k mounts) checkPaths(a *collection.Mount) error {
-	names := []string{a.Path}
-	if path.IsAbs(a.Device) {
-		names = append(names, a.Device)
+	if !path.IsAbs(a.Device) {
+		return k.checkPath(a.Path)
 	}
-	for _, name := range names {
-		real, err := resolve(name)
-		if err = cmp.Or(err, k.Machine.CheckProtected(path.Dir(name))); err == nil && real != name {
-			err = k.Machine.CheckProtected(path.Dir(real))
-		}
-		if err != nil {
+	return cmp.Or(k.checkPath(a.Path), k.checkPath(a.Device))
+}
+
+// checkPath checks the directory of a path, and that of each link on the way to its target.
+func (k mounts) checkPath(name string) error {
+	const maxLinks = 40
+	for range maxLinks {
+		dir, _ := path.Split(strings.TrimRight(name, "/")) // path.Dir would drop a link before ".."
+		if err := k.Machine.CheckProtected(dir); err != nil {
 			return err
 		}
+		target, err := os.Readlink(strings.TrimRight(name, "/"))
+		if errors.Is(err, syscall.EINVAL) {
+			return nil
+		} else if err != nil {
+			return ignoreMissing(err)
+		}
+		if name = target; !path.IsAbs(target) {
+			name = dir + target
+		}
 	}
-	return nil
+	return fmt.Errorf("%s: %w", name, syscall.ELOOP)
 }
 
 func (k mounts) mount(ctx context.Context, a collection.Mount, point string) error {

@@ -30,6 +30,8 @@ func testMounts(t *testing.T, h host) {
 	h.Refuse(t, "mounts", tmpfs+`"options":"nonsense"}`, "mount ended")
 	h.Refuse(t, "mounts", at+`"device":"/dev/gone","fstype":"ext4","options":"nofail"}`, "nothing is mounted")
 	h.Refuse(t, "mounts", `{"path":"/home/app/m","device":"tmpfs","fstype":"tmpfs"}`, "unsafe path")
+	sh(t, `mkdir /mnt/private; ln -s /home/app/m /mnt/via; setpriv --reuid app ln -s /mnt/private /home/app/m`)
+	h.Refuse(t, "mounts", `{"path":"/mnt/via","device":"tmpfs","fstype":"tmpfs"}`, "unsafe path")
 	f, err := os.Open("/mnt/a b/kept")
 	if err != nil {
 		t.Fatal(err)
