@@ -114,10 +114,14 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 	}
 	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
 	var modes map[string]uint32
+	var foreign bool
 	if err == nil && !s.absent {
-		modes, err = k.saferModes(s.part.Path)
+		modes, foreign, err = k.checkAccess(s.part.Path, s.part.Owner)
 	}
-	if d.Empty() && len(modes) > 0 {
+	wrongOwner := fmt.Errorf("sshd ignores %s because of its owner: review it, and use chown %s", s.part.Path, a.User)
+	if d.Empty() && foreign {
+		d = textfile.Ineffective(wrongOwner.Error())
+	} else if d.Empty() && len(modes) > 0 {
 		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it or its directory")
 	}
 	return d, func() error {
@@ -131,23 +135,31 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 				return err
 			}
 		}
-		return s.apply(ctx, old)
+		if err := s.apply(ctx, old); err != nil || !foreign {
+			return err
+		}
+		return wrongOwner // the user may have moved somebody else's file there
 	}, err
 }
 
-// saferModes returns new modes for a file of keys and its directory, as far as others than the owner may write to them.
-func (k sshKeys) saferModes(file string) (map[string]uint32, error) {
-	modes := map[string]uint32{}
+// checkAccess returns new modes for a file of keys and its directory, as far as others than the owner may write to them. foreign reports
+// whether one belongs to a third user, or to root without being open to others: sshd reads the keys as their user.
+func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint32, foreign bool, _ error) {
+	modes = map[string]uint32{}
 	for _, name := range []string{path.Dir(file), file} {
 		info, err := k.editor.Machine.Lstat(name)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
+			return nil, false, err
 		}
-		if info.Type != fs.ModeSymlink && info.Perm&0o022 != 0 {
+		if err != nil || info.Type == fs.ModeSymlink {
+			continue
+		}
+		if info.Perm&0o022 != 0 {
 			modes[name] = info.Perm &^ 0o022
 		}
+		foreign = foreign || int(info.UID) != user.UID && (info.UID != 0 || info.Perm&0o055 == 0)
 	}
-	return modes, nil
+	return modes, foreign && !k.editor.Machine.Unprivileged(), nil
 }
 
 func (k sshKeys) createDirectory(user *sys.User) error {

@@ -59,6 +59,11 @@ func testSSHKeys(t *testing.T, h host) {
 	sh(t, `chmod -R a+w /home/app/.ssh`)
 	installed.Repair(t, "present")
 	expect(t, login, "a, b")
+	for _, owner := range []string{"root", "sshd"} {
+		expect(t, `chown `+owner+` /home/app/.ssh/authorized_keys; chmod 600 /home/app/.ssh/authorized_keys; `+login, "refused")
+		h.Refuse(t, "sshkeys", want(a), "chown app")
+	}
+	sh(t, `chown app /home/app/.ssh/authorized_keys`)
 	installed.Release(t)
 	expect(t, login, "refused")
 	resourcetest.Run(t, h.Get("sshkeys"), resourcetest.Case{
