@@ -67,7 +67,7 @@ func (j BootJob) files() []bootFile {
 		sign: "/run/openrc/softlevel", name: "/etc/init.d/" + j.Name, links: runlevels, perm: 0o755,
 		content: fmt.Sprintf("#!/sbin/openrc-run\ndepend() { %s; }\nstart() {\n\tenv -i PATH=%s%s%s\n}\n", depend, SearchPath, forShell, background),
 	}, {
-		sign: "/etc", name: "/etc/cron.d/" + j.Name, perm: 0o644,
+		sign: "/etc", name: "/etc/cron.d/boot-" + j.Name, perm: 0o644, // muster-NAME belongs to a cron entry
 		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
 	}}
 }

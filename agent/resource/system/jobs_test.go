@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
+	"github.com/muster-hq/muster/agent/sys"
 )
 
 const (
@@ -19,6 +20,11 @@ func testCron(t *testing.T, h host) {
 	expectProvider(t, h.Get("cron"), "cron")
 	h.Refuse(t, "cron", `{"schedule":"@daily","command":"true","user":"gone"}`, "no user")
 	testCronDaemon(t, h, "cron", "@reboot", "/etc/cron.d/muster-*")
+	job := h.Install(t, "cron", "firewall", `{"schedule":"@daily","command":"true"}`)
+	for _, name := range (sys.BootJob{Name: "muster-firewall", Argv: []string{"nft"}}).Paths() {
+		sh(t, `test ! -e `+name)
+	}
+	job.Release(t)
 	sh(t, `systemd-run -u test-cron cron -f; useradd left`)
 	waitForContent(t, "/out/cron", cronOutput)
 	const orphan = `{"schedule":"@daily","command":"true","user":"left"}`

@@ -19,7 +19,7 @@ func (r *rig) uploadArgs(app, content string, flags ...string) []string {
 // waitUnguarded waits until nothing is left of the last risky change.
 func (r *rig) waitUnguarded() {
 	r.t.Helper()
-	r.waitSh(`test ! -e /var/lib/muster-agent/risky/before; test -z "$(find /etc -name 'muster-guard*'; grep -ls 'guar[d].--root' /proc/*/cmdline)"`)
+	r.waitSh(`test ! -e /var/lib/muster-agent/risky/before; test -z "$(find /etc -name '*muster-guard*'; grep -ls 'guar[d].--root' /proc/*/cmdline)"`)
 }
 
 func TestRiskyNetworkChangeIsUndone(t *testing.T) {
