@@ -53,6 +53,7 @@ func (cronCollection) Provider(context.Context) resource.Provider {
 type cronJob struct {
 	user, mark string
 	file, line textfile.Part
+	variables  textfile.Part // the line reads them from this file, since every user can see a command
 }
 
 func cronJobOf(id string) cronJob {
@@ -63,6 +64,7 @@ func cronJobOf(id string) cronJob {
 	mark := " # muster-" + fileName(name)
 	return cronJob{
 		user: user, mark: mark, file: textfile.Part{Path: "/etc/cron.d/muster-" + fileName(name)},
+		variables: textfile.Part{Path: "/etc/muster-cron-" + fileName(name) + ".env"},
 		line: textfile.Part{
 			Path: "/var/spool/cron/crontabs/" + user, Perm: 0o600,
 			Select: textfile.Where(func(line string) bool { return strings.HasSuffix(line, mark) }),
@@ -72,7 +74,7 @@ func cronJobOf(id string) cronJob {
 
 func (k cron) Parts(_ context.Context, id string, _ *collection.CronEntry) ([]textfile.Part, error) {
 	job := cronJobOf(id)
-	return []textfile.Part{job.file, job.line}, nil
+	return []textfile.Part{job.file, job.line, job.variables}, nil
 }
 
 func (k cron) observe(job cronJob) (textfile.File, []string, error) {
@@ -102,12 +104,20 @@ func (j cronJob) content(a *collection.CronEntry) textfile.File {
 	return rootFile(text+singleSpaced(a.Schedule)+" "+j.user+" "+command+"\n", 0o600)
 }
 
-// exports returns commands of the shell that set variables.
-func exports(environment map[string]string) (text string) {
-	for _, name := range slices.Sorted(maps.Keys(environment)) {
-		text += "export " + name + "='" + strings.ReplaceAll(environment[name], "'", `'\''`) + "'; "
+// exports returns a script for the user alone that sets variables, and the command that reads it. Without variables there is neither.
+func (k cron) exports(ctx context.Context, job cronJob, environment map[string]string) (f textfile.File, command string, err error) {
+	if len(environment) == 0 {
+		return f, "", nil
 	}
-	return text
+	text := header
+	for _, name := range slices.Sorted(maps.Keys(environment)) {
+		text += "export " + name + "='" + strings.ReplaceAll(environment[name], "'", `'\''`) + "'\n"
+	}
+	user, found, err := k.Machine.LookupUser(ctx, job.user)
+	if f = rootFile(text, 0o400); found {
+		f.Attr.UID = user.UID
+	}
+	return f, ". " + job.variables.Path + "; ", err
 }
 
 // compareCronLine compares the schedule and the command of a line, if prefix is between them.
@@ -169,18 +179,27 @@ func checkBusyboxLine(line string) error {
 func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (resource.Diff, func() error, error) {
 	job := cronJobOf(id)
 	f, lines, err := k.observe(job)
+	variables, variablesErr := k.Get(job.variables)
+	var exports textfile.File
 	write := func(f textfile.File, lines ...string) error {
+		if err := k.Put(ctx, job.variables, exports); err != nil {
+			return err
+		}
 		return cmp.Or(k.Put(ctx, job.file, f), k.Set(ctx, job.line, lines...))
 	}
 	d := textfile.Presence(a.Ensure, f.Exists || len(lines) > 0)
-	if err != nil || a.Ensure == resource.Absent {
+	if err = cmp.Or(err, variablesErr); err != nil || a.Ensure == resource.Absent {
 		return d, func() error { return write(textfile.File{}) }, err
 	}
 	provider, err := detectCron()
+	var prefix string
 	if provider.Name == busybox {
 		a.Schedule = withoutWords(a.Schedule)
+		if exports, prefix, err = k.exports(ctx, job, a.Environment); err != nil {
+			return d, nil, err
+		}
 	}
-	line := singleSpaced(a.Schedule) + " " + exports(a.Environment) + cronCommand(a.Command)
+	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
 	switch {
 	case provider.Name == "":
 		return textfile.Ineffective(provider.Reason), func() error { return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer") }, err
@@ -190,9 +209,11 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 	case provider.Name != busybox:
 		d = job.compareContent(a, f)
 	case !slices.Equal(lines, []string{line + job.mark}):
-		if d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), exports(a.Environment)); d.Empty() {
+		if d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), prefix); d.Empty() {
 			d = textfile.Ineffective(job.line.Path + " was changed")
 		}
+	case string(variables.Data) != string(exports.Data) || variables.Attr != exports.Attr:
+		d = textfile.Ineffective(job.variables.Path + " was changed")
 	}
 	if d.Empty() {
 		d, err = k.compareUser(ctx, job.user)

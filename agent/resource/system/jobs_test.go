@@ -46,6 +46,7 @@ func testBusyboxCron(t *testing.T, h host) {
 		sh(t, `cut -d' ' -f6- /var/spool/cron/crontabs/app | setpriv --reuid app sh`)
 	}
 	waitForContent(t, "/out/crond", cronOutput)
+	expect(t, `grep -rh 's 5%' /var/spool/cron/crontabs /out/parsed || stat -c '%U %a' /etc/muster-cron-*`, "app 400") // the command is public
 	sh(t, `systemctl stop test-crond`)
 }
 
