@@ -25,6 +25,11 @@ const AnyEntry = "*"
 // its attributes changed, also because a directory or link that leads to it was replaced or mounted. It may call it too often.
 // It returns nil when ctx ends.
 func (m *Machine) Watch(ctx context.Context, names []string, changed func(name string)) error {
+	return m.WatchAndNotify(ctx, names, func() {}, changed)
+}
+
+// WatchAndNotify is like Watch, and calls begun as soon as no change is missed.
+func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func(), changed func(name string)) error {
 	inotify, err := fsnotify.NewWatcher()
 	if err != nil {
 		return fmt.Errorf("watch files: %w", err)
@@ -39,6 +44,7 @@ func (m *Machine) Watch(ctx context.Context, names []string, changed func(name s
 	if err := w.updateWatches(); err != nil {
 		return err
 	}
+	begun()
 	for {
 		select {
 		case <-ctx.Done():

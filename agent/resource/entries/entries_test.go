@@ -211,3 +211,32 @@ func TestWatchFollowsChangedLink(t *testing.T) {
 		}
 	}
 }
+
+func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
+	r := newRig(t, "")
+	relink := sync.OnceValue(func() error {
+		return errors.Join(os.WriteFile(r.root+"/g", nil, 0o600), os.Remove(r.root+"/etc/hosts"), os.Symlink("../g", r.root+"/etc/hosts"))
+	})
+	m, err := sys.New(sys.Options{Root: r.root, Before: func(_ sys.Op, name string) error {
+		if name == "/f" { // the old link has been followed
+			return relink()
+		}
+		return nil
+	}})
+	must(t, err)
+	defer m.Close()
+	e, err := textfile.NewEditor(m, t.TempDir())
+	must(t, err)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	events := 0
+	must(t, resourcetest.Host(New(e)).Get("hosts").(resource.Watcher).Watch(ctx, []string{"db"}, func(string) {
+		must(t, os.WriteFile(r.root+"/g", []byte("#"), 0o600)) // causes the next event
+		if events++; events == 3 {
+			stop()
+		}
+	}))
+	if events < 3 {
+		t.Errorf("%d events: the new target is not watched", events)
+	}
+}

@@ -29,7 +29,7 @@ func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id
 
 // watchFiles starts again whenever a resource has moved to another file, because a link or a home directory was changed.
 func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
-	for {
+	for restarted := false; ; restarted = true {
 		byPath := map[string][]string{}
 		for _, id := range ids {
 			for _, name := range c.paths(ctx, id) {
@@ -37,20 +37,21 @@ func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed fu
 			}
 		}
 		round, restart := context.WithCancel(ctx)
-		err := c.editor.Machine.Watch(round, slices.Collect(maps.Keys(byPath)), func(name string) {
-			for _, id := range byPath[name] {
-				changed(id)
+		follow := func(ids []string, report bool) {
+			for _, id := range ids {
+				if report {
+					changed(id)
+				}
 				if slices.ContainsFunc(c.paths(ctx, id), func(name string) bool { return !slices.Contains(byPath[name], id) }) {
 					restart()
 				}
 			}
-		})
+		}
+		begun := func() { follow(ids, restarted) } // what changed until now has caused no event
+		err := c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), begun, func(name string) { follow(byPath[name], true) })
 		restart()
 		if err != nil || ctx.Err() != nil {
 			return err
-		}
-		for _, id := range ids {
-			changed(id)
 		}
 	}
 }
