@@ -109,10 +109,12 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	}
 	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
 	var d resource.Diff
-	err = a.runRepair(ctx, r, x.Want, func(call caller) (err error) {
-		d, err = call.apply(ctx, r.id, x.Want)
-		return err
-	})
+	if err = a.checkCoupled(ctx, w.c, r); err == nil {
+		err = a.runRepair(ctx, r, x.Want, func(call caller) (err error) {
+			d, err = call.apply(ctx, r.id, x.Want)
+			return err
+		})
+	}
 	_, stale := a.enforcer.failedRestart(r.collection, r.id)
 	if stale && err == nil {
 		err = a.restartIfRunning(ctx, r)
@@ -124,6 +126,32 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		a.inventory.Refresh()
 	}
 	return true
+}
+
+// checkCoupled returns an error if a repair would also remove drift that the agent must not correct.
+func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repair) error {
+	if coupler, ok := c.(resource.Coupler); !ok || !coupler.Coupled() {
+		return nil
+	}
+	for _, id := range a.store.list(r.collection) {
+		other := repair{collection: r.collection, id: id}
+		if id == r.id || a.enforcer.enforces(other) {
+			continue
+		}
+		unlock, err := a.locks.lock(ctx, other.key())
+		if err != nil {
+			return err
+		}
+		d, err := caller{log: a.log, c: c, limit: checkTimeout}.check(ctx, id, a.store.want(r.collection, id))
+		unlock()
+		if err != nil {
+			return fmt.Errorf("check %s: %w", id, err)
+		}
+		if !d.Empty() {
+			return fmt.Errorf("it would also correct %s, which is not enforced: answer that drift first, or reapply", id)
+		}
+	}
+	return nil
 }
 
 // restartCorrected restarts a service whose files were corrected. If that fails, its next check reports it.

@@ -295,6 +295,27 @@ func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
 	})
 }
 
+func TestCoupledResourceIsNotCorrectedWhileAnExemptOneDiffers(t *testing.T) {
+	for _, exempt := range []func(r *wire.Rules){
+		func(r *wire.Rules) { r.Applications[0][1].Rule = wire.Rule{} },
+		func(r *wire.Rules) { r.Suspended = []wire.Suspension{{Collection: "files", Resource: "/b"}} },
+	} {
+		withEnforcement(t, func(s *enforcing) {
+			s.files.mu.Lock()
+			s.files.coupled = true
+			s.files.mu.Unlock()
+			s.deliver(s.policy(exempt))
+			s.files.set("/b", "2")
+			s.expectWork(10 * time.Second)
+			s.files.set("/a", "2")
+			s.expectWork(2 * time.Second)
+			s.expectAlerts("drifted", "drifted", "drifted it would also correct /b, which is not enforced: answer that drift first, or reapply")
+			s.files.set("/b", "1")
+			s.expectWork(15*time.Second, "/a=1")
+		})
+	}
+}
+
 func TestLocalPauseIsReportedAndIgnoresTheWallClock(t *testing.T) {
 	withEnforcement(t, func(s *enforcing) {
 		p := localPause{Length: time.Minute, By: "root", Reason: "new\ndisks"}

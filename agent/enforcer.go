@@ -316,6 +316,13 @@ func (e *enforcer) mayAttempt(r repair) bool {
 	return !at.exhausted(e.rules[r.key()].Attempts) && !e.a.clock.now().Before(at.Next) && !e.suspended(r)
 }
 
+// enforces reports whether the mode of a resource is enforce, and no waiver or question exempts it.
+func (e *enforcer) enforces(r repair) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.rules[r.key()].Attempts > 0 && !e.suspended(r)
+}
+
 // begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt must not be
 // made. Otherwise the caller passes the outcome to end.
 func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {

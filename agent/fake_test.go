@@ -35,6 +35,7 @@ type FakeCollection struct {
 	changed    func(id string)
 	watching   []string
 	watchErr   error
+	coupled    bool
 }
 
 func newFake(name string) *FakeCollection {
@@ -42,6 +43,12 @@ func newFake(name string) *FakeCollection {
 }
 
 func (c *FakeCollection) Name() string { return c.name }
+
+func (c *FakeCollection) Coupled() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.coupled
+}
 
 // enter records a call and detects concurrent calls for one id.
 func (c *FakeCollection) enter(call, id string) (leave func(), err error) {

@@ -65,6 +65,12 @@ type Watcher interface {
 	Watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
+// Coupler is a collection whose resources may share one object, such as a table of rules.
+type Coupler interface {
+	// Coupled reports whether applying one resource also removes the drift of the others.
+	Coupled() bool
+}
+
 // Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is worth.
 type Explainer interface {
 	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.

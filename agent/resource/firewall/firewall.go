@@ -46,7 +46,7 @@ func bootJob() sys.BootJob {
 	return sys.BootJob{Name: "muster-firewall", Argv: []string{"nft", "-f", scriptFile}, Unit: unit, Early: true}
 }
 
-// Collection implements resource.Collection, resource.Watcher and resource.Restorer. An id is the name of a set.
+// Collection implements resource.Collection, Watcher, Restorer and Coupler. An id is the name of a set.
 type Collection struct {
 	sys *sys.Machine
 
@@ -60,6 +60,9 @@ func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
 
 // Name returns "firewall".
 func (c *Collection) Name() string { return "firewall" }
+
+// Coupled returns true, since Apply replaces the whole table. A part of it is not safe to load: one set may allow what another drops.
+func (c *Collection) Coupled() bool { return true }
 
 // found is the firewall of the machine.
 type found struct {
