@@ -3,24 +3,37 @@ package resource
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/muster-hq/muster/internal/collection"
 )
 
 // The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the results. So
-// collections need not know which attributes were rendered from secret settings.
+// collections need not know which attributes were rendered from secret settings, except to keep them out of arguments.
+
+type secretsKey struct{}
+
+func withSecrets(ctx context.Context, s collection.Secrets) context.Context {
+	return context.WithValue(ctx, secretsKey{}, s.Attributes)
+}
+
+// IsSecret reports whether an attribute that Check, Apply or Preview got was rendered from a secret setting.
+func IsSecret(ctx context.Context, attribute string) bool {
+	attributes, _ := ctx.Value(secretsKey{}).([]string)
+	return slices.Contains(attributes, attribute)
+}
 
 // Check calls c.Check and masks secrets.
 func Check(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
-	d, err := c.Check(ctx, id, want)
+	d, err := c.Check(withSecrets(ctx, secrets), id, want)
 	return d.masked(secrets), secrets.MaskError(err)
 }
 
 // Apply calls c.Apply and masks secrets.
 func Apply(ctx context.Context, c Collection, id string, want json.RawMessage) (Diff, error) {
 	want, secrets := collection.CutSecrets(want)
-	d, err := c.Apply(ctx, id, want)
+	d, err := c.Apply(withSecrets(ctx, secrets), id, want)
 	return d.masked(secrets), secrets.MaskError(err)
 }
 
@@ -40,7 +53,7 @@ func Record(ctx context.Context, c Restorer, id string, want json.RawMessage, co
 // Preview calls c.Preview and masks secrets.
 func Preview(ctx context.Context, c Previewer, id string, want json.RawMessage) error {
 	want, secrets := collection.CutSecrets(want)
-	return secrets.MaskError(c.Preview(ctx, id, want))
+	return secrets.MaskError(c.Preview(withSecrets(ctx, secrets), id, want))
 }
 
 // Explain calls c.Explain unless the resource has secrets.

@@ -228,6 +228,26 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 	}
 }
 
+func TestSecretInURLStaysOutOfArguments(t *testing.T) {
+	require(t, "wget")
+	d := start(t)
+	m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
+		if op == sys.OpExec && name == "curl" {
+			return os.ErrNotExist
+		}
+		return nil
+	}})
+	d.Must(err)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		d.Expect("pgrep -af '^[^ ]*wget .*sesame44' || true", "")
+		http.ServeFile(w, r, d.Path+"/1")
+	}))
+	defer server.Close()
+	attributes := want(server.URL+"/sesame44/1", `"checksum":"`+d.Sh("sha256sum 1")[:64]+`"`, `"_secret":{"attributes":["source"]}`)
+	_, err = resource.Apply(t.Context(), New(m, d.Path+"/state"), d.ID, []byte(d.Expand(attributes)))
+	d.Must(err)
+}
+
 func FuzzScan(f *testing.F) {
 	f.Add(pack(f, symlink("v/d/up", "..")))
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -90,7 +90,7 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 	return keep(f)
 }
 
-// download uses curl, or else wget. Both get a URL with credentials or a query by standard input.
+// download uses curl, or else wget. Both get a URL with credentials, a query or a secret by standard input.
 func (c *Collection) download(ctx context.Context, a collection.Archive, consume func(io.Reader) error) error {
 	u, err := url.Parse(a.Source)
 	if err != nil {
@@ -108,7 +108,7 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 		return err
 	}
 	wget := sys.Command{Argv: []string{"wget", "-q", "-T", "60", "-t", "1", "-O", "-"}, Env: sys.ProxyEnvironment()}
-	if u.User == nil && u.RawQuery == "" { // that of BusyBox has no -i
+	if u.User == nil && u.RawQuery == "" && !resource.IsSecret(ctx, "source") { // that of BusyBox has no -i
 		wget.Argv = append(wget.Argv, u.String())
 	} else {
 		wget.Argv, wget.Stdin = append(wget.Argv, "-i", "-"), []byte(u.String())

@@ -46,8 +46,18 @@ type change struct {
 
 func (ch *change) differs(attribute string) bool { return ch.diff.Expected[attribute] != nil }
 
+// checkSecrets refuses secrets in what becomes an argument. Git passes the URL to its helpers that way, however it got it.
+func checkSecrets(ctx context.Context) error {
+	for _, attribute := range []string{"url", "revision"} {
+		if resource.IsSecret(ctx, attribute) {
+			return fmt.Errorf("%s contains a secret, which every user could see in the arguments of git: use password or key", attribute)
+		}
+	}
+	return nil
+}
+
 func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
-	if err := collection.Decode(id, want, &ch.want); err != nil {
+	if err := cmp.Or(collection.Decode(id, want, &ch.want), checkSecrets(ctx)); err != nil {
 		return ch, err
 	}
 	if ch.checkout, err = c.inspect(ctx, id); err != nil {
@@ -121,7 +131,7 @@ func (ch *change) refusal(ctx context.Context) (err error) {
 func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessage) error {
 	ch, err := c.compare(ctx, id, want)
 	if err != nil {
-		return nil // an earlier step may bring git or the owner
+		return checkSecrets(ctx) // for other errors, an earlier step may bring git or the owner
 	}
 	return ch.refusal(ctx)
 }

@@ -196,6 +196,20 @@ func TestCredentialsGoOnlyToStatedOwner(t *testing.T) {
 	d.Refuses(at("v1", `"key":"sesame"`), "state the owner")
 }
 
+func TestSecretThatWouldBeAnArgumentIsRefused(t *testing.T) {
+	d := start(t)
+	for _, attribute := range []string{"url", "revision"} {
+		want := []byte(d.Expand(at("v1", `"_secret":{"attributes":["`+attribute+`"]}`)))
+		_, checkErr := resource.Check(t.Context(), d.Collection, d.ID, want)
+		_, applyErr := resource.Apply(t.Context(), d.Collection, d.ID, want)
+		for _, err := range []error{checkErr, applyErr, resource.Preview(t.Context(), New(d.Machine), d.ID, want)} {
+			if err == nil || !strings.Contains(err.Error(), attribute+" contains a secret") {
+				t.Errorf("a secret in %s: error %v", attribute, err)
+			}
+		}
+	}
+}
+
 func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 	d := start(t)
 	const password = `sesame43 '"$x`
