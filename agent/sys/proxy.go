@@ -2,6 +2,7 @@ package sys
 
 import (
 	"os"
+	"regexp"
 	"strings"
 )
 
@@ -11,6 +12,18 @@ func ProxyEnvironment() (env []string) {
 		if value := os.Getenv(name); value != "" {
 			env = append(env, strings.ToLower(name)+"="+value) // wget knows only these; the last one wins
 		}
+	}
+	return env
+}
+
+// proxyLogin matches a variable up to the end of its user and password. The scheme is optional.
+var proxyLogin = regexp.MustCompile(`(?s)^(\w+=(?:\w+://)?).*@`)
+
+// PublicProxyEnvironment is like ProxyEnvironment without credentials, for programs of other users, who can read their environment.
+func PublicProxyEnvironment() []string {
+	env := ProxyEnvironment()
+	for i, variable := range env {
+		env[i] = proxyLogin.ReplaceAllString(variable, "$1")
 	}
 	return env
 }

@@ -234,6 +234,28 @@ func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 	d.Refuses(from(url, "main", login, `"submodules":true`), "not allowed")
 }
 
+func TestProxyPasswordGoesOnlyToRoot(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs git and root")
+	}
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		status := http.StatusGone
+		if r.Header.Get("Proxy-Authorization") == "" {
+			w.Header().Set("Proxy-Authenticate", `Basic realm="test"`)
+			status = http.StatusProxyAuthRequired
+		}
+		w.WriteHeader(status)
+	}))
+	defer proxy.Close()
+	d := resourcetest.NewDirectory(t, "$D/app")
+	d.Collection = New(d.Machine)
+	for _, scheme := range []string{"http://", ""} {
+		t.Setenv("http_proxy", scheme+"agent:sesame@"+proxy.Listener.Addr().String())
+		d.Refuses(from("http://git.invalid/a", "", `"owner":"root"`), "error: 410")
+		d.Refuses(from("http://git.invalid/a", "", `"owner":"nobody"`), "error: 407")
+	}
+}
+
 // serveSSH serves a repository on one connection.
 func serveSSH(conn net.Conn, config *ssh.ServerConfig, dir string) {
 	defer conn.Close()

@@ -30,7 +30,11 @@ func (ch *change) connect() (disconnect func(), err error) {
 	if ch.isLocal() { // submodules of a remote repository must not read this machine
 		protocols += ":file"
 	}
-	ch.env = append(sys.ProxyEnvironment(), "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
+	proxies := sys.ProxyEnvironment()
+	if ch.as != nil {
+		proxies = sys.PublicProxyEnvironment()
+	}
+	ch.env = append(proxies, "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
 	if u, err := url.Parse(ch.want.URL); err == nil && ch.want.Password != "" {
 		// The empty helper turns off those that would store the password. Submodules on other servers do not get it.
 		ch.options = []string{"-c", "credential.helper=", "-c", fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper)}
