@@ -121,6 +121,28 @@ func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {
 	d.Refuses(want("$D/2", `"owner":"root"`), "needs a checksum")
 }
 
+func TestOwnerIsNotTakenFromDirectoryThatAnybodyCouldMake(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	for _, script := range []string{
+		"mkdir -m 1777 opt; install -d -o nobody opt/app",
+		"chmod 1777 .; install -d -o nobody opt",
+		"chmod 1777 .; install -d -o nobody opt opt/app",
+		"mkdir -m 1777 tmp; install -d -o nobody tmp/a; ln -s tmp/a opt",
+	} {
+		d := resourcetest.NewDirectory(t, "$D/opt/app#app")
+		d.Collection = New(d.Machine, d.Path+"/state")
+		d.Sh("mkdir v; touch v/private; tar cf 1 v; " + script)
+		d.Refuses(want("$D/1"), "state the owner")
+		d.Apply(want("$D/1", `"owner":"nobody"`))
+	}
+	d := start(t)
+	d.Sh("install -d -o nobody home home/a; ln -s home/a opt")
+	d.Apply(want("$D/1"))
+	d.Expect("stat -c %U opt/app/old", "nobody")
+}
+
 func TestSourceOfAnotherUserNeedsChecksum(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")

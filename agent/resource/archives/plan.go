@@ -38,7 +38,7 @@ func (ch *change) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	owner, err := ch.resolveOwner(ctx, found)
+	owner, err := ch.resolveOwner(ctx, existing, found)
 	if err != nil {
 		return err
 	}
@@ -84,13 +84,16 @@ func (ch *change) nearestDirectory() (string, sys.Info, error) {
 }
 
 // resolveOwner returns the owner and group of the members.
-func (ch *change) resolveOwner(ctx context.Context, dir sys.Info) (posix.Stated, error) {
+func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (posix.Stated, error) {
 	owner, err := posix.Resolve(ctx, ch.sys, ch.want.Owner, ch.want.Group, "")
 	if err != nil || os.Geteuid() != 0 || ch.sys.Unprivileged() {
 		return owner, err
 	}
 	if owner.UID < 0 {
 		owner.UID = int(dir.UID)
+		if err := ch.checkGivenByRoot(name, dir.UID); err != nil {
+			return owner, err
+		}
 	}
 	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) && (top == nil || top.Original != nil) {
 		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: give both the same owner", ch.sys.UserName(int(dir.UID)))
@@ -101,6 +104,26 @@ func (ch *change) resolveOwner(ctx context.Context, dir sys.Info) (posix.Stated,
 		owner.GID = user.GID
 	}
 	return owner, err
+}
+
+// checkGivenByRoot returns an error if the owner of a directory may have made it without root, as any user can in /tmp.
+func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
+	if uid == 0 {
+		return nil
+	}
+	above := path.Dir(ch.sys.RealPath(dir + "/x"))
+	for ; above != "/"; above = path.Dir(above) {
+		if i, err := ch.sys.Lstat(above); err != nil {
+			return err
+		} else if i.UID != uid {
+			break
+		}
+	}
+	err := ch.sys.CheckProtected(above)
+	if errors.Is(err, sys.ErrUnsafePath) {
+		return fmt.Errorf("%s belongs to %s, who would get the members: state the owner (%w)", dir, ch.sys.UserName(int(uid)), err)
+	}
+	return err
 }
 
 // readArchive lists the members. Only root and their owner may be able to choose a source without a checksum.
