@@ -127,6 +127,8 @@ type Plan struct {
 	InUse bool
 	// Running says that the resource keeps running, so that it must be restarted if its files change.
 	Running bool
+	// Lost says what an Undo does not bring back, or is "".
+	Lost string
 	// Do carries the plan out. It is nil if there is nothing to do.
 	Do func(ctx context.Context) error
 }

@@ -6,12 +6,16 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/archives"
 	"github.com/muster-hq/muster/agent/resource/files"
+	"github.com/muster-hq/muster/agent/resource/git"
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
@@ -110,6 +114,39 @@ func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 	f.must(errors.Join(f.change(0, "/a", true), f.change(1, "/b", true), os.Remove(f.root+"/b"), os.Mkdir(f.root+"/b", 0o700)))
 	f.must(f.End(t.Context(), "why", nil))
 	f.expect("old ", "undone in part: why\nput back: /a\nnot undone: /b (")
+}
+
+func TestUndoReportsEditsThatAreLost(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("needs git")
+	}
+	const archive, checkout = `{"path":"$D/app","source":"$D/`, `{"path":"$D/app","force":true,"url":"$D/origin","revision":"`
+	for name, c := range map[string]struct{ collection, id, first, second, content, report string }{
+		"archive":        {"archives", "$D/app#a", archive + `1"}`, archive + `2"}`, "one", "(edits by hand are lost: page (content))"},
+		"same archive":   {"archives", "$D/app#a", archive + `1"}`, archive + `1"}`, "one", "not undone: archive"},
+		"failed archive": {"archives", "$D/app#a", archive + `1"}`, archive + `gone"}`, "edited", "undone: why\nput back: archive"},
+		"checkout":       {"git", "$D/app", checkout + `v1"}`, checkout + `main"}`, "one", "not undone: checkout $D/app (edits by hand are lost: page)"},
+		"same commit":    {"git", "$D/app", checkout + `v1"}`, checkout + `v1"}`, "one", "not undone: checkout"},
+		"failed fetch":   {"git", "$D/app", checkout + `v1"}`, checkout + `gone"}`, "edited", "undone: why\nput back: checkout"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, d := newFixture(t), resourcetest.NewDirectory(t, c.id)
+			f.m.Collections = resource.Set{"archives": archives.New(d.Machine, d.Path+"/state"), "git": git.New(d.Machine)}
+			d.Collection = f.m.Collections.Get(c.collection)
+			d.Sh(`git init -qb main origin; cd origin; git config user.name t; git config user.email t@example.org
+				echo one > page; tar cf ../1 page; git add page; git commit -qm 1; git tag v1
+				echo two > page; tar cf ../2 page; git commit -qam 2`)
+			d.Apply(c.first)
+			d.Sh("echo edited > app/page")
+			s := wire.Step{Collection: c.collection, Resource: d.ID, Verb: wire.VerbApply, Want: []byte(d.Expand(c.second))}
+			s.Risky = &wire.Risky{Timeout: 3600}
+			f.must(f.Before(t.Context(), 0, s, []byte(d.Expand(c.first))))
+			_, _ = d.Collection.Apply(t.Context(), d.ID, s.Want) // some cases fail
+			f.must(f.End(t.Context(), "why", nil))
+			f.expect("old old", d.Expand(c.report))
+			d.Expect("cat app/page", c.content)
+		})
+	}
 }
 
 func TestCancellationEndsTheWait(t *testing.T) {

@@ -238,6 +238,8 @@ func (u *undoing) restore(ctx context.Context, e entry) error {
 		err = errors.New(p.Detail)
 	case p.Effect == resource.Missing && !e.Added:
 		err = errors.New("it was removed")
+	case p.Lost != "":
+		err = errors.New(p.Lost)
 	case p.Do == nil && !e.Added && e.Collection == "packages":
 		err = errors.New("it keeps its present version")
 	}

@@ -199,20 +199,30 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	return c.watched.Watch(ctx, c.sys, ids, changed)
 }
 
+// original is an archive as it was found.
+type original struct {
+	collection.Archive
+	Edits []string `json:"edits,omitempty"` // their contents are not kept
+}
+
 // Record implements resource.Restorer. The manifest has the rest, since only the archive tells which files it replaces.
-func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
 	have, err := c.storeOf(id).load()
 	if err != nil || have.ID == "" {
 		dir, _, _ := strings.Cut(id, "#") // it may outlast the archive that made it
 		return resource.Original{Dir: dir}, err
 	}
 	have.Stated.Checksum = have.Checksum
-	return resource.Found(have.Stated)
+	edits, err := c.listEdits(ctx, have)
+	if err != nil {
+		return resource.Original{}, err
+	}
+	return resource.Found(original{have.Stated, edits})
 }
 
 // Restore implements resource.Restorer.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	was := collection.Archive{Ensure: resource.Absent}
+	was := original{Archive: collection.Archive{Ensure: resource.Absent}}
 	p, unchanged := resource.Plan{Effect: resource.Removed, Detail: "its members"}, resource.Plan{Effect: resource.Missing}
 	if r.Exists && !r.Purge {
 		was.Ensure = ""
@@ -224,10 +234,18 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		}
 		p, unchanged = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}, resource.Unchanged()
 	}
-	if d, err := c.compare(ctx, id, was); err != nil || d.Empty() {
+	d, err := c.compare(ctx, id, was.Archive)
+	if err == nil && r.Undo && len(was.Edits) > 0 {
+		if edits, _ := d.Observed["edits"].([]string); len(d.Observed) == 1 && slices.Equal(edits, was.Edits) {
+			return unchanged, nil // the step failed before it wrote anything
+		}
+		p.Lost = "edits by hand are lost: " + strings.Join(was.Edits, ", ")
+		unchanged.Lost = p.Lost
+	}
+	if err != nil || d.Empty() {
 		return unchanged, err
 	}
-	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, was) }
+	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, was.Archive) }
 	have, err := c.storeOf(id).load()
 	if err == nil && p.Effect == resource.Removed {
 		p.Files = c.listRemovable(have)

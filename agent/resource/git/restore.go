@@ -20,6 +20,7 @@ import (
 type original struct {
 	Position  position
 	Directory *sys.Attr `json:",omitempty"`
+	Work      []string  `json:",omitempty"` // edits and local commits; their contents are not kept
 }
 
 // Canonical implements resource.Aliaser.
@@ -31,7 +32,7 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 	if err != nil {
 		return resource.Original{}, err
 	}
-	was := original{Position: co.position}
+	was := original{Position: co.position, Work: co.localWork()}
 	if co.directory != nil {
 		was.Directory = new(posix.AttrOf(c.sys, *co.directory))
 	}
@@ -51,7 +52,30 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists || r.Purge:
 		return co.planRemoval(ctx, was.Directory)
-	case !co.present || was.Position.Commit == "":
+	}
+	p, err := co.planReturn(ctx, was)
+	if r.Undo {
+		p.Lost = co.describeLoss(was)
+	}
+	return p, err
+}
+
+// describeLoss says what planReturn does not bring back, or returns "".
+func (co *checkout) describeLoss(was original) string {
+	switch {
+	case !co.present:
+		return "it was removed"
+	case len(was.Work) > 0 && !slices.Equal(was.Work, co.localWork()):
+		return "edits by hand are lost: " + strings.Join(was.Work, ", ")
+	case was.Directory != nil && was.Directory.UID != posix.AttrOf(co.sys, *co.directory).UID:
+		return "it keeps its new owner"
+	}
+	return ""
+}
+
+// planReturn plans to return a checkout to the revision and URL that it had.
+func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan, error) {
+	if !co.present || was.Position.Commit == "" {
 		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
 	}
 	to := was.Position

@@ -1,12 +1,20 @@
 package system
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
 	"os"
 	"regexp"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 )
+
+// disabledSuffix makes systemd ignore a drop-in file.
+const disabledSuffix = ".disabled"
 
 // dropInDirs returns where systemctl edit puts files for the units of a timer.
 func dropInDirs(id string) (dirs []string) {
@@ -51,9 +59,69 @@ func findOverrides(id string) (names []string, err error) {
 // disableOverrides keeps what people have written, under names that systemd ignores.
 func disableOverrides(names []string) error {
 	for _, name := range names {
-		if err := os.Rename(name, name+".disabled"); err != nil {
+		if err := os.Rename(name, name+disabledSuffix); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// Record adds the names of the drop-in files that Apply will disable.
+func (c timerCollection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+	o, err := c.Collection.Record(ctx, id, want, copies)
+	if err != nil {
+		return o, err
+	}
+	names, err := findOverrides(id)
+	if err == nil && len(names) > 0 {
+		o.State, err = json.Marshal(names)
+	}
+	return o, err
+}
+
+// Restore also gives the recorded drop-in files their names back.
+func (c timerCollection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
+	p, err := c.Collection.Restore(ctx, id, r)
+	if err != nil || r.Purge {
+		return p, err
+	}
+	var recorded []string
+	if err := r.Decode(&recorded); err != nil {
+		return p, err
+	}
+	disabled, err := findDisabled(recorded)
+	if err != nil || len(disabled) == 0 {
+		return p, err
+	}
+	finish := p.Do // it reloads systemd
+	if finish == nil {
+		finish = c.machine.reloadSystemd
+	}
+	if p.Effect == resource.Stays {
+		p.Effect, p.Detail = resource.Restored, "its drop-in files"
+	}
+	p.Do = func(ctx context.Context) error {
+		for _, name := range disabled {
+			if err := os.Rename(name+disabledSuffix, name); err != nil {
+				return err
+			}
+		}
+		return finish(ctx)
+	}
+	return p, nil
+}
+
+// findDisabled returns those of the drop-in files that exist only with disabledSuffix.
+func findDisabled(names []string) (disabled []string, err error) {
+	for _, name := range names {
+		if _, err = os.Lstat(name); errors.Is(err, fs.ErrNotExist) {
+			if _, err = os.Lstat(name + disabledSuffix); err == nil {
+				disabled = append(disabled, name)
+			}
+		}
+		if ignoreMissing(err) != nil {
+			return nil, err
+		}
+	}
+	return disabled, nil
 }

@@ -23,7 +23,7 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 	return []resource.Collection{
 		textfile.New(e, sudoers{m}, textfile.Options{Name: "sudoers", WholeMachine: true, Triggers: sudoersTriggers}),
 		cronCollection{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
-		textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}),
+		timerCollection{textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}), m},
 		textfile.New(e, sysctl{m}, textfile.Options{Name: "sysctl", WholeMachine: true, Permanent: true, Triggers: sysctlTriggers}),
 		mountCollection{textfile.New(e, mounts{m}, textfile.Options{Name: "mounts", WholeMachine: true, Triggers: mountTriggers})},
 		textfile.New(e, hostname{m}, textfile.Options{Name: "hostname", WholeMachine: true, Permanent: true}),
@@ -36,6 +36,10 @@ func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 type (
 	cronCollection struct {
 		*textfile.Collection[*collection.CronEntry]
+	}
+	timerCollection struct {
+		*textfile.Collection[*collection.Timer]
+		machine machine
 	}
 	mountCollection struct {
 		*textfile.Collection[*collection.Mount]
