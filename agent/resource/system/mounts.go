@@ -209,8 +209,20 @@ func (k mounts) checkPath(name string) error {
 	return fmt.Errorf("%s: %w", name, syscall.ELOOP)
 }
 
-func (k mounts) mount(ctx context.Context, a collection.Mount, point string) error {
+// mount removes a mount point that it has made if it fails, since the agent keeps no record of a resource that had no effect.
+func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (err error) {
 	a.Path = point
+	missing, err := listMissing(point)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			for _, name := range missing {
+				_ = k.Machine.Remove(name) // it stays if it is in use
+			}
+		}
+	}()
 	if err := k.createMountPoint(&a); err != nil {
 		return err
 	}
@@ -222,6 +234,16 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) err
 		return errors.Join(err, k.unmount(ctx, point))
 	}
 	return nil
+}
+
+// listMissing returns a path and the directories above it as far as they do not exist, the deepest first.
+func listMissing(name string) (missing []string, err error) {
+	for ; ; name = path.Dir(name) {
+		if _, err := os.Lstat(name); !errors.Is(err, os.ErrNotExist) {
+			return missing, err
+		}
+		missing = append(missing, name)
+	}
 }
 
 func (k mounts) createMountPoint(a *collection.Mount) error {
