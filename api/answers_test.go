@@ -257,6 +257,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 			{"collection": "links", "name": "port", "attributes": {"path": "/b", "target": "/run/${port}"}},
 			{"collection": "ini", "name": "size", "attributes": {"path": "/c", "key": "size", "value": "1"}},
 			{"collection": "git", "name": "code", "attributes": {"path": "/d", "url": "https://example.org/a", "password": "${tls_key}"}},
+			{"collection": "timers", "name": "backup", "attributes": {"calendar": "daily", "command": ["true"]}},
 			{"collection": "plugin.queue", "name": "mail", "attributes": {"size": 1}}]}`)
 	s.settle()
 	for _, c := range []struct {
@@ -275,6 +276,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		{"links/fixed", `{"present": false}`, `"ensure": "absent"`, 2},
 		{"links/port", `{"target": "/run/81"}`, `+port: "81"`, 1},
 		{"ini/size", "{\"value\": \"1\u202e2\"}", "1<U+202E>2", 2},
+		{"timers/backup", `{"running": false}`, `"enabled": false`, 2},
 		{"plugin.queue/mail", `{"size": 2}`, `+    "size": 2`, 2},
 	} {
 		s.report(c.resource, c.observed)

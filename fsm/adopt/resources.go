@@ -160,6 +160,10 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		delete(p.observed, "present")
 		p.observed["ensure"] = model.ToJSON("present")
 	}
+	if running := p.observed["running"]; running != nil && e.Collection == "timers" { // enabled describes both
+		delete(p.observed, "running")
+		p.observed["enabled"] = running
+	}
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		isTemplate := slices.ContainsFunc(was.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
 		switch {

@@ -84,6 +84,8 @@ func testTimers(t *testing.T, h host) {
 	installed.Repair(t, "user")
 	sh(t, `systemctl disable --no-reload muster-x.timer`)
 	installed.Repair(t, "enabled")
+	sh(t, `systemctl stop muster-x.timer`)
+	installed.Repair(t, "running")
 	expect(t, `systemctl show -P Environment muster-timer-x; stat -c %a `+unitDir+`*.env; echo B=1 >>`+unitDir+`muster-timer-x.service.env`, "600")
 	installed.Repair(t, "environment")
 	const dropIns = "/run/systemd/system/muster-timer-x.service.d"

@@ -181,8 +181,11 @@ func (k timers) Watch(ctx context.Context, ids []string, changed func(id string)
 
 func (k timers) Read(ctx context.Context, id string) (resource.State, error) {
 	f, fileErr := k.Get(timerParts(id)[timerFile])
+	link, linkErr := k.Get(timerParts(id)[bootLink])
 	started, err := k.Current(ctx, id)
-	return resource.State{"present": f.Exists, "enabled": started != "", "calendar": assignments(string(f.Data))["OnCalendar"]}, cmp.Or(fileErr, err)
+	return resource.State{
+		"present": f.Exists, "enabled": link.Exists, "running": started != "", "calendar": assignments(string(f.Data))["OnCalendar"],
+	}, cmp.Or(fileErr, linkErr, err)
 }
 
 func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
@@ -262,7 +265,7 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 		}
 	}
 	compare(&d, "enabled", trueByDefault(a.Enabled), found[bootLink].Exists)
-	compare(&d, "enabled", trueByDefault(a.Enabled), started != "")
+	compare(&d, "running", trueByDefault(a.Enabled), started != "")
 	if d.Empty() && started != "" && started != description {
 		return textfile.Ineffective("systemd has loaded another version of " + timerUnit(id))
 	}
