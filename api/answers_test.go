@@ -37,14 +37,16 @@ func newAnswerSite(t *testing.T) *answerSite {
 	return s
 }
 
-// report records an alert of h00 for COLLECTION/NAME. Without observed values the resource is compliant.
-func (s *answerSite) report(resource, observed string) {
+func (s *answerSite) report(resource, observed string) { s.reportIn("web", resource, observed) }
+
+// reportIn records an alert of h00 for COLLECTION/NAME. Without observed values the resource is compliant.
+func (s *answerSite) reportIn(application, resource, observed string) {
 	s.alerts++
 	kind, name, _ := strings.Cut(resource, "/")
 	s.update(func(tx *state.Tx) error {
-		app, _ := state.Find[model.ApplicationRow](tx, model.ObjectNamed(s.orgID("acme"), "web"))
+		app, _ := state.Find[model.ApplicationRow](tx, model.ObjectNamed(s.orgID("acme"), application))
 		return agents.RecordAlert(tx, "h00", agents.Observation{
-			Origin: model.Origin{Application: "web", Type: kind, Name: name}, Collection: kind, Resource: app.Document.Resource(kind, name).Ref().Key,
+			Origin: model.Origin{Application: application, Type: kind, Name: name}, Collection: kind, Resource: app.Document.Resource(kind, name).Ref().Key,
 			Cause:    "a login of root",
 			Sequence: s.alerts, Compliant: observed == "", Expected: json.RawMessage(observed), Observed: json.RawMessage(observed),
 		}, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20})
@@ -184,6 +186,28 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	if left := s.rowsLeft(); left["waiver"]+left["question"] > 0 {
 		t.Errorf("rows are left: %v", left)
+	}
+}
+
+func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	s := newAnswerSite(t)
+	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
+	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
+	s.report("packages/nginx", `{"installed": false}`)
+	s.write("PUT", compliance+"_waive", `{"resource": "packages/nginx", "for": "1h", "reason": "r"}`)
+	s.reportIn("proxy", "packages/nginx", `{"installed": false}`)
+	s.write("DELETE", driftedHost+"/applications/web", "")
+	s.settle()
+	s.expectHost(model.HostReady, 1, 1)
+	s.pass(time.Hour)
+	s.expectHost(model.HostError, 0, 2)
+}
+
+func TestAlertWithMalformedJSONLeavesItsHostReadable(t *testing.T) {
+	s := newAnswerSite(t)
+	for _, value := range []string{`{"a": 1, "a": 2}`, `"\ud800"`, "\"\xff\""} {
+		s.report("files/site.conf", `{"mode": `+value+`}`)
+		s.play([]exchange{{"GET", inAcme + "/hosts/", "", 200, ""}, {"GET", compliance, "", 200, "it differs"}})
 	}
 }
 

@@ -97,6 +97,22 @@ func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
 	return nil
 }
 
+// moveAnswers gives the waiver or the open question of a drifted resource its present application and name. They would otherwise be
+// deleted with an application that no longer has the compliance error.
+func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
+	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
+		moved := *w
+		moved.AppID, moved.Name = c.AppID, c.Name
+		return state.Put(tx, &moved)
+	}
+	if q := openQuestion(tx, c); q != nil && (q.AppID != c.AppID || q.Name != c.Name) {
+		moved := *q
+		moved.AppID, moved.Name = c.AppID, c.Name
+		return state.Put(tx, &moved)
+	}
+	return nil
+}
+
 // HasWaiver reports whether a drifted resource has a waiver, even one for another deviation.
 func HasWaiver(r state.Reader, c *model.ComplianceRow) bool { return waiverOf(r, c) != nil }
 

@@ -8,6 +8,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/notify"
@@ -69,6 +71,9 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		o.Resource = declaredKey(tx, row)
 	}
 	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	if err := moveAnswers(tx, row); err != nil {
+		return err
+	}
 	if isWaived(tx, row) {
 		row.Sync = model.SyncWaived
 	}
@@ -142,10 +147,11 @@ func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 	}
 }
 
-// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6).
+// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an object with
+// duplicate names or invalid Unicode, which the store could not read again.
 func object(raw json.RawMessage) json.RawMessage {
 	var m map[string]json.RawMessage
-	if err := json.Unmarshal(raw, &m); err != nil || m == nil {
+	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {
 		return json.RawMessage("{}")
 	}
 	return model.ToJSON(m)
