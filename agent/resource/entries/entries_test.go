@@ -148,6 +148,27 @@ func TestReleaseKeepsLaterEdits(t *testing.T) {
 	}
 }
 
+func TestReleaseKeepsWhatOthersHaveAddedBesideTheEntry(t *testing.T) {
+	const db = `{"name":"db","addresses":["10.0.0.2"]}`
+	for _, c := range []struct{ collection, want, before, edited, after string }{
+		{"hosts", db, "::1 localhost\n", "::1 localhost db # c\n10.0.0.2 db sql\n", "::1\tlocalhost # c\n"},
+		{"hosts", db, "10.0.0.1 db\n", "10.0.0.2 db\n10.0.0.3 web db\n", "10.0.0.1 db\n10.0.0.3\tweb\n"},
+		{"lines", `{"path":"/f","line":"x"}`, "x\n", "x\n[s]\nx\n", "x\n[s]\nx\n"},
+	} {
+		r := newRig(t, c.before)
+		installed := r.Install(t, c.collection, "x", c.want)
+		r.write(t, c.edited)
+		installed.Release(t)
+		r.expect(t, c.after)
+	}
+}
+
+func TestPurgeKeepsOtherHostsOfTheLine(t *testing.T) {
+	r := newRig(t, "127.0.0.1 localhost db\n")
+	r.Install(t, "hosts", "x", `{"name":"db","addresses":["127.0.0.1"]}`).Purge(t)
+	r.expect(t, "127.0.0.1\tlocalhost\n")
+}
+
 func TestUndoBringsBackDeletedFile(t *testing.T) {
 	r, want := newRig(t, ""), `{"path":"/f","line":"x"}`
 	must(t, os.Remove(r.root+"/f"))
@@ -185,7 +206,10 @@ func TestValidationPrecedesTheChange(t *testing.T) {
 func TestUnsuitableFilesAreRefused(t *testing.T) {
 	r := newRig(t, "\xff\xfea\x00")
 	must(t, unix.Mkfifo(r.root+"/pipe", 0o600), os.Symlink("gone", r.root+"/link"), os.WriteFile(r.root+"/huge", nil, 0o600), os.Truncate(r.root+"/huge", 1<<36))
-	for name, text := range map[string]string{"f": "UTF-16", "pipe": "not a regular", "link": "follow the link", "huge": "larger than", "gone": "create is false"} {
+	must(t, os.WriteFile(r.root+"/mac", []byte("a\rb\r"), 0o600))
+	for name, text := range map[string]string{
+		"f": "UTF-16", "mac": "carriage returns", "pipe": "not a regular", "link": "follow the link", "huge": "larger than", "gone": "create is false",
+	} {
 		r.Refuse(t, "lines", `{"path":"/`+name+`","line":"x","create":false}`, text)
 	}
 }

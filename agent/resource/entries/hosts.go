@@ -72,8 +72,10 @@ func hostsPart(name string) textfile.Part {
 		Path:   "/etc/hosts",
 		Select: textfile.Where(func(line string) bool { return parseHostsLine(line, name).named }),
 		Remainder: func(line string) string {
-			h := parseHostsLine(line, name)
-			return h.format(h.others)
+			if h := parseHostsLine(line, name); !h.own() {
+				return h.format(h.others)
+			}
+			return ""
 		},
 	}
 }

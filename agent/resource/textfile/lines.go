@@ -23,6 +23,8 @@ func parse(name string, data []byte) (*document, error) {
 	switch {
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return nil, fmt.Errorf("%s is encoded in UTF-16, and is not edited", name)
+	case !strings.Contains(text, "\n") && strings.Count(text, "\r") > 1:
+		return nil, fmt.Errorf("%s ends its lines with carriage returns alone, and is not edited", name)
 	case strings.Count(text, "\n") > maxLines:
 		return nil, fmt.Errorf("%s has more than %d lines, and is not edited", name, maxLines)
 	case strings.HasPrefix(text, byteOrderMark):

@@ -69,7 +69,7 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		original = append(original, string(line.Text))
 	}
 	indexes := p.Select(d.lines)
-	if slices.Equal(d.pick(indexes), original) {
+	if isRepetition(d.pick(indexes), original) {
 		return f, nil
 	}
 	indexes = p.withRemainders(d, indexes, original)
@@ -88,11 +88,25 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 	return p.withContent(f, d.bytes()), nil
 }
 
-// withRemainders adds the indexes of what edits have left of the original lines.
+// isRepetition reports whether lines are the original ones, perhaps with further copies. No edit of a part adds a copy.
+func isRepetition(lines, original []string) bool {
+	return len(lines) >= len(original) && slices.Equal(slices.Compact(lines), slices.Compact(slices.Clone(original)))
+}
+
+// withRemainders takes the part off new lines that it shares with others. It returns the indexes of the part's other lines, and of what
+// edits have left of the original ones.
 func (p Part) withRemainders(d *document, indexes []int, original []string) []int {
 	if p.Remainder == nil {
 		return indexes
 	}
+	indexes = slices.DeleteFunc(indexes, func(i int) bool {
+		rest := p.Remainder(d.lines[i])
+		if rest == "" || slices.Contains(original, d.lines[i]) {
+			return false
+		}
+		d.lines[i] = rest
+		return true
+	})
 	for _, line := range original {
 		if rest := p.Remainder(line); rest != "" && slices.Contains(d.lines, rest) {
 			indexes = append(indexes, slices.Index(d.lines, rest))
@@ -102,14 +116,18 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 	return slices.Compact(indexes)
 }
 
-// putBack inserts lines after those that they followed, and reports whether all of these still exist.
+// putBack inserts lines after those that they followed, and reports whether all of these still exist. If not, d is invalid.
 func (d *document) putBack(lines []savedLine) bool {
 	limit := len(d.lines)
-	for _, line := range slices.Backward(lines) {
-		if limit = line.position(d.lines[:limit]); limit < 0 {
+	d.lines, d.ends = append(d.lines, make([]string, len(lines))...), append(d.ends, make([]string, len(lines))...)
+	for n, line := range slices.Backward(lines) { // each other line moves only once
+		at := line.position(d.lines[:limit])
+		if at < 0 {
 			return false
 		}
-		d.insert(limit, string(line.Text), line.End)
+		copy(d.lines[at+n+1:], d.lines[at:limit])
+		copy(d.ends[at+n+1:], d.ends[at:limit])
+		d.lines[at+n], d.ends[at+n], limit = string(line.Text), line.End, at
 	}
 	return true
 }
