@@ -148,7 +148,7 @@ func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 }
 
 // object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an object with
-// duplicate names or invalid Unicode, which the store could not read again.
+// duplicate names or invalid Unicode, which clients could not read.
 func object(raw json.RawMessage) json.RawMessage {
 	var m map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {

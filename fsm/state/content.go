@@ -312,7 +312,7 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 		return nil, err
 	}
 	t := new(T)
-	if err := jsonv2.Unmarshal(content, t); err != nil {
+	if err := jsonv2.Unmarshal(content, t, asWritten()); err != nil {
 		return nil, fmt.Errorf("%w: a content does not read as %T: %w", ErrDecode, t, err)
 	}
 	ref := any(weak.Make(t)) // weak, since contents stay for a while after their last use

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Row is an object that is stored in a table. Its methods are on *T; Table must also work on a nil receiver.
@@ -204,10 +205,16 @@ type corrupt struct{ err error }
 func (c corrupt) Error() string { return c.err.Error() }
 func (c corrupt) Unwrap() error { return c.err }
 
+// asWritten returns options that accept all that encoding/json writes. It copies a RawMessage with duplicate names or invalid Unicode,
+// and a row that cannot be read can be neither listed nor deleted.
+func asWritten() jsonv2.Options {
+	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
 // decode returns a new object from a record's value.
 func decode[T any](by Reader, r *record, value []byte) *T {
 	t := new(T)
-	if err := jsonv2.Unmarshal(value, t); err != nil {
+	if err := jsonv2.Unmarshal(value, t, asWritten()); err != nil {
 		panic(corrupt{fmt.Errorf("row %s %q does not read as %T: %w", r.table, r.key, t, err)})
 	}
 	if by == nil { // a table of the store's own

@@ -3,6 +3,7 @@ package state_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -101,6 +102,25 @@ func put(t *testing.T, db *statetest.DB, items ...*item) {
 		}
 		return nil
 	})
+}
+
+type rawRow struct {
+	Value json.RawMessage `json:"value"`
+}
+
+func (*rawRow) Table() string            { return "raw" }
+func (*rawRow) Key() string              { return "only" }
+func (*rawRow) Ranges() []string         { return nil }
+func (*rawRow) Parent() (string, string) { return "", "" }
+
+func TestAnyJSONThatIsWrittenCanBeReadAndReplaced(t *testing.T) {
+	db := statetest.New(t, state.Define[rawRow](state.TableOptions[rawRow]{}))
+	for _, value := range []string{`{"a":1,"a":2}`, `"\ud800"`, "\"\xff\"", `1`} {
+		update(t, db, func(tx *state.Tx) error { return state.Put(tx, &rawRow{json.RawMessage(value)}) })
+		if got, _ := state.Get[rawRow](db.Local(), "only"); string(got.Value) != value {
+			t.Errorf("%q is read as %q", value, got.Value)
+		}
+	}
 }
 
 func TestReadsAndWrites(t *testing.T) {

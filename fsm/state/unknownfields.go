@@ -36,7 +36,7 @@ func jsonFields(ptr any) map[string]bool {
 // keepUnknownFields adds to value the top-level fields of old that are not in known: a newer version of Muster wrote
 // them.
 func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error) {
-	dec := jsontext.NewDecoder(bytes.NewBuffer(old))
+	dec := jsontext.NewDecoder(bytes.NewBuffer(old), asWritten())
 	if dec.PeekKind() != '{' {
 		return nil, fmt.Errorf("the stored row is not a JSON object: %.20q", old)
 	}
