@@ -203,6 +203,15 @@ func TestValidationPrecedesTheChange(t *testing.T) {
 	r.expect(t, "a\nmeanwhile\nx\n")
 }
 
+func TestNewKeyDoesNotContinueAnUnfinishedValue(t *testing.T) {
+	const content = "[s]\na=1 \\\n"
+	r := newRig(t, content)
+	for _, section := range []string{"s", "new"} {
+		r.Refuse(t, "ini", `{"path":"/f","section":"`+section+`","key":"k","value":"2"}`, "line 2 of /f ends with a backslash")
+	}
+	r.expect(t, content)
+}
+
 func TestUnsuitableFilesAreRefused(t *testing.T) {
 	r := newRig(t, "\xff\xfea\x00")
 	must(t, unix.Mkfifo(r.root+"/pipe", 0o600), os.Symlink("gone", r.root+"/link"), os.WriteFile(r.root+"/huge", nil, 0o600), os.Truncate(r.root+"/huge", 1<<36))

@@ -3,6 +3,7 @@ package entries
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -22,6 +23,9 @@ func splitKey(line string) (key, value string) {
 	return key, strings.TrimSpace(value)
 }
 
+// endsWithBackslash reports whether the next line continues a value. Without the space, the backslash may as well end a path of Windows.
+func endsWithBackslash(line string) bool { return strings.HasSuffix(line, ` \`) }
+
 // scanSection returns the lines of a key in all sections of a name, with their continuations. end is the index after the last key or
 // heading of these sections, or -1.
 func scanSection(lines []string, section, key string) (found []int, end int) {
@@ -35,8 +39,7 @@ func scanSection(lines []string, section, key string) (found []int, end int) {
 		} else if !continued {
 			currentKey, _ = splitKey(line)
 		}
-		// Without the space, the backslash may as well end a path of Windows.
-		continued = currentKey != "" && strings.HasSuffix(line, ` \`)
+		continued = currentKey != "" && endsWithBackslash(line)
 		if currentSection == section && (isHeading || currentKey != "") {
 			if end = i + 1; currentKey == key {
 				found = append(found, i)
@@ -119,6 +122,11 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 		all, err := k.editor.Lines(textfile.AllLines(p.Path))
 		if err = cmp.Or(err, prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode)); err != nil {
 			return err
+		}
+		if at, _ := p.Place(all); at > 0 {
+			if key, _ := splitKey(all[at-1]); key != "" && endsWithBackslash(all[at-1]) {
+				return fmt.Errorf("line %d of %s ends with a backslash, so a new line would continue it: remove the backslash", at, p.Path)
+			}
 		}
 		return k.editor.Set(ctx, p, a.Key+separator(all)+value)
 	}, err
