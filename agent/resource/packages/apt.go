@@ -118,7 +118,7 @@ func (p aptGet) hold(ctx context.Context, s status, on bool) error {
 	if on {
 		verb = "hold"
 	}
-	_, err := pkgmgr.Change(ctx, p.sys, "apt-mark", verb, exactNames, "--", s.name)
+	_, err := pkgmgr.Change(ctx, p.sys, "apt-mark", verb, exactNames, apt.NoStatusCache, "--", s.name)
 	return err
 }
 
@@ -228,12 +228,12 @@ func parseSection(text, heading string) string {
 // dependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be removed
 // with them: a server may bring a plugin, which in turn depends on the server.
 func (p aptGet) dependencies(ctx context.Context, names []string) ([]string, error) {
-	tree, err := p.query(ctx, append([]string{"apt-cache", "depends", exactNames, "--recurse", "--installed", "--no-suggests", "--no-conflicts",
-		"--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
+	tree, err := p.query(ctx, append([]string{"apt-cache", "depends", exactNames, apt.NoStatusCache, "--recurse", "--installed", "--no-suggests",
+		"--no-conflicts", "--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
 	if err != nil {
 		return nil, err
 	}
-	automatic, err := p.query(ctx, "apt-mark", "showauto")
+	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
 	lines := strings.Split(tree, "\n") // each package of the tree has a line with only its name
 	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool { return !slices.Contains(lines, name) }), err
 }

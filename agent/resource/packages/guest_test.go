@@ -159,7 +159,7 @@ func TestOnlyPackagesThatWereAskedForAreRemoved(t *testing.T) {
 
 func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
 	onGuest(t, []guest.Deb{deb("plain"), deb("only", "Provides: single, real"), deb("real"), deb("one", "Provides: many"), deb("two", "Provides: many (= 2)"),
-		{Name: "foreign", Version: "1", Architecture: "i386"}}, func(m machine) {
+		{Name: "foreign", Version: "1", Architecture: "i386"}, deb("left"), deb("next")}, func(m machine) {
 		m.sh("dpkg --add-architecture i386")
 		m.run("unreachable source does not prevent the first installation", func(m machine) {
 			m.sh(`printf 'deb [trusted=yes] %s ./\n' file:/srv/none http://127.0.0.1:1/ >/etc/apt/sources.list
@@ -175,6 +175,13 @@ func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
 			m.fails("rea.", `{"version":"1"}`, "does not exist")
 			m.apply("plai.", absent)
 			m.hasState("installed", "plain")
+		})
+		m.run("outdated cache of apt hides no removal", func(m machine) {
+			m.apply("left", "")
+			// apt trusts its cache while the database keeps its size and the second of its last change.
+			m.sh(`apt-cache gencaches; touch -r /var/lib/dpkg/status /tmp/before
+				dpkg -P left; dpkg -i /srv/repo/next_*.deb; touch -r /tmp/before /var/lib/dpkg/status`)
+			m.apply("left", "")
 		})
 		m.run("foreign architecture is another package", func(m machine) {
 			m.fails("foreign", "", "does not exist")

@@ -104,7 +104,7 @@ func TestCommandLine(t *testing.T) {
 		t.Errorf("Apply = %v", err)
 	}
 	last := s.ran[len(s.ran)-1]
-	want := "apt-get -y -q -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate --allow-downgrades install -- x=1.0"
+	want := "apt-get -y -q -oDir::Cache::pkgcache= -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate --allow-downgrades install -- x=1.0"
 	if last != want {
 		t.Errorf("ran %q\nwant %q", last, want)
 	}
