@@ -129,6 +129,8 @@ func (h *Hypervisor) createGroups() error {
 	for line := range strings.Lines(string(own)) {
 		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); fields[1] != "" {
 			h.groups = append(h.groups, filepath.Join(root, strings.TrimPrefix(fields[1], "name="), fields[2], filepath.Base(h.dir)))
+		} else if _, err := os.Stat(root + "/unified"); err == nil { // version 2 beside version 1
+			h.groups = append(h.groups, filepath.Join(root, "unified", fields[2], filepath.Base(h.dir)))
 		}
 	}
 	if len(h.groups) == 0 {

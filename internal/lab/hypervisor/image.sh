@@ -64,6 +64,22 @@ systemctl -q --root=root enable systemd-networkd
 # Without KVM every unit takes a second.
 systemctl -q --root=root mask getty-static.service e2scrub_reap.service timers.target modprobe@.service systemd-modules-load.service \
 	dev-hugepages.mount dev-mqueue.mount sys-kernel-debug.mount sys-kernel-tracing.mount systemd-network-generator.service
+rm root/sbin/init
+cat >root/sbin/init <<'END'
+#!/bin/sh
+# With version 1 of control groups, libvirt leaves those of systemd to the host's systemd. Without that, containers would share them, and
+# remove each other's.
+if [ -n "$container_uuid" ] && [ -d /sys/fs/cgroup/systemd ]; then
+	mkdir /sys/fs/cgroup/unified
+	mount -t cgroup2 none /sys/fs/cgroup/unified
+	for group in /sys/fs/cgroup/systemd/"$container_uuid" /sys/fs/cgroup/unified/"$container_uuid"; do
+		mkdir -p "$group"
+		echo 0 >"$group/cgroup.procs"
+	done
+fi
+exec /lib/systemd/systemd "$@"
+END
+chmod +x root/sbin/init
 rm -f root/etc/apt/sources.list root/etc/apt/sources.list.d/* root/var/lib/dbus/machine-id root/etc/hostname
 : >root/etc/machine-id
 umount root
