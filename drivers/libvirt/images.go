@@ -170,7 +170,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		for range events {
 		}
 	}()
-	helper, err := own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
+	helper, err := own.startDomain(func() (virt.Domain, error) { return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy) })
 	if refused(err) {
 		return drivers.Final(fmt.Errorf("boot the image: %s", explain(err)))
 	} else if err != nil {
@@ -203,6 +203,10 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 			Consoles: []libvirtxml.DomainConsole{{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}}},
 		},
 		VCPU: original.VCPU,
+	}
+	if s.endpoint.driver == driverLXC { // a container without an interface would use the hypervisor's network
+		doc.Features = cmp.Or(doc.Features, &libvirtxml.DomainFeatureList{})
+		doc.Features.PrivNet = &libvirtxml.DomainFeature{}
 	}
 	if doc.OS != nil && doc.OS.NVRam != nil {
 		doc.OS.NVRam.NVRam = p.path(s.part(partReset + "-nvram"))

@@ -102,7 +102,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		if a == drivers.Resume || d.active() {
 			err = s.resume(d)
 		} else if err = s.checkNetworks(d.doc, true); err == nil {
-			err = s.rpc.DomainCreate(d.ref)
+			_, err = s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
 		}
 	case drivers.Pause:
 		want, err = drivers.Paused, s.rpc.DomainSuspend(d.ref)

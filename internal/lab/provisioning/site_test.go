@@ -169,12 +169,21 @@ const provisionFromImage = `muster host image web1 gold --distribution --wait
 
 func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 	s := newRig(t, "lxc").withNodes(1)
-	s.describe("lxc:///system", "--setting image=debian.img")
+	var isolated atomic.Bool
+	s.describe(s.proxy(func(_, request packet) bool {
+		if bytes.Contains(request, []byte("<name>muster-reset-")) {
+			isolated.Store(bytes.Contains(request, []byte("<privnet>")))
+		}
+		return true
+	}), "--setting image=debian.img")
 	s.sh("muster host provision web1 --wait")
 	s.untilInside("web1", "cat /etc/motd; mkdir -p /etc/ssh; echo key >/etc/ssh/ssh_host_ed25519_key", "this is web1")
 	id := s.untilInside("web1", "cat /etc/machine-id")
 	s.until("muster machine list -o json", "[]")
 	s.sh(provisionFromImage)
+	if !isolated.Load() {
+		t.Error("the copy was booted in the hypervisor's network while it had the identity of its original")
+	}
 	s.untilInside("web1", "cat /etc/machine-id /etc/ssh/*; "+agentStatus, id, "Connected")
 	if out := s.untilInside("web2", "cat /etc/machine-id /etc/motd; ls /etc/ssh", "this is web1"); strings.Contains(out, id) || strings.Contains(out, "ssh_host") {
 		t.Errorf("the copy has the identity of its original:\n%s", out)
