@@ -203,6 +203,18 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s.expectHost(model.HostError, 0, 2)
 }
 
+func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	s := newAnswerSite(t)
+	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
+	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
+	s.report("packages/nginx", `{"installed": false}`)
+	s.write("PUT", compliance+"_ask", `{"resource": "packages/nginx"}`)
+	s.reportIn("proxy", "packages/nginx", `{"installed": false}`)
+	s.write("DELETE", driftedHost+"/applications/web", "")
+	s.settle()
+	s.play([]exchange{{"GET", inAcme + "/questions/", "", 200, `"count":1`}})
+}
+
 func TestAlertWithMalformedJSONLeavesItsHostReadable(t *testing.T) {
 	s := newAnswerSite(t)
 	for _, value := range []string{`{"a": 1, "a": 2}`, `"\ud800"`, "\"\xff\""} {

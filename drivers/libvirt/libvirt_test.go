@@ -289,6 +289,39 @@ func FuzzPackets(f *testing.F) {
 	})
 }
 
+// FuzzStream checks that go-libvirt gets one reply, then data, and nothing after the end. Any further packet would block it for ever.
+func FuzzStream(f *testing.F) {
+	packet := func(kind, status uint32, payload ...uint32) []byte {
+		return append(words(headerSize+4*uint32(len(payload)), remoteProgram, 1, procDownload, kind, 1, status), words(payload...)...)
+	}
+	reply, finished := packet(socket.Reply, socket.StatusOK), packet(socket.Stream, socket.StatusOK)
+	data, end := packet(socket.Stream, socket.StatusContinue, 7), packet(socket.Stream, socket.StatusContinue)
+	f.Add(slices.Concat(reply, data, reply, end, end, finished, data))
+	f.Add(slices.Concat(data, end, reply, finished, finished))
+	f.Add(slices.Concat(packet(socket.Reply, socket.StatusError, 1, 0, 1, 0, 0), data))
+	f.Fuzz(func(t *testing.T, sent []byte) {
+		ours, theirs := net.Pipe()
+		go io.Copy(io.Discard, theirs)
+		g := &guard{Conn: ours}
+		g.Write(packet(socket.Call, socket.StatusOK))
+		go func() {
+			theirs.Write(sent)
+			theirs.Close()
+		}()
+		want, ended := uint32(socket.Reply), false
+		for p := readPacket(g); p != nil; p = readPacket(g) {
+			h := parseHeader(p)
+			if h.Type == socket.Message && h.Procedure == procLifecycleEvent {
+				continue
+			}
+			if ended || h.Type != want && h.Status != socket.StatusError {
+				t.Fatalf("passed %+v; the call has ended: %t", h, ended)
+			}
+			want, ended = socket.Stream, h.Status == socket.StatusError || h.Type == socket.Stream && len(p) == headerSize
+		}
+	})
+}
+
 func FuzzTexts(f *testing.F) {
 	f.Add("qemu+ssh://root@h:22/system?socket=/s")
 	f.Add("<domain><devices><disk type='file'/><interface/></devices></domain>")

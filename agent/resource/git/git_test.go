@@ -196,6 +196,24 @@ func TestCredentialsGoOnlyToStatedOwner(t *testing.T) {
 	d.Refuses(at("v1", `"key":"sesame"`), "state the owner")
 }
 
+func TestUndoReportsNewOwnerAndRemovedCheckout(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Apply(at("v1"))
+	c := New(d.Machine)
+	was, err := c.Record(t.Context(), d.ID, nil, nil)
+	d.Must(err)
+	undo := resource.Release{History: resource.History{Original: was}, Undo: true}
+	for _, step := range []struct{ script, lost string }{{"true", ""}, {"chown -R nobody app", "it keeps its new owner"}, {"rm -r app/.git", "it was removed"}} {
+		d.Sh(step.script)
+		if p, err := c.Restore(t.Context(), d.ID, undo); err != nil || p.Lost != step.lost {
+			t.Errorf("after %s: lost %q, %v; want %q", step.script, p.Lost, err, step.lost)
+		}
+	}
+}
+
 func TestSecretThatWouldBeAnArgumentIsRefused(t *testing.T) {
 	d := start(t)
 	for _, attribute := range []string{"url", "revision"} {
