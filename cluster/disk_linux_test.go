@@ -281,7 +281,7 @@ func testTornLogFile(t *testing.T, store string) {
 			}
 			continue
 		}
-		if !strings.Contains(err.Error(), "raft log") && !strings.Contains(err.Error(), "let it join again") {
+		if !strings.Contains(err.Error(), storage.RepairAdvice) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

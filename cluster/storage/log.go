@@ -22,6 +22,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	wal "github.com/hashicorp/raft-wal"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // The stores of the raft log, for Options.Store.
@@ -85,8 +86,8 @@ func openBackend(o Options) (store backend, err error) {
 	} else if err = MakeDir(path); err == nil {
 		store, err = wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger), wal.WithSegmentFiler(newTailFiler(path)))
 	}
-	if err != nil {
-		return nil, fmt.Errorf("opening the raft log %s: %w", path, err)
+	if err != nil { // the errors of the stores do not distinguish damage from, for example, a full disk
+		return nil, fmt.Errorf("opening the raft log %s: %w (if its files are damaged: %s)", path, err, RepairAdvice)
 	}
 	return store, nil
 }
@@ -210,9 +211,14 @@ func entrySum(e *raft.Log) uint32 {
 }
 
 // readEntry reads an entry and verifies its checksum, which is stored in the Extensions that raft leaves to its user.
+// The error wraps ErrDamaged if the checksum is wrong, or if the store has the entry but cannot read it.
 func readEntry(store raft.LogStore, index uint64, e *raft.Log) error {
-	if err := store.GetLog(index, e); err != nil {
+	switch err := store.GetLog(index, e); {
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, wal.ErrClosed), errors.Is(err, bolterrors.ErrDatabaseNotOpen),
+		errors.Is(err, fs.ErrClosed): // raft-wal closes a deleted file even if a read of it has begun
 		return err
+	case err != nil:
+		return fmt.Errorf("log entry %d: %w: %w", index, err, ErrDamaged)
 	}
 	if len(e.Extensions) != 4 || e.Index != index || binary.BigEndian.Uint32(e.Extensions) != entrySum(e) {
 		return fmt.Errorf("log entry %d: %w", index, ErrDamaged)
@@ -354,7 +360,7 @@ func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 // verifiedLog verifies entries when they are read.
 type verifiedLog struct{ raft.LogStore }
 
-// GetLog reads an entry. The error wraps ErrDamaged if the checksum does not match.
+// GetLog reads an entry. The error wraps ErrDamaged if it is unreadable or its checksum does not match.
 func (v verifiedLog) GetLog(index uint64, e *raft.Log) error { return readEntry(v.LogStore, index, e) }
 
 func copyPath(from, to string) error {
