@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"regexp"
@@ -59,11 +60,26 @@ func findOverrides(id string) (names []string, err error) {
 // disableOverrides keeps what people have written, under names that systemd ignores.
 func disableOverrides(names []string) error {
 	for _, name := range names {
+		if err := moveAside(name + disabledSuffix); err != nil {
+			return err
+		}
 		if err := os.Rename(name, name+disabledSuffix); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// moveAside adds the first unused number to the name of a file, if the file exists.
+func moveAside(name string) error {
+	for n := 1; ; n++ {
+		numbered := fmt.Sprint(name, ".", n)
+		if _, err := os.Lstat(numbered); errors.Is(err, fs.ErrNotExist) {
+			return ignoreMissing(os.Rename(name, numbered))
+		} else if err != nil {
+			return err
+		}
+	}
 }
 
 // Record adds the names of the drop-in files that Apply will disable.
