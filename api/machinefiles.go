@@ -163,7 +163,7 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	if !at.role.May(auth.ReadSecret) || c.checkSeesMachine(c.srv.cfg.Store.Local(), at) != nil {
 		value = withoutDigest(value)
 	}
-	if showsContents(c.params["coll"]) {
+	if coll := c.params["coll"]; model.HasFreeText(coll) && coll != "hosts" { // see showsContents
 		value = plan.MaskState(view, at.host.ID, value)
 	}
 	return map[string]any{"status": map[string]json.RawMessage{name: value}}, nil

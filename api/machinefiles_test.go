@@ -73,6 +73,8 @@ func (f *fakeAgents) Sensor(_ context.Context, _, collection, name string) (json
 		return nil, f.err
 	case collection == "files":
 		return json.RawMessage(`{"present":true,"digest":"abc"}`), nil
+	case collection == "users":
+		return json.RawMessage(`{"gecos":"password: tr0ub4dor","shell":"/bin/sh"}`), nil
 	case collection != "hosts":
 		return nil, model.Errorf(model.NotFound, "the agent says: this agent has no collection %q", collection)
 	}
@@ -172,6 +174,9 @@ func TestSensorsOfMachines(t *testing.T) {
 	s.play([]exchange{
 		{"GET", web1 + "/instance/status/hosts/cpu", "", 200, `{"status":{"cpu":12.5}}`},
 		{"GET", web1 + "/instance/status/nothing/x", "", 404, `no collection`},
+		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
+		{"POST", web1 + "/settings/", `{"key": "pass", "value": "tr0ub4dor", "schema": {"secret": true}}`, 201, ""},
+		{"GET", web1 + "/instance/status/users/app", "", 200, `{"gecos":"***","shell":"/bin/sh"}`},
 		{"POST", inAcme + "/environments/Dev/hosts/", `{"name": "bare"}`, 201, ""},
 		{"GET", inAcme + "/environments/Dev/hosts/bare/instance/status/hosts/cpu", "", 404, "has no instance"},
 		{"GET", inAcme + "/environments/Dev/hosts/bare/instance/files?path=/f", "", 404, "has no instance"},

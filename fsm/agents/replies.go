@@ -219,7 +219,7 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 		return clearCompliance(tx, a.HostID, o, mark)
 	}
 	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
-	if model.IsEntryType(o.Origin.Type) {
+	if model.HasFreeText(o.Origin.Type) {
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}
 	o.Cause = cleanCause(o.Cause)

@@ -81,6 +81,12 @@ const (
 	TypeDirectories  = "directories"
 )
 
+// HasFreeText reports whether the observed state of a collection's resources can have any text, such as a secret that somebody wrote on
+// the machine.
+func HasFreeText(word string) bool {
+	return word == TypeUsers || word == TypeRepositories || IsEntryType(word)
+}
+
 // ResourceType returns the type in a compliance error for a collection, one of the six in contract section 3.6. Directories and
 // other collections are shown as files, because the published client fails on unknown types.
 func ResourceType(word string) string {

@@ -97,6 +97,30 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 	}
 }
 
+func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
+	w := newWorld(t)
+	w.app(web)
+	h := w.enrol("a1", "h1")
+	w.do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+		return err
+	})
+	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "pass", Value: value(`"tr0ub4dor"`), Schema: value(`{"secret":true}`)})
+	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
+	for kind, attribute := range attributes {
+		w.do(func(tx *state.Tx) error {
+			return agents.RecordAlert(tx, "a1", agents.Observation{
+				Origin: model.Origin{Application: "web", Type: kind, Name: "x"}, Collection: kind, Resource: "x", Sequence: 1, At: time.Now(),
+				Expected: model.ToJSON(map[string]string{attribute: "a"}), Observed: model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
+			}, alertLimits)
+		})
+	}
+	list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) || strings.Contains(shown, "tr0ub4dor") {
+		t.Errorf("compliance errors: %s %v", shown, err)
+	}
+}
+
 func TestAlertsAreBounded(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)

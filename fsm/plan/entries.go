@@ -224,7 +224,7 @@ func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
 }
 
 // MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the resource itself,
-// but it may find others in a line of a file.
+// but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	found, err := collection.ParseObject(observed)
