@@ -41,13 +41,17 @@ func (s *answerSite) report(resource, observed string) { s.reportIn("web", resou
 
 // reportIn records an alert of h00 for COLLECTION/NAME. Without observed values the resource is compliant.
 func (s *answerSite) reportIn(application, resource, observed string) {
+	s.alert("h00", application, resource, observed, model.Correction{})
+}
+
+func (s *answerSite) alert(host, application, resource, observed string, correction model.Correction) {
 	s.alerts++
 	kind, name, _ := strings.Cut(resource, "/")
 	s.update(func(tx *state.Tx) error {
 		app, _ := state.Find[model.ApplicationRow](tx, model.ObjectNamed(s.orgID("acme"), application))
-		return agents.RecordAlert(tx, "h00", agents.Observation{
+		return agents.RecordAlert(tx, host, agents.Observation{
 			Origin: model.Origin{Application: application, Type: kind, Name: name}, Collection: kind, Resource: app.Document.Resource(kind, name).Ref().Key,
-			Cause:    "a login of root",
+			Cause: "a login of root", Correction: correction,
 			Sequence: s.alerts, Compliant: observed == "", Expected: json.RawMessage(observed), Observed: json.RawMessage(observed),
 		}, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20})
 	})
@@ -186,6 +190,45 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	if left := s.rowsLeft(); left["waiver"]+left["question"] > 0 {
 		t.Errorf("rows are left: %v", left)
+	}
+}
+
+func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
+	s := newAnswerSite(t)
+	s.user("ann", "users", "acme/Dev/h00")
+	s.user("rita", "readonly", "acme")
+	s.user("outsider", "", "")
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.alert("h01", "web", "files/site.conf", `{"mode": "0666"}`, model.Correction{})
+	s.write("PUT", waveEnv+"/hosts/h01/compliance/_ask", siteConf)
+	other := func() string {
+		return s.raw("GET", waveEnv+"/hosts/h01/timeline", "").body + s.raw("GET", waveEnv+"/hosts/h01/compliance/", "").body
+	}
+	before := other()
+	const resource = `, "resource": "applications/web/files/site.conf"`
+	for _, action := range []string{
+		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource, `"fix"`, `"pause", "for": "1h"`, `"resume"`,
+	} {
+		for _, c := range []struct {
+			who, query, hosts string
+			status            int
+		}{
+			{"ann", "?dry_run=true", `"q": "env:Dev"`, 200},
+			{"ann", "", `"q": "env:Dev"`, 200},
+			{"ann", "", `"hosts": ["` + s.ids["h01"] + `"]`, 400},
+			{"ann", "?canary=" + s.ids["h01"], `"q": "*"`, 400},
+			{"rita", "?dry_run=true", `"q": "name:h00"`, 403},
+			{"outsider", "?dry_run=true", `"q": "*"`, 404},
+		} {
+			a := s.site.act(c.who, "POST", runOnHosts+c.query, `{`+c.hosts+`, "action": `+action+`}`)
+			if a.status != c.status || strings.Contains(a.body, "h01") {
+				t.Errorf("%+v, %s: %d %s", c, action, a.status, a.body)
+			}
+			s.settle()
+		}
+	}
+	if after := other(); after != before {
+		t.Errorf("h01 has changed from %s to %s", before, after)
 	}
 }
 
