@@ -232,6 +232,34 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 	}
 }
 
+func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
+	s := newAnswerSite(t)
+	s.user("rita", "readonly", "acme")
+	s.write("PUT", inAcme, `{"drift": "enforce"}`)
+	s.setTemplate("key ${tls_key?upper_case};\n", "")
+	s.settle()
+	s.alert("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{Attempts: 5, GaveUp: true, Error: "bad key S3CRET-1"})
+	s.report("services/nginx", `{"error": "status printed S3CRET-2"}`)
+	s.write("PUT", compliance+"_ask", siteConf)
+	for _, path := range []string{
+		compliance, driftedHost + "/sync", driftedHost + "/enforcement", driftedHost + "/timeline",
+		inAcme + "/compliance/", inAcme + "/questions/", inAcme + "/notification/", inAcme + "/events/?limit=1000",
+	} {
+		if a := s.site.act("rita", "GET", path, ""); a.status != 200 || strings.Contains(a.body, "S3CRET") {
+			t.Errorf("%s: %d %.300s", path, a.status, a.body[max(strings.Index(a.body, "S3CRET")-100, 0):])
+		}
+	}
+	if notices := string(model.ToJSON(state.List[model.Delivery](s.db.Local(), model.AllDeliveries))); strings.Contains(notices, "S3CRET") {
+		t.Errorf("notices: %.300s", notices)
+	}
+	s.play([]exchange{
+		{"GET", compliance, "", 200, `"error":"bad key S3CRET-1"`},
+		{"GET", compliance, "", 200, `"error":"status printed S3CRET-2"`},
+		{"GET", driftedHost + "/sync", "", 200, "after 5 attempts: bad key S3CRET-1"},
+		{"GET", driftedHost + "/sync", "", 200, "cannot be checked: status printed S3CRET-2"},
+	})
+}
+
 func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s := newAnswerSite(t)
 	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)

@@ -70,6 +70,11 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
+	if o.Correction.Attempts > 0 {
+		row.Correction = o.Correction
+		row.Correction.Error = cleanCause(plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
+	}
+	hideOutput(tx, row)
 	row.Sync, row.Message = plan.Sentence(row, o.Resource)
 	if err := moveAnswers(tx, row); err != nil {
 		return err
@@ -214,8 +219,11 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 }
 
 // complianceDoc returns the document of a compliance error. Unless clear, the digests of contents are masked: one of a short secret is soon
-// guessed.
+// guessed. The output of programs stays hidden, too.
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
+	if clear {
+		c = WithOutput(c)
+	}
 	doc := model.ComplianceError{
 		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
 		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause, Correction: c.Correction,

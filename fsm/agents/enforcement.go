@@ -112,15 +112,13 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 	return notify.Host(tx, model.NotificationLogOf, "", a.HostID, cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
 }
 
-// addCorrection adds the agent's failed attempts to a compliance error, and reports the first one and that the agent gave up.
+// addCorrection adds the agent's failed attempts to the message of a compliance error, and reports the first one and that the agent gave up.
 // old is the previous state of the error, or nil.
 func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
-	c := o.Correction
+	c := row.Correction
 	if c.Attempts <= 0 {
 		return nil
 	}
-	c.Error = cleanCause(plan.MaskTexts(tx.Untracked(), row.HostID, c.Error)[0])
-	row.Correction = c
 	row.Message += "; " + c.String()
 	if old != nil && old.Correction.Attempts > 0 && old.Correction.GaveUp == c.GaveUp {
 		return nil

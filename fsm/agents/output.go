@@ -3,6 +3,7 @@ package agents
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/plan"
@@ -65,14 +66,45 @@ func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome 
 	return outs
 }
 
+// checkError is the observed state of a resource that cannot be checked.
+type checkError struct {
+	Error string `json:"error"`
+}
+
 // maskCheckError masks the host's secrets in an observed state that says why a resource cannot be checked.
 func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.RawMessage {
-	var found struct {
-		Error string `json:"error"`
-	}
+	var found checkError
 	if json.Unmarshal(observed, &found) != nil || found.Error == "" {
 		return observed
 	}
 	found.Error = plan.MaskTexts(r.Untracked(), hostID, found.Error)[0]
 	return model.ToJSON(found)
+}
+
+// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, since logs, events and notices reach
+// users who may not see these. The check of a file or a directory runs no program.
+func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
+	var found checkError
+	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories && json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
+	if !failed && row.Correction.Error == "" || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
+		return
+	}
+	if failed {
+		row.Output.Check, row.Observed = model.PlainText(found.Error), model.ToJSON(checkError{HiddenOutput})
+	}
+	if row.Correction.Error != "" {
+		row.Output.Correction, row.Correction.Error = row.Correction.Error, HiddenOutput
+	}
+}
+
+// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the host.
+func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
+	out := *c
+	if text := c.Output.Check; text != "" {
+		out.Observed, out.Message = model.ToJSON(checkError{text}), strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+	if text := c.Output.Correction; text != "" {
+		out.Correction.Error, out.Message = text, strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+	return &out
 }

@@ -78,6 +78,9 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		repair = "muster compliance fix --wait " + host.Flags()
 	}
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
+		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
+			c = agents.WithOutput(c)
+		}
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {

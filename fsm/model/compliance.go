@@ -44,6 +44,14 @@ type ComplianceRow struct {
 	Resource    string          `json:"resource,omitempty"` // as in AlertMark: identifies the resource even if it is renamed
 	Correction  Correction      `json:"correction,omitzero"`
 	Adopted     bool            `json:"adopted,omitempty"` // the description now has the observed state
+	Output      DriftOutput     `json:"output,omitzero"`
+}
+
+// DriftOutput has the errors of a host with secrets, in which its programs may have printed some. The other fields of the row have a
+// placeholder instead.
+type DriftOutput struct {
+	Check      string `json:"check,omitempty"`
+	Correction string `json:"correction,omitempty"`
 }
 
 // Table names the table of compliance errors.
