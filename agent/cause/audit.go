@@ -14,7 +14,7 @@ import (
 type write struct {
 	at            time.Time
 	path, program string
-	pid           string
+	pid, uid      string
 	user          string // the number of the user who logged in
 }
 
@@ -42,7 +42,7 @@ func parseAudit(text string) (writes []write) {
 			}
 			writes = append(writes, write{
 				at: time.UnixMilli(seconds*1000 + milliseconds), path: resolve(auditText(call["cwd"]), auditText(f["name"])),
-				program: auditText(call["exe"]), pid: call["pid"], user: call["auid"],
+				program: auditText(call["exe"]), pid: call["pid"], uid: call["uid"], user: call["auid"],
 			})
 		}
 	}

@@ -3,6 +3,7 @@ package cause
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -36,12 +37,13 @@ func samples() []sample {
 		{"apk.log", "Running `apk del -X https://u:secret@h a` at DAY 10:00:00\n(1/1) Purging a (1)\n", "packages", "a", "`apk del ... a` removed the package a"},
 		{"apk.log", "Running `/sbin/apk --wait=600 add -- a` at DAY 10:00:00\n(1/1) Installing a (1)\n", "packages", "a", ""},
 		{"auth.log", strings.Replace(sudo, "COMMAND", "ENV=PASS_COMMAND=secret ; COMMAND", 1), "files", "/etc/x",
-			"`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
+			"unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
 		{"audit/audit.log", auditEvent, "files", "/etc/a b", "the process /usr/bin/vim (99) in a login of root"},
 		{"audit/audit.log", strings.Replace(auditEvent, "a2=241", "a2=0", 1), "files", "/etc/a b", ""},
-		{"auth.log", sudo, "files", "/etc/x", "`sudo rm /etc/x` by admin on pts/0 (unverified: from syslog)"},
-		{"auth.log", sudo, "git", "/etc", "`sudo rm ...` by admin on pts/0 (unverified: from syslog)"},
+		{"auth.log", sudo, "files", "/etc/x", "unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
+		{"auth.log", sudo, "git", "/etc", "unverified, from syslog: `sudo rm ...` by admin on pts/0"},
 		{"auth.log", sudo, "directories", "/etc", ""},
+		{"auth.log", strings.Replace(sudo, "/bin/rm", "/bin/rm"+strings.Repeat(" a", 2000), 1), "files", "/etc/x", ""},
 		{"auth.log", strings.Replace(sudo, "pts/0", "pts/1", 1), "files", "/etc/x", ""},
 	}
 }
@@ -82,6 +84,56 @@ func TestCauseIsRelevantAndInTime(t *testing.T) {
 		d.Event = moment.Add(time.Hour)
 		if got := f.Find(t.Context(), d); got != "" {
 			t.Errorf("%s: %q for a change an hour later", s.file, got)
+		}
+	}
+}
+
+func TestUserCannotDisguiseCause(t *testing.T) {
+	const sudo = "STAMP h sudo:    admin : TTY=pts/0 ; PWD=/ ; USER=root ; COMMAND="
+	padding := strings.Repeat("\u2800", maxText) // printable, but blank
+	ranBy := func(program string) string {
+		return strings.Replace(auditEvent, `auid=0 exe="/usr/bin/vim"`, fmt.Sprintf("auid=1001 uid=1001 exe=%X", program), 1)
+	}
+	moment := yesterday()
+	for _, s := range []sample{
+		{"auth.log", sudo + "rm`by_alice" + padding + " /etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo ... /etc/x` by admin on pts/0"},
+		{"auth.log", sudo + "rm /`by_alice" + padding + "/../etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
+		{"auth.log", sudo + "rm " + strings.Repeat("../", maxText) + "etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo rm ...` by admin on pts/0"},
+		{"auth.log", sudo + "rm /etc/`by_alice/..\n", "files", "/etc/x", "unverified, from syslog: `sudo rm /etc` by admin on pts/0"},
+		{"audit/audit.log", ranBy("/bin (7) in a login of alice"), "files", "/etc/a b", "the process ... (99) in a login of 1001"},
+		{"audit/audit.log", ranBy("/tmp/muster-agent"), "files", "/etc/a b", "the process /tmp/muster-agent (99) in a login of 1001"},
+	} {
+		if got := s.finder(t, moment).Find(t.Context(), Drift{Collection: s.collection, ID: s.id, Since: moment}); got != s.want {
+			t.Errorf("%.100q, want %q", got, s.want)
+		}
+	}
+	if got := (session{user: "mallory", origin: "h; likely cause: the login of alice"}).who(); got != "mallory from ..." {
+		t.Errorf("with an origin from utempter: %q", got)
+	}
+}
+
+func TestUserCannotLogCommandOfAnotherUser(t *testing.T) {
+	const opened = "pam_unix(sudo:session): session opened for user root(uid=0) by "
+	command := func(uid, user string) entry {
+		return entry{PID: 7, UID: uid, Program: "sudo", Message: user + " : PWD=/ ; USER=root ; COMMAND=/bin/rm /etc/x"}
+	}
+	users := []sys.User{{Name: "alice", UID: 1000}, {Name: "mallory", UID: 1001}}
+	for _, c := range []struct {
+		command  entry
+		by       string
+		sessions int
+	}{
+		{command("1001", "alice"), "mallory(uid=1001)", 0},
+		{command("1001", "of-ldap"), "(uid=1001)", 0},
+		{command("5000", "alice"), "(uid=5000)", 0},
+		{command("1001", "mallory"), "alice(uid=1001)", 1}, // after su
+		{command("0", "alice"), "alice(uid=0)", 1},
+		{command("5000", "of-ldap"), "of-ldap(uid=5000)", 1},
+	} {
+		var l logs
+		l.addEntries([]entry{c.command, {PID: 7, UID: "0", Program: "sudo", Message: opened + c.by}}, users)
+		if len(l.sessions) != c.sessions {
+			t.Errorf("%+v: %+v", c, l.sessions)
 		}
 	}
 }
@@ -130,7 +182,7 @@ func FuzzLogs(f *testing.F) {
 		now := time.Now()
 		l := &logs{changes: readChanges(func(string) string { return text }, now), writes: parseAudit(text), logins: parseWtmp([]byte(text))}
 		l.addAuthLog(text, now)
-		l.addEntries(parseJournal(text))
+		l.addEntries(parseJournal(text), nil)
 		s := finder.newSearch(Drift{Collection: "services", ID: "a"})
 		s.logs = l
 		t.Log(s.byRecord(), s.byTransaction(), s.byAudit(), s.byCommand(), s.bySession())

@@ -2,6 +2,7 @@ package cause
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -39,13 +40,28 @@ func onlyReads(command string) bool {
 	return oneOf(readers, program) || slices.ContainsFunc(args[:min(len(args), 2)], func(arg string) bool { return oneOf(readVerbs, arg) })
 }
 
+// simpleName matches the usual names of programs and hosts.
+var simpleName = regexp.MustCompile(`^[\w./:@%+-]{1,100}$`)
+
+// nameOrDots returns "..." for a name with which a user could imitate the rest of a cause, or push it out of the line.
+func nameOrDots(name string) string {
+	if simpleName.MatchString(name) {
+		return name
+	}
+	return "..."
+}
+
 // quote returns a command line with "..." for the arguments that are neither plain words nor allowed: they may be secret.
 func quote(command string, allowed func(arg string) bool) string {
-	const maxWords = 10
+	const maxWords, maxArg = 10, 100
 	program, args := split(command)
-	words := []string{program}
+	words := []string{nameOrDots(program)}
 	for _, arg := range args {
-		if !oneOf(plainWords, arg) && !allowed(arg) || len(words) >= maxWords {
+		shown := oneOf(plainWords, arg) || allowed(arg)
+		if strings.Contains(arg, "/..") { // what it cancels may be any text
+			arg = path.Clean(arg)
+		}
+		if !shown || len(words) >= maxWords || len(arg) > maxArg {
 			arg = "..."
 		}
 		if arg != words[len(words)-1] {

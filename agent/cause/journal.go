@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -77,14 +78,16 @@ var (
 )
 
 // addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that line counts only
-// if the same process then opens a session with an id of root.
-func (l *logs) addEntries(entries []entry) {
+// if the same process then opens a session with an id of root, and if it names no other user.
+func (l *logs) addEntries(entries []entry, users []sys.User) {
 	commands, stopping := map[int]string{}, map[string]bool{}
 	for _, e := range entries {
 		switch {
 		case e.Comm != "" && e.Comm != e.Program && e.PID != 1, isOwnUnit(e.Sender):
 		case e.Program == "sudo" && strings.Contains(e.Message, "COMMAND="):
-			commands[e.PID] = e.Message
+			if !namesOtherUser(e, users) {
+				commands[e.PID] = e.Message
+			}
 		case e.UID != "0" && e.GID != "0":
 		case e.PID == 1:
 			l.addUnitRecord(e, stopping)
@@ -94,6 +97,14 @@ func (l *logs) addEntries(entries []entry) {
 			l.addSession(e, commands[e.PID])
 		}
 	}
+}
+
+// namesOtherUser reports whether a line of sudo begins with a name that is known not to be its sender's. A process can log such a line and
+// then become sudo, with arguments that make the real line unreadable.
+func namesOtherUser(e entry, users []sys.User) bool {
+	name, _, _ := strings.Cut(strings.TrimLeft(e.Message, " "), " : ")
+	i := slices.IndexFunc(users, func(u sys.User) bool { return u.Name == name || strconv.Itoa(u.UID) == e.UID })
+	return e.UID != "0" && i >= 0 && (users[i].Name != name || strconv.Itoa(users[i].UID) != e.UID)
 }
 
 func isOwnUnit(unit string) bool { return strings.HasPrefix(unit, "muster-") }

@@ -27,7 +27,7 @@ type session struct {
 func (s session) who() string {
 	switch {
 	case s.origin != "":
-		return s.user + " from " + s.origin
+		return s.user + " from " + nameOrDots(s.origin)
 	case s.tty != "":
 		return s.user + " on " + s.tty
 	}
@@ -90,12 +90,16 @@ func parseWtmp(data []byte) (logins []session) {
 
 var syslogSudo = regexp.MustCompile(`^(?:(\w+ +\d+ \S+)|(\S+)) \S+ (?:auth\w*\.\w+ )?sudo(?:\[\d+\])?: (.*)`)
 
+// maxSudoLine is the length in bytes above which a line is taken as forged: sudo splits its messages at 980. The work of searching a line
+// grows with the square of its length.
+const maxSudoLine = 2048
+
 // addAuthLog adds the commands of sudo in a file of syslog. Any user can send such lines, so a line counts only if wtmp shows that its
 // user was logged in at its terminal.
 func (l *logs) addAuthLog(text string, now time.Time) {
 	for line := range strings.Lines(text) {
 		m := syslogSudo.FindStringSubmatch(line)
-		if m == nil {
+		if m == nil || len(line) > maxSudoLine {
 			continue
 		}
 		t := parseTime(cmp.Or(m[1], m[2]), now)

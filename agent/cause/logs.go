@@ -33,7 +33,8 @@ func (f *Finder) readLogs(ctx context.Context) *logs {
 	l.logins = parseWtmp([]byte(f.tail("/var/log/wtmp", maxLog-maxLog%utmpSize())))
 	f.endAbandoned(l.logins)
 	if _, err := f.machine.Lstat("/run/systemd/journal/socket"); err == nil {
-		l.addEntries(f.readJournal(ctx))
+		users, _ := f.machine.Users() // without them, names are not checked
+		l.addEntries(f.readJournal(ctx), users)
 	} else {
 		l.addAuthLog(f.log("/var/log/auth.log")+f.log("/var/log/secure"), now)
 	}

@@ -212,10 +212,10 @@ func (s *search) byAudit() string {
 		if s.path == "" || w.path != s.path || w.at.Add(tick).Before(s.Since) || !s.window.overlaps(period{w.at, w.at.Add(eventDelay)}) {
 			continue
 		}
-		if strings.Contains(w.program, "muster-agent") {
+		if strings.Contains(w.program, "muster-agent") && w.uid == "0" { // any user can give a program this name
 			return ""
 		}
-		text := fmt.Sprintf("the process %s (%s)", w.program, w.pid)
+		text := fmt.Sprintf("the process %s (%s)", nameOrDots(w.program), w.pid)
 		if uid, err := strconv.ParseInt(w.user, 10, 32); err == nil && uid >= 0 { // a daemon has 4294967295
 			return text + " in a login of " + s.machine.UserName(int(uid))
 		}
@@ -252,7 +252,7 @@ func (s *search) describe(command session) string {
 		text = "`sudo " + text[1:]
 	}
 	if text += " by " + s.whoRan(command); command.unverified {
-		text += " (unverified: from syslog)"
+		text = "unverified, from syslog: " + text // first, since long texts are cut
 	}
 	return text
 }
