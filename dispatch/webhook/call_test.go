@@ -71,6 +71,7 @@ func TestRunRetries(t *testing.T) {
 		t.Errorf("%+v %+v %v, ids %v", res, records, err, ids)
 	}
 	server.Close()
+	w = hookAt(t, noServer)
 	if _, records, err = s.Run(t.Context(), &w, "msg_gone"); model.CodeOf(err) != model.Conflict || len(records) != 3 {
 		t.Errorf("a stopped server: %v, %d attempts", err, len(records))
 	}

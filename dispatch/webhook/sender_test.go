@@ -20,6 +20,9 @@ import (
 
 const testSecret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
+// noServer refuses connections. The address of a closed test server may not: another test can get its port.
+const noServer = "http://127.0.0.1:1"
+
 // hookAt returns a webhook with the address of a test server.
 func hookAt(t *testing.T, address string) model.Webhook {
 	t.Helper()
@@ -150,6 +153,7 @@ func TestAttempts(t *testing.T) {
 		t.Error("a redirect was followed")
 	}
 	server.Close()
+	hook.Port = hookAt(t, noServer).Port
 	if rec := s.Send(t.Context(), &d, time.Now()); rec.Error == "" || strings.Contains(rec.Error, "s3cret") {
 		t.Errorf("a stopped server: %+v", rec)
 	}
