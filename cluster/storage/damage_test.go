@@ -93,7 +93,7 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 	})
 }
 
-// The advice for damage is to empty the data folder, so it must not be given for a log that is whole.
+// ErrDamaged tells the operator to empty the data folder, so a log that is whole must not cause it.
 func TestLogThatIsInUseOrClosedIsNotDamaged(t *testing.T) {
 	bothStores(t, func(t *testing.T, store string) {
 		dir := writeLog(t, store)

@@ -152,7 +152,6 @@ func TestAttempts(t *testing.T) {
 	if inner > 0 {
 		t.Error("a redirect was followed")
 	}
-	server.Close()
 	hook.Port = hookAt(t, noServer).Port
 	if rec := s.Send(t.Context(), &d, time.Now()); rec.Error == "" || strings.Contains(rec.Error, "s3cret") {
 		t.Errorf("a stopped server: %+v", rec)

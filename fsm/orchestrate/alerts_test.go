@@ -18,6 +18,17 @@ import (
 
 var alertLimits = agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}
 
+// enrolWithWeb enrols the agent a1, installs the application web on its host, and returns the id of the host.
+func (w *world) enrolWithWeb() string {
+	w.t.Helper()
+	h := w.enrol("a1", "h1")
+	w.do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+		return err
+	})
+	return h
+}
+
 func (w *world) alert(agent string, seq uint64, at time.Time, compliant bool, observed string) {
 	w.t.Helper()
 	o := agents.Observation{
@@ -31,11 +42,7 @@ func (w *world) alert(agent string, seq uint64, at time.Time, compliant bool, ob
 func TestAlertsOutOfOrder(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	at := time.Now()
 	errors := func() int {
 		t.Helper()
@@ -70,11 +77,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	w.finish(h)
 	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "pass", Value: value(`"tr0ub4dor"`), Schema: value(`{"secret":true}`)})
 	at := time.Now()
@@ -100,11 +103,7 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "pass", Value: value(`"tr0ub4dor"`), Schema: value(`{"secret":true}`)})
 	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
 	for kind, attribute := range attributes {
@@ -124,11 +123,7 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 func TestAlertsAreBounded(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	attrs := map[string]any{"long": strings.Repeat("x", 1<<20), "nested": map[string]string{"y": strings.Repeat("y", 1<<20)}, "mode": "644"}
 	for i := range 500 {
 		attrs[fmt.Sprintf("z%03d", i)] = strings.Repeat("z", 500)
@@ -156,11 +151,7 @@ func TestAlertsAreBounded(t *testing.T) {
 func TestInventedDriftIsBounded(t *testing.T) {
 	w := newWorld(t)
 	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	few := agents.ComplianceLimits{Errors: 20, Bytes: 10_000}
 	for i := range 60 {
 		name := fmt.Sprintf("n%02d", i)
@@ -289,11 +280,7 @@ func TestComplianceAfterARestore(t *testing.T) {
 func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	w := newWorld(t)
 	app := w.app(`{"name":"web","packages":[{"name":"kept"},{"name":"gone"}],"services":[{"name":"s","enabled":true}]}`)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	w.finish(h)
 	w.do(func(tx *state.Tx) error {
 		for _, name := range []string{"kept", "gone"} {
@@ -328,11 +315,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 	w := newWorld(t)
 	app := w.app(`{"name": "web", "files": [{"name": "conf", "path": "/conf"}, {"name": "other", "path": "/other"}]}`)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
-		return err
-	})
+	h := w.enrolWithWeb()
 	since := "" // time of the first report under any name
 	report := func(seq uint64, name string, compliant bool) string {
 		t.Helper()

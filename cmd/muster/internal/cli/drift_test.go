@@ -54,6 +54,27 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 	}
 }
 
+func TestOnlyCommandsForOneHostShowErrorsThatMayContainSecrets(t *testing.T) {
+	t.Parallel()
+	sh := newShellWith(t, machineFiles{}).seed()
+	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
+	sh.ok("file upload motd " + sh.file("motd.ftl", "${pass}\n") + " --application web")
+	sh.ok("setting create pass -f " + sh.file("secret.yaml", "value: tr0ub4dor\nschema: {type: string, secret: true}"))
+	stop := sh.agent("")
+	sh.ok("host install web1 web --wait")
+	stop()
+	sh.drifts("services", "nginx", `{"error":""}`, `{"error":"it printed this"}`)
+	for line, want := range map[string]string{
+		"compliance list --host web1":                                 "it printed this",
+		"compliance show applications/web/services/nginx --host web1": "it printed this",
+		"drift": agents.HiddenOutput,
+	} {
+		if got := sh.ok(line); !strings.Contains(got, want) {
+			t.Errorf("%s: want %q in\n%s", line, want, got)
+		}
+	}
+}
+
 // Drift is shown in words and with a diff of the file, and so is the dry run of its repair. Secrets are not shown.
 func TestDriftIsReadable(t *testing.T) {
 	t.Parallel()
