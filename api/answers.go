@@ -6,10 +6,9 @@ import (
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/adopt"
-	"github.com/muster-hq/muster/fsm/agents"
-	"github.com/muster-hq/muster/fsm/answer"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -17,29 +16,29 @@ func answerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.compliance.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
 		"host.compliance.waive": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			w, err := answer.Waive(tx, at.host, a)
+			w, err := drift.Waive(tx, at.host, a)
 			if err != nil {
 				return nil, err
 			}
-			doc := answer.DescribeWaiver(tx, w)
+			doc := drift.DescribeWaiver(tx, w)
 			c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
 			return doc, nil
 		})),
 		"host.compliance.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			w, err := answer.Revoke(tx, at.host, a.Resource)
+			w, err := drift.Revoke(tx, at.host, a.Resource)
 			if err != nil {
 				return nil, err
 			}
-			doc := answer.DescribeWaiver(tx.Before(), w)
+			doc := drift.DescribeWaiver(tx.Before(), w)
 			c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 			return doc, nil
 		})),
 		"host.compliance.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			q, err := answer.Ask(tx, at.host, a)
+			q, err := drift.Ask(tx, at.host, a)
 			if err != nil {
 				return nil, err
 			}
-			doc := answer.DescribeQuestion(tx, q)
+			doc := drift.DescribeQuestion(tx, q)
 			c.summary = "asked about " + doc.Resource + " of " + doc.Host
 			return doc, nil
 		})),
@@ -67,7 +66,7 @@ func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 	var docs []model.HostWaiver
 	for _, w := range rows {
 		if selected[w.HostID] {
-			docs = append(docs, answer.DescribeWaiver(r, w))
+			docs = append(docs, drift.DescribeWaiver(r, w))
 		}
 	}
 	return sortedList(docs), err
@@ -80,7 +79,7 @@ func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 	var docs []model.HostQuestion
 	for _, q := range rows {
 		if selected[q.HostID] && (all || q.Answer == "") && (to == "" || strings.EqualFold(to, q.To)) {
-			docs = append(docs, answer.DescribeQuestion(r, q))
+			docs = append(docs, drift.DescribeQuestion(r, q))
 		}
 	}
 	return sortedList(docs), err
@@ -94,12 +93,12 @@ func sortedList[T any](items []T) spec.List[T] {
 
 // reapplyResource returns the id of a drifted resource that is reapplied by name. That is an answer, which ends its waiver.
 func reapplyResource(tx *state.Tx, h *model.HostRow, name string) (string, error) {
-	drift, err := answer.FindDrift(tx, h, name)
+	found, err := drift.Find(tx, h, name)
 	if err != nil {
 		return "", err
 	}
-	res := agents.ResourceOf(tx, drift)
-	return agents.OriginOf(tx, &res).ID(), agents.RecordAnswer(tx, drift, model.AnswerReapply)
+	res := agents.ResourceOf(tx, found)
+	return agents.OriginOf(tx, &res).ID(), agents.RecordAnswer(tx, found, model.AnswerReapply)
 }
 
 // fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a replay.
@@ -122,8 +121,8 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	drift, err := answer.FindDrift(view, at.host, req.Resource)
-	if err != nil || !adopt.NeedsContent(drift) {
+	found, err := drift.Find(view, at.host, req.Resource)
+	if err != nil || !drift.NeedsContent(found) {
 		return nil, err
 	}
 	if err := c.checkMayAdoptContent(view, at); err != nil {
@@ -135,7 +134,7 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
-	path := agents.ResourceOf(view, drift).ID
+	path := agents.ResourceOf(view, found).ID
 	content, err := c.fetch(at, path)
 	if model.CodeOf(err) == model.NotFound {
 		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment", path)
@@ -158,15 +157,15 @@ func (c *call) checkMayAdoptContent(r state.Reader, at scope) error {
 
 // adoptDrift writes an adoption, if it is the one that a dry run has proposed.
 func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, error) {
-	drift, err := answer.FindDrift(tx, at.host, req.Resource)
-	if err == nil && adopt.NeedsContent(drift) {
+	found, err := drift.Find(tx, at.host, req.Resource)
+	if err == nil && drift.NeedsContent(found) {
 		err = c.checkMayAdoptContent(tx, at)
 	}
 	if err != nil {
 		return nil, err
 	}
 	state.Admit(tx, at.org.ID)
-	p, err := adopt.Propose(tx, adopt.Request{Host: at.host, Drift: drift, Content: c.fetched, See: c.sees(tx, at)})
+	p, err := drift.Propose(tx, drift.AdoptRequest{Host: at.host, Drift: found, Content: c.fetched, See: c.sees(tx, at)})
 	switch {
 	case err != nil:
 		return nil, err

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/fsm/agents"
-	driftanswer "github.com/muster-hq/muster/fsm/answer"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	driftanswer "github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -10,12 +10,12 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/document"
-	"github.com/muster-hq/muster/fsm/fleet"
-	"github.com/muster-hq/muster/fsm/inventory"
-	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/lab/fleetseed"
 )

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/auth"
-	"github.com/muster-hq/muster/fsm/document"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/plan"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

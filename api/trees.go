@@ -2,7 +2,7 @@ package api
 
 import (
 	"github.com/muster-hq/muster/api/auth"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/filetree"
 )

@@ -44,21 +44,20 @@ func rules() []rule {
 	return []rule{
 		{[]string{"fsm/model"}, nil, nil, "the nouns import nothing of ours"},
 		{[]string{"internal/freemarker"}, nil, nil, "the template engine imports nothing of ours"},
-		{[]string{"internal/unrender"}, nil, []string{"internal/freemarker"}, "carrying edits into a template needs no state"},
 		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
 		{[]string{"internal/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
-		{[]string{"fsm/schema"}, nil, nil, "checking values imports nothing of ours"},
+		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
-		{[]string{"fsm/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
-		{[]string{"fsm/plan"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "internal/freemarker"}, "planning is pure"},
-		{[]string{"fsm/notify"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup"}, "reports know neither plans nor the writes that cause them"},
-		{[]string{"fsm/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup"}, "accounts are not part of orchestration"},
-		{[]string{"fsm/agents"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "internal/freemarker"}, "what agents report needs no rules of other writes"},
-		{[]string{"fsm/fleet"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "fsm/document", "fsm/inventory", "internal/freemarker"}, "questions about hosts need no rules of writes"},
-		{[]string{"fsm/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/agents", "internal/freemarker"}, "documents are read, not written"},
-		{[]string{"fsm/orchestrate"}, nil, []string{"fsm/agents", "fsm/document", "fsm/model", "fsm/schema", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "internal/freemarker"}, "writes are functions over a Tx"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/notify", "fsm/account", "fsm/agents", "fsm/document", "fsm/fleet", "fsm/inventory", "fsm/jobs", "fsm/rollout", "fsm/adopt", "fsm/answer", "internal/unrender", "fsm/orchestrate", "fsm/schema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
+		{[]string{"fsm/rules/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
+		{[]string{"fsm/rules/plan"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "internal/freemarker"}, "planning is pure"},
+		{[]string{"fsm/rules/notify"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"}, "reports know neither plans nor the writes that cause them"},
+		{[]string{"fsm/rules/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"}, "accounts are not part of orchestration"},
+		{[]string{"fsm/rules/agents"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "fsm/rules/notify", "internal/freemarker"}, "what agents report needs no rules of other writes"},
+		{[]string{"fsm/rules/fleet"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker"}, "questions about hosts need no rules of writes"},
+		{[]string{"fsm/rules/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/agents", "internal/freemarker"}, "documents are read, not written"},
+		{[]string{"fsm/rules/orchestrate"}, nil, []string{"fsm/rules/agents", "fsm/rules/document", "fsm/model", "internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "fsm/rules/notify", "internal/freemarker"}, "writes are functions over a Tx"},
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker", "internal/limits", "internal/ordered"}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "internal/ordered"}, "server and client read the same archives"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "internal/ordered"}, "shapes on the wire"},
 		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits", "internal/ordered"}, "the rules of rights are pure"},
@@ -73,8 +72,8 @@ func rules() []rule {
 		{[]string{"dispatch/provision"}, nil, []string{"fsm", "drivers", "internal/freemarker"}, apart},
 		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"}, "a driver knows machines, and neither state nor bus"},
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"}, "a simulated machine is an agent"},
-		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/lookup", "fsm/plan", "fsm/schema", "internal/freemarker", "internal/heap", "internal/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
-		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "fsm/schema"}, "plugins have schemas like those of settings"},
+		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "internal/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
+		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"}, "plugins have schemas like those of settings"},
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
 		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "internal/ordered"}, "client commands start no server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal"}, "a server needs no client commands"},
@@ -88,10 +87,10 @@ func TestImportTable(t *testing.T) {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
 			}
-			may := append(slices.Clone(r.may), "internal/aptsource", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
-			may = append(may, "internal/filetree")                                                                                          // imports only the model
-			may = append(may, "internal/collection", "internal/pkgname", "internal/selector", "internal/typo", "internal/version")          // work on texts alone
-			if strings.HasSuffix(p, "test") {                                                                                               // what tests are made with may ask for ports
+			may := append(slices.Clone(r.may), "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
+			may = append(may, "internal/filetree")                                                                    // imports only the model
+			may = append(may, "internal/collection", "internal/jsonschema", "internal/selector", "internal/typo")     // check strings and values
+			if strings.HasSuffix(p, "test") {                                                                         // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}
 			for _, d := range deps {
@@ -103,10 +102,24 @@ func TestImportTable(t *testing.T) {
 	}
 }
 
+// Rules run before the log. If the state machine ran one, nodes of different versions could apply an entry differently.
+func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
+	for p, deps := range dependencies(t) {
+		if !under(p, "fsm") || under(p, "fsm/rules") {
+			continue
+		}
+		for _, d := range deps {
+			if under(d, "fsm/rules") {
+				t.Errorf("%s depends on %s", p, d)
+			}
+		}
+	}
+}
+
 // TestImportTableSeesABreach tries the means of the check: the command does depend on the server's packages.
 func TestImportTableSeesABreach(t *testing.T) {
 	ds := dependencies(t)["cmd/muster"]
-	for _, want := range []string{"api", "cluster", "dispatch", "fsm/orchestrate"} {
+	for _, want := range []string{"api", "cluster", "dispatch", "fsm/rules/orchestrate"} {
 		if !slices.Contains(ds, want) {
 			t.Errorf("go list -deps cmd/muster does not name %s: the check of the table would see nothing", want)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
-	"github.com/muster-hq/muster/fsm/agents"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 )
 
 // warnings collects the messages of a log that are warnings or worse.

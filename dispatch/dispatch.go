@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
-	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

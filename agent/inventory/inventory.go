@@ -1,5 +1,5 @@
 // Package inventory answers inventory commands on a machine: the native ones, which it keeps current, and plugins in Vogeler's format.
-// fsm/inventory/DESIGN.md describes the protocol.
+// fsm/rules/inventory/DESIGN.md describes the protocol.
 package inventory
 
 import (

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/fsm/schema"
+	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 const (
@@ -61,7 +61,7 @@ type Description struct {
 	Interval int                        `json:"interval"` // seconds
 	Limits   Limits                     `json:"limits"`
 
-	compiled   *schema.Schema
+	compiled   *jsonschema.Schema
 	properties map[string]*property
 }
 
@@ -69,7 +69,7 @@ type Description struct {
 type property struct {
 	Type                        any
 	Secret, ReadOnly, WriteOnly bool
-	compiled                    *schema.Schema
+	compiled                    *jsonschema.Schema
 }
 
 var propertyName = regexp.MustCompile(`^[A-Za-z]\w{0,62}$`)
@@ -108,7 +108,7 @@ func (d *Description) compile() (err error) {
 	}
 	delete(d.Schema, "$schema")
 	delete(d.Schema, "$id")
-	if d.compiled, err = schema.Compile(encode(d.Schema)); err != nil {
+	if d.compiled, err = jsonschema.Compile(encode(d.Schema)); err != nil {
 		return err
 	}
 	d.properties = map[string]*property{}
@@ -121,7 +121,7 @@ func (d *Description) compile() (err error) {
 			return fmt.Errorf("the property %s must be an object", name)
 		}
 		// Within allOf, a text does not pass for a number.
-		if p.compiled, err = schema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])); err != nil {
+		if p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])); err != nil {
 			return err
 		}
 		d.properties[name] = p
@@ -134,7 +134,7 @@ func (d *Description) Names() []string { return slices.Sorted(maps.Keys(d.proper
 
 // checkValues validates each value against the schema of its property.
 func (d *Description) checkValues(values resource.State) error {
-	var checker schema.Checker
+	var checker jsonschema.Checker
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		p := d.properties[name]
 		if p == nil {

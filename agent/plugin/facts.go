@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/fsm/schema"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // The orchestrator refuses a document of facts as a whole, so these limits keep within its own.
@@ -60,7 +60,7 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(d.checkValues(values), new(schema.Checker).Check(d.compiled, encode(values))); err != nil {
+	if err := cmp.Or(d.checkValues(values), new(jsonschema.Checker).Check(d.compiled, encode(values))); err != nil {
 		return nil, err
 	}
 	facts := resource.State{}

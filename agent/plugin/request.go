@@ -10,8 +10,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/fsm/schema"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
 // request is the standard input of a plugin. It is empty for "describe" and for facts.
@@ -54,7 +54,7 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 	if err := d.checkValues(r.Attributes); err != nil || r.Ensure == resource.Absent {
 		return r, err
 	}
-	if err := new(schema.Checker).Check(d.compiled, encode(r.Attributes)); err != nil {
+	if err := new(jsonschema.Checker).Check(d.compiled, encode(r.Attributes)); err != nil {
 		return r, fmt.Errorf("the resource does not match the schema: %w", err)
 	}
 	return r, nil

@@ -12,10 +12,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
-	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/schema"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -36,7 +36,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		}
 		rows[s.Key] = row
 	}
-	var checker schema.Checker
+	var checker jsonschema.Checker
 	for _, p := range d.app.Document.Parameters {
 		value := p.Value
 		if row := rows[p.Key]; row != nil {
@@ -44,7 +44,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
 			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE", p.Name, p.Key)
 		}
-		s, err := schema.Compile(p.Schema)
+		s, err := jsonschema.Compile(p.Schema)
 		if err != nil {
 			return fmt.Errorf("parameter %q: %w", p.Name, err)
 		}

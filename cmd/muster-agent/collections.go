@@ -27,7 +27,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/resource/users"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // collections creates all collections of this agent for the machine, or for the directory root. The agent's own

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/document"
-	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 

@@ -12,11 +12,11 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/agents"
-	"github.com/muster-hq/muster/fsm/document"
-	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )

@@ -9,8 +9,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/jobs"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/notify"
+	"github.com/muster-hq/muster/fsm/rules/notify"
 )
 
 // notify makes one attempt to send a message to a notification channel.

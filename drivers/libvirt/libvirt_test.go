@@ -21,8 +21,8 @@ import (
 	"github.com/digitalocean/go-libvirt/socket"
 
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/lookup"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 )
 
 // Tests with a real libvirtd are in internal/lab/provisioning.

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-hq/muster/internal/aptsource"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // Validate returns Invalid with one message per mistake, or TooLarge beyond MaxFiles or MaxEntries.

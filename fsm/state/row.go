@@ -1,7 +1,7 @@
 // Package state keeps Muster's rows in memory. It provides consistent views, optimistic transactions and their
 // verification, and watches for changes of what was read.
 //
-// It does not know what rows mean: that is defined in fsm/model and fsm/orchestrate. See DESIGN.md.
+// It does not know what rows mean: that is defined in fsm/model and fsm/rules/orchestrate. See DESIGN.md.
 package state
 
 import (

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // held reports whether a package is on hold.

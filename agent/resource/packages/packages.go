@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // System is the part of the machine that the collection uses.

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/pkgname"
-	"github.com/muster-hq/muster/internal/version"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/collection/version"
 )
 
 // provider is a package manager. It makes no decisions: those are the same for all, and belong to manager.

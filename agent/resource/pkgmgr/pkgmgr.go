@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // Files reads the machine's files.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/aptsource"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // Locks finds out which files other programs have locked.

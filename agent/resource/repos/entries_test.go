@@ -3,7 +3,7 @@ package repos
 import (
 	"testing"
 
-	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/collection/aptsource"
 )
 
 func TestEntriesOfOthersShowNoPasswords(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
-	"github.com/muster-hq/muster/internal/aptsource"
-	"github.com/muster-hq/muster/internal/pkgname"
+	"github.com/muster-hq/muster/internal/collection/aptsource"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
 // provider keeps the repositories of a package manager.

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/aptsource"
+	"github.com/muster-hq/muster/internal/collection/aptsource"
 )
 
 // System is the part of the machine that the collection uses.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/fsm/inventory"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
 )
 
 const documentHelp = `A document is the answer of one host to one inventory command. It gets a new version when the answer changes.

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/drivers"
-	"github.com/muster-hq/muster/fsm/inventory"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 )
 
 // config is the configuration of a node. See define for each setting.

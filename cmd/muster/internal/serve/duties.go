@@ -24,13 +24,13 @@ import (
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/dispatch/provision/console"
 	"github.com/muster-hq/muster/dispatch/schedule"
-	"github.com/muster-hq/muster/fsm/account"
-	"github.com/muster-hq/muster/fsm/answer"
-	"github.com/muster-hq/muster/fsm/fleet"
-	"github.com/muster-hq/muster/fsm/jobs"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/orchestrate"
-	"github.com/muster-hq/muster/fsm/rollout"
+	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/drift"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -65,7 +65,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
-		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return answer.Run(ctx, lead) }},
+		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
 		{Name: "host states", Run: d.reportHostStates},
 		{Name: "logs", Run: d.compactLogs},

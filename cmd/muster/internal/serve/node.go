@@ -22,7 +22,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/webhook"
-	"github.com/muster-hq/muster/fsm/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 )
 
 // server is one node in this process. Its ports stay open as long as it runs; the core behind them is replaced when the node joins

@@ -1,0 +1,213 @@
+package account
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxInvitations bounds the invitations of an organization.
+const maxInvitations = 1000
+
+// Invitations lists the invitations of an organization at all levels, by user name.
+func Invitations(r state.Reader, orgID string) []model.Invitation {
+	out := []model.Invitation{}
+	rows := state.List[model.InvitationRow](r, model.InvitationsOf(orgID))
+	for _, i := range lookup.SortedByName(rows, func(i *model.InvitationRow) string { return i.Username + "\x00" + i.ID }) {
+		out = append(out, InvitationDoc(r, i))
+	}
+	return out
+}
+
+// InvitationDoc is the document of an invitation.
+func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
+	doc := model.Invitation{
+		UUID: i.ID, Organization: lookup.OrganizationName(r, i.Owner.OrgID), Group: i.Group, Username: i.Username, By: i.By,
+		Created: model.FormatTime(i.Created),
+	}
+	envID := i.Owner.ID
+	if i.Owner.Level == model.LevelHost {
+		if h, err := lookup.ByID[model.HostRow](r, i.Owner.OrgID, i.Owner.ID); err == nil {
+			doc.Host, envID = h.Name, h.EnvID()
+		}
+	}
+	if i.Owner.Level != model.LevelOrganization {
+		if e, err := lookup.EnvironmentByID(r, i.Owner.OrgID, envID); err == nil {
+			doc.Environment = e.Name
+		}
+	}
+	if u, ok := accepter(r, i); ok {
+		doc.Accepted, doc.Fullname, doc.Email = true, u.Fullname, u.Email
+	}
+	return doc
+}
+
+// accepter returns the user who has accepted an invitation that waits for a confirmation.
+func accepter(r state.Reader, i *model.InvitationRow) (*model.UserRow, bool) {
+	if i.AcceptedBy == "" {
+		return nil, false
+	}
+	return state.Get[model.UserRow](r, i.AcceptedBy)
+}
+
+func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) {
+	i, ok := state.Get[model.InvitationRow](r, id)
+	if !ok || i.Owner.OrgID != orgID {
+		return nil, model.Errorf(model.NotFound, "there is no invitation %q", id)
+	}
+	return i, nil
+}
+
+// ConfirmInvitation adds a user who has accepted an invitation to all groups of the organization that the user is invited to. With
+// anyUser, which is for administrators of the site, the user need not have accepted. Errors: NotFound, Conflict (nobody has accepted).
+func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Group, error) {
+	i, err := invitation(tx, orgID, id)
+	if err != nil {
+		return model.Group{}, err
+	}
+	u, ok := accepter(tx, i)
+	if !ok && anyUser {
+		u, ok = state.Find[model.UserRow](tx, model.UserNamed(i.Username))
+	}
+	if !ok {
+		return model.Group{}, model.Errorf(model.Conflict, "%q has not accepted the invitation: ask for that, and check the spelling of the name", i.Username)
+	}
+	if err := join(tx, orgID, u); err != nil {
+		return model.Group{}, err
+	}
+	return groupDoc(tx, i.Owner, i.Group), nil
+}
+
+// InvitationsOfUser lists the invitations that a user has, by organization.
+func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
+	out := []model.Invitation{}
+	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
+		if lookup.OrganizationThere(r, i.Owner.OrgID) {
+			out = append(out, InvitationDoc(r, i))
+		}
+	}
+	slices.SortFunc(out, func(a, b model.Invitation) int {
+		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host), cmp.Compare(a.Group, b.Group))
+	})
+	return out
+}
+
+// AcceptInvitations accepts all invitations of a user to an organization. The user is added to the groups, unless the account is newer
+// than one of the invitations: somebody else may have been meant, so an administrator of the organization has to confirm them. It returns
+// what is left to confirm. Error: NotFound (no invitation).
+func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.Invitation, error) {
+	rows, err := invitationsTo(tx, orgID, u)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(rows, func(i *model.InvitationRow) bool { return !u.Created.Before(i.Created) }) {
+		return []model.Invitation{}, join(tx, orgID, u)
+	}
+	var left []model.Invitation
+	for _, old := range rows {
+		i, _ := state.Edit[model.InvitationRow](tx, old.ID)
+		i.AcceptedBy = u.ID
+		if err := state.Put(tx, i); err != nil {
+			return nil, err
+		}
+		left = append(left, InvitationDoc(tx, i))
+	}
+	return left, nil
+}
+
+// DeclineInvitations deletes all invitations of a user to an organization. Error: NotFound (no invitation).
+func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
+	rows, err := invitationsTo(tx, orgID, u)
+	for _, i := range rows {
+		state.Delete[model.InvitationRow](tx, i.ID)
+	}
+	return err
+}
+
+func invitationsTo(r state.Reader, orgID string, u *model.UserRow) ([]*model.InvitationRow, error) {
+	rows := slices.DeleteFunc(slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username))), func(i *model.InvitationRow) bool {
+		return i.Owner.OrgID != orgID
+	})
+	if len(rows) == 0 {
+		return nil, noInvitation()
+	}
+	return rows, nil
+}
+
+func noInvitation() error {
+	return model.Errorf(model.NotFound, "you have no invitation to such an organization")
+}
+
+// InvitingOrganization returns the organization with this name if the user is invited to it. Error: NotFound.
+func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID string, err error) {
+	for _, i := range state.List[model.InvitationRow](r, model.InvitationsFor(u.Username)) {
+		if lookup.OrganizationThere(r, i.Owner.OrgID) && lookup.OrganizationName(r, i.Owner.OrgID) == name {
+			return i.Owner.OrgID, nil
+		}
+	}
+	return "", noInvitation()
+}
+
+// join adds a user to all groups of an organization that the user is invited to, so that a denial (the group "no access") takes effect
+// together with the rights.
+func join(tx *state.Tx, orgID string, u *model.UserRow) error {
+	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsFor(u.Username)) {
+		if i.Owner.OrgID != orgID {
+			continue
+		}
+		g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(i.Owner.ID, i.Group))
+		if !ok {
+			g = &model.GroupRow{Owner: i.Owner, Name: i.Group, Version: 1, Users: []string{}}
+		}
+		if !slices.Contains(g.Users, u.ID) {
+			g.Users = append(g.Users, u.ID)
+		}
+		g.Version++
+		if err := state.Put(tx, g); err != nil {
+			return err
+		}
+		state.Delete[model.InvitationRow](tx, i.ID)
+	}
+	return nil
+}
+
+// DeleteInvitation takes an invitation back. Error: NotFound.
+func DeleteInvitation(tx *state.Tx, orgID, id string) error {
+	i, err := invitation(tx, orgID, id)
+	if err != nil {
+		return err
+	}
+	state.Delete[model.InvitationRow](tx, i.ID)
+	return nil
+}
+
+// invite makes the invitations of a group those of names, and gives them no right.
+func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
+	had := map[string]bool{}
+	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
+		if slices.Contains(names, i.Username) {
+			had[i.Username] = true
+			continue
+		}
+		state.Delete[model.InvitationRow](tx, i.ID)
+	}
+	for _, name := range names {
+		if had[name] {
+			continue
+		}
+		had[name] = true
+		if err := CheckAccount(model.User{Username: name}); err != nil {
+			return err
+		}
+		if len(state.Keys[model.InvitationRow](tx, model.InvitationsOf(o.OrgID))) >= maxInvitations {
+			return model.Errorf(model.Conflict, "the organization has %d invitations that wait: take some back first", maxInvitations)
+		}
+		if err := state.Put(tx, &model.InvitationRow{ID: model.NewID(), Owner: o, Group: group, Username: name, By: tx.Actor(), Created: tx.Now()}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,234 @@
+package agents
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// closedQuestionAge is how long a closed question is kept.
+const closedQuestionAge = 7 * 24 * time.Hour
+
+// Suspension is a resource that its agent must not enforce.
+type Suspension struct {
+	Collection, ID string
+	Until          time.Time // zero unless it is waived
+}
+
+// Suspensions lists the resources of a host that have a waiver, an open question or an adoption under way, in a stable order.
+func Suspensions(r state.Reader, hostID string) []Suspension {
+	var out []Suspension
+	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
+		out = append(out, Suspension{Collection: w.Type, ID: w.ID, Until: w.Until})
+	}
+	for _, q := range state.List[model.QuestionRow](r, model.ObjectsOf(hostID)) {
+		if q.Answer == "" {
+			out = append(out, Suspension{Collection: q.Type, ID: q.ID})
+		}
+	}
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+		if c.Adopted && awaitsChanges(r, c.OrgID, hostID) {
+			out = append(out, Suspension{Collection: c.Type, ID: declaredKey(r, c)})
+		}
+	}
+	return out
+}
+
+// awaitsChanges reports whether a host has open changes, or may still get some from a deferred plan.
+func awaitsChanges(r state.Reader, orgID, hostID string) bool {
+	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0 ||
+		len(state.Keys[model.DeferredPlan](r, model.DeferredPlansOf(orgID))) > 0
+}
+
+// ResourceOf returns the resource of a compliance error.
+func ResourceOf(r state.Reader, c *model.ComplianceRow) model.HostResource {
+	id := declaredKey(r, c)
+	return model.HostResource{
+		OrgID: c.OrgID, HostID: c.HostID, AppID: c.AppID, Type: c.Type, Name: c.Name, ID: id,
+		Resource: cmp.Or(c.Resource, resourceID(c.Type, id)),
+	}
+}
+
+// OriginOf returns the name of a resource, with the present name of its application.
+func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
+	return model.Origin{Application: lookup.ApplicationName(r, res.AppID), Type: res.Type, Name: res.Name}
+}
+
+// isAbout reports whether a compliance error is that of a resource of the same host.
+func isAbout(c *model.ComplianceRow, res *model.HostResource) bool {
+	return c.Resource == res.Resource || c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name
+}
+
+// DriftOf returns the compliance error of a resource, or nil.
+func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(res.HostID)) {
+		if isAbout(c, res) {
+			return c
+		}
+	}
+	return nil
+}
+
+// waiverOf returns the waiver of a drifted resource, or nil. It reads a range, so that a commit about many errors stays small.
+func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
+	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(c.HostID)) {
+		if isAbout(c, &w.HostResource) {
+			return w
+		}
+	}
+	return nil
+}
+
+// openQuestion returns the open question about a drifted resource, or nil.
+func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
+	for _, q := range state.List[model.QuestionRow](r, model.ObjectsOf(c.HostID)) {
+		if q.Answer == "" && isAbout(c, &q.HostResource) {
+			return q
+		}
+	}
+	return nil
+}
+
+// moveAnswers gives the waiver or the open question of a drifted resource its present application and name. They would otherwise be
+// deleted with an application that no longer has the compliance error.
+func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
+	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
+		moved := *w
+		moved.AppID, moved.Name = c.AppID, c.Name
+		return state.Put(tx, &moved)
+	}
+	if q := openQuestion(tx, c); q != nil && (q.AppID != c.AppID || q.Name != c.Name) {
+		moved := *q
+		moved.AppID, moved.Name = c.AppID, c.Name
+		return state.Put(tx, &moved)
+	}
+	return nil
+}
+
+// HasWaiver reports whether a drifted resource has a waiver, even one for another deviation.
+func HasWaiver(r state.Reader, c *model.ComplianceRow) bool { return waiverOf(r, c) != nil }
+
+// Deviations returns a digest for each attribute that differs, made of its name and its observed value.
+func Deviations(c *model.ComplianceRow) []string {
+	var expected, observed map[string]json.RawMessage
+	if json.Unmarshal(c.Expected, &expected) != nil || json.Unmarshal(c.Observed, &observed) != nil || len(expected) == 0 {
+		return []string{state.Digest(c.Observed)}
+	}
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(expected)) {
+		out = append(out, resourceID(name, string(observed[name])))
+	}
+	if reason := plan.Ineffective(c); reason != "" {
+		out = append(out, resourceID("reason", reason))
+	}
+	return out
+}
+
+// isWaived reports whether a waiver covers all differences of a compliance error.
+func isWaived(r state.Reader, c *model.ComplianceRow) bool {
+	w := waiverOf(r, c)
+	if w == nil {
+		return false
+	}
+	return w.Any || !slices.ContainsFunc(Deviations(c), func(d string) bool { return !slices.Contains(w.Covers, d) })
+}
+
+// DeleteWaiver deletes a waiver and logs why. If it covered drift, that counts again and is returned.
+func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
+	state.Delete[model.WaiverRow](tx, w.Key())
+	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID, OriginOf(tx, &w.HostResource).ID()+": the waiver "+why); err != nil {
+		return nil, err
+	}
+	found := DriftOf(tx, &w.HostResource)
+	if found == nil || found.Sync != model.SyncWaived {
+		return nil, nil
+	}
+	c := *found
+	c.Sync, _ = plan.Sentence(&c, w.ID)
+	return &c, state.Put(tx, &c)
+}
+
+// RecordAnswer closes the open question about a drifted resource and deletes its waiver, since the answer replaces both.
+func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
+	if w := waiverOf(tx, c); w != nil {
+		_, err := DeleteWaiver(tx, w, "has ended, since "+tx.Actor()+" chose to "+answer)
+		return err
+	}
+	if q := openQuestion(tx, c); q != nil {
+		return CloseQuestion(tx, *q, answer)
+	}
+	return nil
+}
+
+// CloseQuestion records and reports the answer of the transaction's actor.
+func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
+	q.Answer, q.Closed, q.Due = answer, tx.Now().UTC(), tx.Now().Add(closedQuestionAge)
+	if answer != model.AnswerNone {
+		q.AnsweredBy = tx.Actor()
+	}
+	if err := state.Put(tx, &q); err != nil {
+		return err
+	}
+	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID, OriginOf(tx, &q.HostResource).ID()+": "+q.String())
+}
+
+// DeleteAnswers deletes the waivers and questions of the resources of a host that match.
+func DeleteAnswers(tx *state.Tx, hostID string, match func(*model.HostResource) bool) {
+	for _, w := range state.List[model.WaiverRow](tx, model.ObjectsOf(hostID)) {
+		if match(&w.HostResource) {
+			state.Delete[model.WaiverRow](tx, w.Key())
+		}
+	}
+	for _, q := range state.List[model.QuestionRow](tx, model.ObjectsOf(hostID)) {
+		if match(&q.HostResource) {
+			state.Delete[model.QuestionRow](tx, q.Key())
+		}
+	}
+}
+
+// awaitsAnswer reports whether a compliance error is waived or has an open question. Such an error cannot be dismissed.
+func awaitsAnswer(r state.Reader, c *model.ComplianceRow) bool {
+	return c.Sync == model.SyncWaived || openQuestion(r, c) != nil
+}
+
+// addAnswers adds the waiver or the open question to the document of a compliance error.
+func addAnswers(r state.Reader, c *model.ComplianceRow, doc *model.ComplianceError) {
+	if w := waiverOf(r, c); w != nil {
+		doc.Waiver = &w.Waiver
+	}
+	if q := openQuestion(r, c); q != nil {
+		doc.Question = &q.Question
+	}
+}
+
+// isAnswered reports whether a resource has a closed question and no waiver, so that only a record is left of it.
+func isAnswered(r state.Reader, res *model.HostResource) bool {
+	q, asked := state.Get[model.QuestionRow](r, res.Key())
+	_, waived := state.Get[model.WaiverRow](r, res.Key())
+	return asked && q.Answer != "" && !waived
+}
+
+// DriftText returns the message of a compliance error with its waiver, its open question and its likely cause.
+func DriftText(r state.Reader, c *model.ComplianceRow) string {
+	text := c.Message
+	if w := waiverOf(r, c); w != nil && c.Sync == model.SyncWaived {
+		text += "; " + w.String()
+	} else if w != nil {
+		text += "; it has changed again since it was " + w.String()
+	}
+	if q := openQuestion(r, c); q != nil {
+		text += "; " + q.String()
+	}
+	if c.Cause != "" {
+		text += "; likely cause: " + c.Cause
+	}
+	return text
+}

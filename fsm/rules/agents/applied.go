@@ -1,0 +1,145 @@
+package agents
+
+import (
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// spareCatalogs is how many catalogs a record may have beyond two for each application, before they are merged.
+const spareCatalogs = 8
+
+// editApplied changes the record of what a host's machine has got. It does nothing for a host without a machine.
+func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) error) error {
+	old, ok := state.Get[model.AppliedRow](tx, hostID)
+	if !ok {
+		i, ok := state.Get[model.InstanceRow](tx, hostID)
+		if !ok || i.Provisioning {
+			return nil
+		}
+		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
+	}
+	a := *old
+	a.Catalogs = slices.Clone(a.Catalogs)
+	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
+		return err
+	}
+	return state.Put(tx, &a)
+}
+
+// DeleteApplied deletes all that is known about the configuration of a host's machine.
+func DeleteApplied(tx *state.Tx, hostID string) {
+	state.Delete[model.AppliedRow](tx, hostID)
+	state.Delete[model.NotAppliedRow](tx, hostID)
+	for _, key := range state.Keys[model.UnlistedDrift](tx, model.UnlistedDriftOf(hostID)) {
+		state.Delete[model.UnlistedDrift](tx, key)
+	}
+}
+
+// recordApplied records what a change that has ended did to the machine. A change that succeeds brings the machine to the description,
+// so nothing is rendered then. late says that the results came after the change had expired.
+func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
+	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
+		tasks := c.Tasks
+		for _, catalog := range c.Catalogs {
+			if err := addCatalog(tx, a, catalog, tasks[:catalog.Tasks]); err != nil {
+				return err
+			}
+			tasks = tasks[catalog.Tasks:]
+		}
+		if n := len(a.Catalogs) - spareCatalogs; n > 0 && n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
+			var err error
+			if a.Catalogs, err = putCatalogs(tx, a.OrgID, plan.AppliedTasks(tx, a)); err != nil {
+				return err
+			}
+		}
+		if err := endRepairedDrift(tx, a, c); err != nil {
+			return err
+		}
+		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
+		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != ""
+		return compareIfIdle(tx, a)
+	})
+}
+
+// addCatalog adds the tasks of a catalog that reached the machine to a record.
+func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
+	resources, succeeded := false, true
+	for i := range tasks {
+		t := &tasks[i]
+		resources, succeeded = resources || t.Monitor != nil, succeeded && t.Status == model.TaskOK
+	}
+	if resources && succeeded {
+		a.Catalogs = append(slices.DeleteFunc(a.Catalogs, func(c model.Catalog) bool { return c == catalog }), catalog)
+		return nil
+	}
+	var reached []model.Task
+	for _, t := range tasks {
+		switch t.Restart = nil; {
+		case t.Monitor == nil:
+		case t.Status == model.TaskOK:
+			reached = append(reached, t)
+		case t.Attempted() && *t.Monitor: // the resource is neither as before nor as described
+			t.Fail = "its last change failed"
+			reached = append(reached, t)
+		}
+	}
+	partial, err := putCatalogs(tx, a.OrgID, reached)
+	a.Catalogs = append(a.Catalogs, partial...)
+	return err
+}
+
+// CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change ends. Call it after
+// a write that may change the description without queueing the difference. It does nothing in a dry run, whose answer must not depend
+// on secrets.
+func CompareApplied(tx *state.Tx, hostID string) error {
+	if tx.IsDryRun() {
+		return nil
+	}
+	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
+		a.Compare = true
+		return compareIfIdle(tx, a)
+	})
+}
+
+// compareIfIdle makes a comparison that is due, unless an open change would outdate it.
+func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
+	if !a.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(a.HostID))) > 0 {
+		return nil
+	}
+	a.Compare = false
+	found := plan.NotApplied(tx, a)
+	if len(found) == 0 {
+		state.Delete[model.NotAppliedRow](tx, a.HostID)
+		return nil
+	}
+	row := model.NotAppliedRow{OrgID: a.OrgID, HostID: a.HostID, Message: plan.Summarize(found)}
+	if old, ok := state.Get[model.NotAppliedRow](tx, a.HostID); ok && *old == row {
+		return nil
+	}
+	return state.Put(tx, &row)
+}
+
+// doubtApplied records that a machine carried out changes whose contents are unknown: any resource may differ from its description.
+func doubtApplied(tx *state.Tx, hostID string) error {
+	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
+		tasks := plan.AppliedTasks(tx, a)
+		for i := range tasks {
+			tasks[i].Fail = "the machine got changes that the restored snapshot lacks"
+		}
+		a.Compare = true
+		a.Catalogs, err = putCatalogs(tx, a.OrgID, tasks)
+		return err
+	})
+}
+
+// RecordSecrets remembers the secret values of a host that is about to get some, so that they stay masked after they change.
+func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
+	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
+		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
+		return err
+	})
+}

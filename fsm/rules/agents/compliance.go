@@ -1,0 +1,305 @@
+package agents
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// complianceRow returns a row with the key of a compliance error. If the agent's application was renamed, it is found by the
+// resource that it declares.
+func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.ComplianceRow {
+	row := &model.ComplianceRow{OrgID: h.OrgID, HostID: h.ID, Application: o.Application, Type: o.Type, Name: o.Name}
+	if ctx, _, err := lookup.ContextByName(r, h.OrgID, h.ID, o.Application); err == nil {
+		row.AppID = ctx.AppID
+		return row
+	}
+	for _, ctx := range plan.ContextsByPosition(r, h.ID) {
+		a, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+		if !ok {
+			continue
+		}
+		if a.Document.Resource(o.Type, o.Name) != nil {
+			row.AppID = a.ID
+			break
+		}
+	}
+	return row
+}
+
+// PutCompliance writes a compliance error of a host and keeps the time of its first report. expected and observed are JSON
+// objects. It does nothing if the host or its instance was deleted, or if no application on the host declares the resource any
+// more.
+func PutCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observed json.RawMessage) error {
+	seen := Observation{Origin: o, Expected: expected, Observed: observed}
+	return putCompliance(tx, hostID, seen, &model.AlertMark{}, ComplianceLimits{Errors: math.MaxInt, Bytes: math.MaxInt})
+}
+
+// ComplianceLimits bound the compliance errors of a host, since an agent may invent them.
+type ComplianceLimits struct {
+	Errors int
+	Bytes  int // of the expected and observed states in all of them
+}
+
+// putCompliance also records the alert that reported the error.
+func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark, limits ComplianceLimits) error {
+	h, ok := state.Get[model.HostRow](tx, hostID)
+	if !ok {
+		return nil
+	}
+	if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
+		return nil
+	}
+	row := complianceRow(tx, h, o.Origin)
+	if row.AppID == "" {
+		return nil
+	}
+	row.Expected, row.Observed, row.Since, row.Sequence = object(o.Expected), object(o.Observed), tx.Now(), by.Sequence
+	row.Resource, row.Cause = by.Resource, o.Cause
+	if o.Resource == "" {
+		o.Resource = declaredKey(tx, row)
+	}
+	if o.Correction.Attempts > 0 {
+		row.Correction = o.Correction
+		row.Correction.Error = cleanCause(plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
+	}
+	hideOutput(tx, row)
+	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	if err := moveAnswers(tx, row); err != nil {
+		return err
+	}
+	if isWaived(tx, row) {
+		row.Sync = model.SyncWaived
+	}
+	old := lastReported(tx, row)
+	if old != nil {
+		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
+			return nil
+		}
+		row.Since, row.Adopted = old.Since, old.Adopted && bytes.Equal(old.Observed, row.Observed)
+		keepCause(row, old)
+	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); err != nil {
+		return err
+	} else if full {
+		return setUnlisted(tx, hostID, row.Resource, true)
+	}
+	if old == nil || old.Sync != row.Sync {
+		if err := notify.Drift(tx, o.Origin, row); err != nil {
+			return err
+		}
+	}
+	if err := addCorrection(tx, o, row, old); err != nil {
+		return err
+	}
+	omitLargeStates(tx, row, limits.Bytes)
+	return state.Put(tx, row)
+}
+
+// declaredKey returns the path or name on the machine of the resource of a compliance error.
+func declaredKey(r state.Reader, c *model.ComplianceRow) string {
+	if a, ok := state.Get[model.ApplicationRow](r, c.AppID); ok {
+		if res := a.Document.Resource(c.Type, c.Name); res != nil {
+			return res.Ref().Key
+		}
+	}
+	return c.Name
+}
+
+// complianceIsFull reports whether a host has as many compliance errors as it may have. The last one is announced on the host.
+func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
+	n := len(state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
+	if n != limit-1 {
+		return n >= limit, nil
+	}
+	return false, notify.Host(tx, model.NotificationLogOf, "", hostID,
+		fmt.Sprintf("%d resources have drifted; more are not recorded until some of these are compliant or deleted", limit))
+}
+
+// omitLargeStates replaces the states of a compliance error by a reason if those of its host take too many bytes.
+func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
+	size := len(row.Expected) + len(row.Observed)
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
+		if c.Name != row.Name || c.Key() != row.Key() {
+			size += len(c.Expected) + len(c.Observed)
+		}
+	}
+	if size > limit {
+		row.Expected = json.RawMessage(`{}`)
+		row.Observed = model.ToJSON(map[string]string{"omitted": "the states in the compliance errors of this host are too large"})
+	}
+}
+
+// deleteOldMarks deletes the older half of an agent's marks if there is no room for a new one.
+func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
+	if _, known := state.Get[model.AlertMark](tx, mark.Key()); known || len(state.Keys[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))) < limit {
+		return
+	}
+	marks := state.List[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))
+	slices.SortFunc(marks, func(a, b *model.AlertMark) int { return a.At.Compare(b.At) })
+	for _, m := range marks[:len(marks)/2] {
+		state.Delete[model.AlertMark](tx, m.Key())
+	}
+}
+
+// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an object with
+// duplicate names or invalid Unicode, which clients could not read.
+func object(raw json.RawMessage) json.RawMessage {
+	var m map[string]json.RawMessage
+	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {
+		return json.RawMessage("{}")
+	}
+	return model.ToJSON(m)
+}
+
+// lastReported returns the existing compliance error of a resource, or nil. If the error has another key, it is deleted: a file
+// may be renamed or move to another application, while the agent still reports it under the old name, and no report would end the
+// old error.
+func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.ComplianceRow) {
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
+		switch {
+		case c.Name == row.Name && c.Key() == row.Key():
+			last = c
+		case c.Resource != "" && c.Resource == row.Resource:
+			last = c
+			state.Delete[model.ComplianceRow](tx, c.Key())
+		}
+	}
+	return last
+}
+
+// ClearCompliance deletes a compliance error of a host, if there is one, and logs that.
+func ClearCompliance(tx *state.Tx, hostID string, o model.Origin) error {
+	return clearCompliance(tx, hostID, Observation{Origin: o}, &model.AlertMark{})
+}
+
+func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark) error {
+	h, ok := state.Get[model.HostRow](tx, hostID)
+	if !ok {
+		return nil
+	}
+	row := complianceRow(tx, h, o.Origin)
+	row.Resource = by.Resource
+	if q := openQuestion(tx, row); q != nil {
+		if err := CloseQuestion(tx, *q, model.AnswerNone); err != nil {
+			return err
+		}
+	}
+	if lastReported(tx, row) == nil {
+		return nil
+	}
+	state.Delete[model.ComplianceRow](tx, row.Key())
+	return reportCompliant(tx, hostID, o)
+}
+
+// ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may contain secrets that
+// see hides are masked. Error: NotFound.
+func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]model.ComplianceError, error) {
+	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
+		return nil, err
+	}
+	out, clear := []model.ComplianceError{}, see.Secrets(plan.HostSecrets(r, hostID))
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+		out = append(out, complianceDoc(r, c, clear))
+	}
+	slices.SortFunc(out, func(a, b model.ComplianceError) int {
+		return cmp.Or(cmp.Compare(a.Application, b.Application), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
+	})
+	return out, nil
+}
+
+// complianceDoc returns the document of a compliance error. Unless clear, the digests of contents are masked: one of a short secret is soon
+// guessed. The output of programs stays hidden, too.
+func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
+	if clear {
+		c = WithOutput(c)
+	}
+	doc := model.ComplianceError{
+		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
+		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause, Correction: c.Correction,
+	}
+	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
+	if !clear {
+		doc.ExpectedState, doc.CurrentState = maskDigest(doc.ExpectedState), maskDigest(doc.CurrentState)
+	}
+	if c.AppID != "" {
+		doc.Application = cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application)
+	}
+	doc.Resource = model.Origin{Application: doc.Application, Type: c.Type, Name: c.Name}.ID()
+	addAnswers(r, c, &doc)
+	return doc
+}
+
+// maskDigest masks the digest of a file's content.
+func maskDigest(raw json.RawMessage) json.RawMessage {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(raw, &fields) != nil || fields["content"] == nil {
+		return raw
+	}
+	fields["content"] = json.RawMessage(lookup.Mask)
+	return model.ToJSON(fields)
+}
+
+// complianceAt returns a compliance error by the contract's identifier; typ is the collection. Error: NotFound.
+func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.ComplianceRow, error) {
+	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
+		return nil, err
+	}
+	row := &model.ComplianceRow{HostID: hostID, Application: appName, Type: typ, Name: name}
+	if a, err := lookup.ByName[model.ApplicationRow](r, orgID, appName); err == nil {
+		row.AppID = a.ID
+	}
+	found, ok := state.Get[model.ComplianceRow](r, row.Key())
+	if ok {
+		return found, nil
+	}
+	if typ == model.TypeFiles { // other collections are shown as files
+		for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
+			row.Type = c.Type
+			if c.Key() == row.Key() && model.ResourceType(c.Type) == model.ResourceType(typ) {
+				return c, nil
+			}
+		}
+	}
+	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
+}
+
+// GetComplianceError returns one compliance error like ComplianceErrors; typ is the collection, such as services. Error: NotFound.
+func GetComplianceError(r state.Reader, orgID, hostID, appName, typ, name string, see plan.See) (model.ComplianceError, error) {
+	c, err := complianceAt(r, orgID, hostID, appName, typ, name)
+	if err != nil {
+		return model.ComplianceError{}, err
+	}
+	return complianceDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
+}
+
+// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Errors: NotFound, Conflict.
+func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
+	c, err := complianceAt(tx, orgID, hostID, appName, typ, name)
+	if err != nil {
+		return err
+	}
+	if awaitsAnswer(tx, c) {
+		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it", name)
+	}
+	return Dismiss(tx, c)
+}
+
+// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open question. Error: NotFound.
+func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
+	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
+		return err
+	}
+	errs := slices.Clone(state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
+	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return awaitsAnswer(tx, c) })...)
+}

@@ -1,0 +1,140 @@
+package agents
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// HostDrift returns the rule that the applications of a host inherit.
+func HostDrift(r state.Reader, h *model.HostRow) model.EffectiveDrift {
+	rule := model.DefaultDrift()
+	if o, ok := state.Get[model.OrganizationRow](r, h.OrgID); ok {
+		rule = rule.With("organization", o.DriftRule)
+	}
+	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+		rule = rule.With("environment", e.DriftRule)
+	}
+	return rule.With("host", h.DriftRule)
+}
+
+// ResourceDrift returns the rule of an application's resource on a host.
+func ResourceDrift(host model.EffectiveDrift, a *model.Application, res model.Resource) model.EffectiveDrift {
+	return host.With("application", a.DriftRule).With("resource", res.Handled().DriftRule)
+}
+
+// Applications returns the applications of a host in order of installation.
+func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
+	for _, ctx := range plan.ContextsByPosition(r, hostID) {
+		if a, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+// Enforcement returns the mode and the maintenance windows of a host, and with resources also their modes.
+func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforcement {
+	out := model.Enforcement{
+		EffectiveDrift: HostDrift(r, h), Agent: "none", Pause: h.Pause, LocalPause: LocalPause(r, h.ID), Resources: []model.EnforcedResource{},
+	}
+	if p, ok := presenceOfHost(r, h.ID); ok {
+		out.Agent = "disconnected"
+		if p.Up {
+			out.Agent = "connected"
+		}
+		out.PauseConfirmed = h.Pause != nil && p.Pause.Until == h.Pause.Until.UnixNano()
+	}
+	if !resources {
+		return out
+	}
+	notes := map[string]string{} // by resourceID
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
+		if c.Correction.Attempts > 0 {
+			notes[c.Resource] = c.Correction.String()
+		}
+	}
+	for _, s := range Suspensions(r, h.ID) {
+		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, asked about or being adopted"
+	}
+	var ids []string
+	for _, a := range Applications(r, h.ID) {
+		for _, res := range a.Document.Resources() {
+			ref, rule := res.Ref(), ResourceDrift(out.EffectiveDrift, &a.Document, res)
+			origin, id := model.Origin{Application: a.Name, Type: ref.Type, Name: ref.Name}, resourceID(ref.Type, ref.Key)
+			if rule.Drift != model.DriftEnforce {
+				notes[id] = "application " + a.Name + " declares it too, and does not enforce it"
+			}
+			ids = append(ids, id)
+			out.Resources = append(out.Resources, model.EnforcedResource{ID: origin.ID(), EffectiveDrift: rule})
+		}
+	}
+	for i, id := range ids {
+		if out.Resources[i].Drift == model.DriftEnforce {
+			out.Resources[i].Note = notes[id]
+		}
+	}
+	return out
+}
+
+func presenceOfHost(r state.Reader, hostID string) (*model.Presence, bool) {
+	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok {
+		return nil, false
+	}
+	return state.Get[model.Presence](r, a.ID)
+}
+
+// LocalPause describes a maintenance window that was begun on the machine of a host, or returns "".
+func LocalPause(r state.Reader, hostID string) string {
+	if p, ok := presenceOfHost(r, hostID); ok && p.Up {
+		return p.Pause.Local
+	}
+	return ""
+}
+
+// recordPause copies what a heartbeat says about maintenance windows to p, and reports those on the machine.
+func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
+	if t.Version == "" {
+		return nil
+	}
+	was := p.Pause
+	p.Pause = t.Pause
+	a, ok := state.Get[model.Agent](tx.Untracked(), t.AgentID)
+	if !ok || was.Local == t.Pause.Local {
+		return nil
+	}
+	return notify.Host(tx, model.NotificationLogOf, "", a.HostID, cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
+}
+
+// addCorrection adds the agent's failed attempts to the message of a compliance error, and reports the first one and that the agent gave up.
+// old is the previous state of the error, or nil.
+func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
+	c := row.Correction
+	if c.Attempts <= 0 {
+		return nil
+	}
+	row.Message += "; " + c.String()
+	if old != nil && old.Correction.Attempts > 0 && old.Correction.GaveUp == c.GaveUp {
+		return nil
+	}
+	action := ""
+	if c.GaveUp {
+		action = model.NoticeError
+	}
+	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, o.Origin.ID()+" is not corrected: "+c.String())
+}
+
+// reportCompliant reports the end of a drift. A correction has the machine's time, since it may have happened without a connection.
+func reportCompliant(tx *state.Tx, hostID string, o Observation) error {
+	if o.Correction.Attempts <= 0 {
+		return notify.Compliant(tx, hostID, o.Origin)
+	}
+	text := fmt.Sprintf("%s was corrected by the agent at %s", o.Origin.ID(), o.At.UTC().Format(time.RFC3339))
+	return notify.Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, text)
+}

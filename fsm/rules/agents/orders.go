@@ -1,0 +1,109 @@
+// Package agents stores orders to agents and what agents report: replies, alerts, presence, and their sync state after a restore.
+package agents
+
+import (
+	"crypto/ed25519"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+	"time"
+)
+
+// NextOrder creates the order for the first open change of a host: changes are carried out one at a time, by number (contract
+// section 4.2). It returns false if an order is open already, if the host has no agent or one that is not in sync, or if no
+// change is open, or the first is withheld. id is a random id; term is the leader's.
+func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
+	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
+		return nil, false, nil
+	}
+	agent, ok := state.Find[model.Agent](tx, model.AgentOfHost(hostID))
+	if !ok {
+		return nil, false, nil
+	}
+	first := FirstOpen(tx, hostID)
+	if first == nil || Withheld(tx, first) != "" {
+		return nil, false, nil
+	}
+	sync, ok := state.Edit[model.AgentSync](tx, agent.ID)
+	if !ok {
+		return nil, false, model.Errorf(model.Internal, "agent %s has no sync state", agent.ID)
+	}
+	if !InSync(tx, agent, sync) {
+		return nil, false, nil
+	}
+	sync.LastSequence++
+	if err := state.Put(tx, sync); err != nil {
+		return nil, false, err
+	}
+	change, _ := state.Edit[model.Change](tx, first.ID)
+	change.Order, change.Started = id, tx.Now()
+	if err := state.Put(tx, change); err != nil {
+		return nil, false, err
+	}
+	o := &model.Order{
+		ID: id, AgentID: agent.ID, HostID: hostID, OrgID: agent.OrgID, ChangeID: change.ID,
+		Epoch: tx.Epoch(), Term: term, Sequence: sync.LastSequence, Issued: tx.Now(), Expires: tx.Now().Add(ttl),
+	}
+	return o, true, state.Put(tx, o)
+}
+
+// FirstOpen returns the open change of a host with the lowest number.
+func FirstOpen(r state.Reader, hostID string) *model.Change {
+	var first *model.Change
+	for _, c := range state.List[model.Change](r, model.OpenChangesOf(hostID)) {
+		if first == nil || c.OrderNum < first.OrderNum {
+			first = c
+		}
+	}
+	return first
+}
+
+// ExpireOrder closes an expired order to which its agent never replied: its tasks fail. It returns false if the agent has replied.
+func ExpireOrder(tx *state.Tx, id string) (bool, error) {
+	o, ok := state.Edit[model.Order](tx, id)
+	if !ok || o.Done || o.Answered || tx.Now().Before(o.Expires) {
+		return false, nil
+	}
+	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+o.Expires.UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
+}
+
+// RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the reason. It
+// returns false if the agent has replied or the order is closed.
+func RefuseOrder(tx *state.Tx, id, reason string) (bool, error) {
+	o, ok := state.Edit[model.Order](tx, id)
+	if !ok || o.Done || o.Answered {
+		return false, nil
+	}
+	return true, CloseOrder(tx, o, reason, false)
+}
+
+// CloseOrder closes an order, and ends the pending tasks of its change with an error.
+func CloseOrder(tx *state.Tx, o *model.Order, text string, interrupted bool) error {
+	o.Done = true
+	if err := state.Put(tx, o); err != nil {
+		return err
+	}
+	c, ok := EditChange(tx, o.ChangeID)
+	if !ok {
+		return nil
+	}
+	EndPending(c, text, interrupted)
+	if err := notify.ChangeEnded(tx, c); err != nil {
+		return err
+	}
+	return PutChange(tx, c)
+}
+
+// SigningKey returns the key with which an organization signs orders.
+func SigningKey(r state.Reader, orgID string) (ed25519.PrivateKey, error) {
+	k, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok {
+		return nil, model.Errorf(model.NotFound, "the organization has no signing key")
+	}
+	return ed25519.NewKeyFromSeed(k.Seed), nil
+}
+
+// PutSigningKey stores the signing key of a new organization.
+func PutSigningKey(tx *state.Tx, orgID string, key ed25519.PrivateKey) error {
+	return state.Put(tx, &model.OrgKey{OrgID: orgID, PublicKey: key.Public().(ed25519.PublicKey), Seed: key.Seed()})
+}

@@ -1,0 +1,110 @@
+package agents
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Texts in place of what a caller may not see.
+const (
+	HiddenError  = "failed; the output is hidden because it may contain secrets"
+	HiddenOutput = "the output is hidden because it may contain secrets"
+)
+
+// VisibleTasks returns the tasks of a change for somebody with the given rights. Any program of a host can print what any file of the host
+// contains. So unless all secrets that the host's files have read are visible, texts from the machine are hidden, and so is whether a task
+// changed something. If a file could not be rendered, and that depends on secrets, all tasks look alike: the place of the failure would tell.
+func VisibleTasks(c *model.Change, see plan.See) []model.Task {
+	if see.Secrets(c.Secrets) {
+		return c.Tasks
+	}
+	out := slices.Clone(c.Tasks)
+	failed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
+	for i := range out {
+		t := &out[i]
+		t.Changed, t.Undone = false, t.Undone && !failed
+		switch {
+		case failed && !c.Done:
+			t.Status, t.Error, t.Output, t.Interrupted = model.TaskPending, "", "", false
+		case failed:
+			t.Status, t.Error, t.Output, t.Interrupted = model.TaskError, HiddenError, "", false
+		case !t.Reported:
+		case t.Undone:
+			t.Error, t.Output = "undone by the agent; "+HiddenOutput, ""
+		case t.Status == model.TaskError && t.Fail != "":
+			t.Error, t.Output = t.Fail, "" // it depends on no secret
+		case t.Status == model.TaskError:
+			t.Error, t.Output = HiddenError, ""
+		case t.Output != "":
+			t.Output = HiddenOutput
+		}
+	}
+	return out
+}
+
+// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have texts.
+func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome {
+	var at []int
+	var texts []string
+	for i, out := range outs {
+		if out.Error != "" || out.Output != "" {
+			at, texts = append(at, i), append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
+		}
+	}
+	if len(at) == 0 {
+		return outs
+	}
+	outs, texts = slices.Clone(outs), plan.MaskTexts(r.Untracked(), hostID, texts...)
+	for n, i := range at {
+		outs[i].Error, outs[i].Output = texts[2*n], texts[2*n+1]
+	}
+	return outs
+}
+
+// checkError is the observed state of a resource that cannot be checked.
+type checkError struct {
+	Error string `json:"error"`
+}
+
+// maskCheckError masks the host's secrets in an observed state that says why a resource cannot be checked.
+func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.RawMessage {
+	var found checkError
+	if json.Unmarshal(observed, &found) != nil || found.Error == "" {
+		return observed
+	}
+	found.Error = plan.MaskTexts(r.Untracked(), hostID, found.Error)[0]
+	return model.ToJSON(found)
+}
+
+// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, since logs, events and notices reach
+// users who may not see these. The check of a file or a directory runs no program.
+func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
+	var found checkError
+	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories && json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
+	if !failed && row.Correction.Error == "" || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
+		return
+	}
+	if failed {
+		row.Output.Check, row.Observed = model.PlainText(found.Error), model.ToJSON(checkError{HiddenOutput})
+	}
+	if row.Correction.Error != "" {
+		row.Output.Correction, row.Correction.Error = row.Correction.Error, HiddenOutput
+	}
+}
+
+// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the host.
+func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
+	out := *c
+	if text := c.Output.Check; text != "" {
+		out.Observed, out.Message = model.ToJSON(checkError{text}), strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+	if text := c.Output.Correction; text != "" {
+		out.Correction.Error, out.Message = text, strings.Replace(out.Message, HiddenOutput, text, 1)
+	}
+	return &out
+}

@@ -1,0 +1,227 @@
+package agents
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// StepOutcome is the result of one step in a verified result of an order.
+type StepOutcome struct {
+	Step        int // orderNum of the task
+	OK          bool
+	Interrupted bool
+	Skipped     bool
+	Undone      bool
+	Error       string
+	Changed     bool
+	Output      string
+	Started     int64 // Unix milliseconds; 0: unknown
+	Ended       int64
+}
+
+// RecordResult records the results of steps. The change is done when all tasks have results. Repeated results, and those for unknown
+// orders or another agent's, are ignored.
+func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) error {
+	o, ok := state.Edit[model.Order](tx, orderID)
+	if !ok || o.AgentID != agentID {
+		return nil
+	}
+	c, ok := EditChange(tx, o.ChangeID)
+	if !ok {
+		return finishOrder(tx, o, true)
+	}
+	news := false
+	var unwatched []*model.Task
+	for _, out := range maskOutcomes(tx, c.HostID, outs) {
+		if out.Step < 0 || out.Step >= len(c.Tasks) {
+			continue
+		}
+		if t := &c.Tasks[out.Step]; recordTask(c, t, out) {
+			news = true
+			if out.Started > 0 && out.Started <= out.Ended && len(c.Times) < maxTimes {
+				c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
+			}
+			if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
+				unwatched = append(unwatched, t)
+			}
+		}
+	}
+	deleteUnwatched(tx, c.HostID, unwatched)
+	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
+	if news {
+		if err := PutChange(tx, c); err != nil {
+			return err
+		}
+	}
+	if news && c.Done {
+		if err := notify.ChangeEnded(tx, c); err != nil {
+			return err
+		}
+	}
+	return finishOrder(tx, o, c.Done)
+}
+
+// maxTimes is for how many tasks of a change times are kept.
+const maxTimes = 64
+
+// ExpiredPrefix begins the error of a task whose order expired.
+const ExpiredPrefix = "expired: "
+
+// awaitsResult reports whether the agent's result of a task would be recorded.
+func awaitsResult(t *model.Task) bool {
+	return t.Status == model.TaskPending || t.Status == model.TaskError && strings.HasPrefix(t.Error, ExpiredPrefix)
+}
+
+// ResultRecorded reports whether RecordResult has recorded the final result of an order, so that a repetition needs no commit.
+func ResultRecorded(r state.Reader, agentID, orderID string) bool {
+	o, ok := state.Get[model.Order](r, orderID)
+	if !ok || o.AgentID != agentID || !o.Answered || !o.Done {
+		return false
+	}
+	c, ok := state.Get[model.Change](r, o.ChangeID)
+	return !ok || !slices.ContainsFunc(c.Results, func(r model.TaskResult) bool { return strings.HasPrefix(r.Error, ExpiredPrefix) })
+}
+
+// recordTask records the result of a task, and reports whether it was new. It replaces the error of an expired order, which the
+// agent carried out after all.
+func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
+	if !awaitsResult(t) {
+		return false
+	}
+	t.Changed, t.Output, t.Interrupted, t.Error = out.Changed, out.Output, out.Interrupted, out.Error
+	t.Reported = !out.Skipped && out.Output+out.Error != ""
+	if out.OK {
+		t.Status, t.Error = model.TaskOK, ""
+		return true
+	}
+	t.Status, t.Undone = model.TaskError, out.Undone
+	switch {
+	case t.Error != "":
+	case out.Undone:
+		t.Error = model.UndoneText
+	case out.Interrupted:
+		t.Error = model.InterruptedText
+	case out.Skipped && c.Cancelled && !endsInFailure(c.Tasks[:t.OrderNum]):
+		t.Error = CancelledPrefix + "it had not started"
+	case out.Skipped:
+		t.Error = model.SkippedText
+	default:
+		t.Error = model.FailedText
+	}
+	return true
+}
+
+// CancelledPrefix begins the error of a task whose change was cancelled.
+const CancelledPrefix = "cancelled: "
+
+// endsInFailure reports whether the last of the tasks failed or was skipped, and not because of a cancellation.
+func endsInFailure(tasks []model.Task) bool {
+	last := len(tasks) - 1
+	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CancelledPrefix)
+}
+
+// deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would end them. It lists
+// the errors: a read for each of thousands of resources would not fit into the commit.
+func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
+	if len(tasks) == 0 {
+		return
+	}
+	ids, origins := map[string]bool{}, map[model.Origin]bool{}
+	for _, t := range tasks {
+		ids[resourceID(t.Collection, t.Resource)], origins[t.Origin] = true, true
+	}
+	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+		if ids[c.Resource] || c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}] {
+			state.Delete[model.ComplianceRow](tx, c.Key())
+		}
+	}
+}
+
+func finishOrder(tx *state.Tx, o *model.Order, final bool) error {
+	if o.Answered && (o.Done || !final) {
+		return nil
+	}
+	o.Answered = true
+	o.Done = o.Done || final
+	return state.Put(tx, o)
+}
+
+// Observation is the content of a verified alert.
+type Observation struct {
+	Origin     model.Origin
+	Collection string
+	Resource   string
+	Sequence   uint64 // number of the alert
+	Compliant  bool
+	Expected   json.RawMessage
+	Observed   json.RawMessage
+	Cause      string // the likely one, or ""
+	At         time.Time
+	Correction model.Correction
+}
+
+// mark returns the row that records an alert.
+func (o Observation) mark(agentID string) *model.AlertMark {
+	return &model.AlertMark{
+		AgentID: agentID, Resource: resourceID(o.Collection, o.Resource), Sequence: o.Sequence, At: o.At,
+	}
+}
+
+// resourceID identifies a resource of a machine by a short text.
+func resourceID(collection, resource string) string {
+	return state.Digest([]byte(collection + "\x00" + resource))[:32]
+}
+
+// AlertRecorded reports whether an alert, or a newer one for its resource, was recorded.
+func AlertRecorded(r state.Reader, agentID string, o Observation) bool {
+	// An agent that lost its journal starts again with lower numbers, but at a later time.
+	last, ok := state.Get[model.AlertMark](r, o.mark(agentID).Key())
+	return ok && o.Sequence <= last.Sequence && !o.At.After(last.At)
+}
+
+// RecordAlert writes or deletes a compliance error of the agent's host. Alerts that are older than the last one for the resource,
+// and those of unknown agents, are ignored. Error: Invalid (names that no resource has).
+func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceLimits) error {
+	a, ok := state.Get[model.Agent](tx, agentID)
+	if !ok {
+		return nil
+	}
+	for _, name := range []string{o.Collection, o.Resource} {
+		if len(name) > maxAlertName || strings.ContainsRune(name, 0) {
+			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
+		}
+	}
+	for _, name := range []string{o.Origin.Application, o.Origin.Type, model.DeclaredName(o.Origin.Name)} {
+		if err := model.CheckName("resource", name); name != "" && err != nil { // it appears in logs and notices
+			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
+		}
+	}
+	if AlertRecorded(tx, agentID, o) {
+		return nil
+	}
+	mark := o.mark(agentID)
+	deleteOldMarks(tx, mark, limits.Errors) // one commit has to delete them with the errors, when the agent is revoked
+	if err := state.Put(tx, mark); err != nil {
+		return err
+	}
+	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
+		return err
+	}
+	if o.Compliant {
+		return clearCompliance(tx, a.HostID, o, mark)
+	}
+	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
+	if model.HasFreeText(o.Origin.Type) {
+		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
+	}
+	o.Cause = cleanCause(o.Cause)
+	return putCompliance(tx, a.HostID, o, mark, limits)
+}

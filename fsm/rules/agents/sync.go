@@ -1,0 +1,302 @@
+package agents
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// SyncState is the content of a verified sync state: what an agent had done when the epoch began, and the orders that it accepted
+// above the given sequence (design section 5).
+type SyncState struct {
+	Epoch       uint64 // of the request
+	Above       uint64 // of the request
+	Journal     string // id of its journal
+	Floor       uint64 // finished orders up to this sequence may be missing
+	Highest     uint64 // sequence of the highest accepted order
+	Digest      string // of all finished orders
+	Complete    bool   // Orders contains all orders that the digest covers
+	Orders      []HeldOrder
+	AlertsReset uint64 // the agent reports drift from alerts up to this sequence again; 0: it cannot
+}
+
+// HeldOrder is an order that an agent has accepted.
+type HeldOrder struct {
+	ID        string
+	ChangeID  string // "": not reported
+	ChangeNum int    // orderNum of the change
+	Epoch     uint64
+	Term      uint64
+	Sequence  uint64
+	Issued    time.Time
+	Expires   time.Time
+	Done      bool
+	Total     int           // number of its steps
+	Steps     []StepOutcome // those that have ended
+}
+
+// InSync reports whether an agent may get orders: it enrolled in this epoch, or has reported its sync state. Until then it may
+// have done what the state shows as open.
+func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
+	if l.Epoch != 0 {
+		return l.Epoch == r.Epoch()
+	}
+	// A row of an older version. An epoch is the time of its beginning, in milliseconds, or later.
+	return a.Enrolled.UnixMilli() >= 0 && uint64(a.Enrolled.UnixMilli()) >= r.Epoch()
+}
+
+// AgentInSync is InSync for an agent's id. An unknown agent is in sync.
+func AgentInSync(r state.Reader, agentID string) bool {
+	a, ok := state.Get[model.Agent](r, agentID)
+	if !ok {
+		return true
+	}
+	l, ok := state.Get[model.AgentSync](r, agentID)
+	return !ok || InSync(r, a, l)
+}
+
+// OutOfSync returns the ids of the agents that have not reported their sync state in this epoch.
+func OutOfSync(r state.Reader) []string {
+	return slices.DeleteFunc(state.Keys[model.Agent](r, model.AllAgents), func(id string) bool { return AgentInSync(r, id) })
+}
+
+// KnownUpTo returns the sequence up to which the state has the results of all orders to an agent. The agent is asked for the
+// orders above it.
+func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
+	l, ok := state.Get[model.AgentSync](r, a.ID)
+	if !ok {
+		return 0
+	}
+	known := l.LastSequence
+	for _, o := range state.List[model.Order](r, model.OpenOrderOf(a.HostID)) {
+		if o.AgentID == a.ID {
+			known = min(known, max(o.Sequence, 1)-1)
+		}
+	}
+	return known
+}
+
+// WaitsFor returns why a host gets no orders even if its agent is connected, or "".
+func WaitsFor(r state.Reader, hostID string) string {
+	if why := Problem(r, hostID); why != "" {
+		return why
+	}
+	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok || AgentInSync(r, a.ID) {
+		return ""
+	}
+	const since = "the cluster was restored, and the agent has not reported yet what it did since the snapshot"
+	if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
+		return since + ": waiting for its report"
+	}
+	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
+}
+
+// RecordSyncState records the sync state of an agent, one change per call; call it again while it returns true. Results of orders
+// are recorded, and orders in progress restored. Orders that the agent never accepted are created again. If its journal does not
+// reach back to the snapshot, open changes are interrupted. In the end the agent is in sync, and its sequence continues above the
+// highest that it knows. A sync state for another request, or of an agent in sync, is ignored.
+func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err error) {
+	a, ok := state.Get[model.Agent](tx, agentID)
+	if !ok {
+		return false, nil
+	}
+	sync, ok := state.Edit[model.AgentSync](tx, agentID)
+	if !ok || InSync(tx, a, sync) || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
+		return false, nil
+	}
+	whole := s.Complete && s.Floor <= s.Above && remembers(tx, a, sync, s)
+	if did, err := releaseOrders(tx, a, s, whole); did || err != nil {
+		return did, err
+	}
+	for _, h := range s.Orders {
+		if did, err := recordHeldOrder(tx, a, sync, h); did || err != nil {
+			return did, err
+		}
+	}
+	if !whole {
+		if did, err := interruptLostChange(tx, a); did || err != nil {
+			return did, err
+		}
+	}
+	dropRepeated(tx, a.HostID, s.AlertsReset)
+	sync.LastSequence, sync.Epoch = max(sync.LastSequence, s.Highest), tx.Epoch()
+	sync.Journal, sync.Digest = s.Journal, s.Digest
+	return false, state.Put(tx, sync)
+}
+
+// dropRepeated deletes the compliance errors of a host that its agent will report again if they still exist, since they may have
+// ended after the snapshot. Errors that were reported after the request stay.
+func dropRepeated(tx *state.Tx, hostID string, retold uint64) {
+	if retold == 0 {
+		return
+	}
+	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+		if c.Sequence <= retold {
+			state.Delete[model.ComplianceRow](tx, c.Key())
+		}
+	}
+}
+
+// remembers reports whether the agent has the recorded journal, and not an older copy of it.
+func remembers(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) bool {
+	if l.Journal == "" || l.Journal != s.Journal {
+		return false
+	}
+	for _, h := range s.Orders {
+		if _, known := state.Get[model.Order](r, h.ID); !known && h.ChangeID == "" {
+			return false
+		}
+	}
+	for _, o := range state.List[model.Order](r, model.OrdersOf(a.HostID)) {
+		if o.Answered && o.AgentID == a.ID && o.Sequence > s.Highest {
+			return false
+		}
+	}
+	return true
+}
+
+// unknownOutcome is the error of a task that the agent may or may not have carried out.
+const unknownOutcome = "interrupted: the cluster was restored, and the agent does not remember whether it did this; check the machine, then retry"
+
+// releaseOrders deletes open orders that the agent does not have, and never will, since it refuses orders of earlier epochs.
+// Their changes are open again, unless the agent may have done and forgotten them.
+func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did bool, err error) {
+	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(a.HostID)) {
+		if slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ID == id }) {
+			continue
+		}
+		o, _ := state.Edit[model.Order](tx, id)
+		again := slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ChangeID != "" && h.ChangeID == o.ChangeID })
+		if !whole && !again {
+			return true, CloseOrder(tx, o, unknownOutcome, true)
+		}
+		state.Delete[model.Order](tx, id)
+		if c, ok := state.Edit[model.Change](tx, o.ChangeID); ok && c.Order == id {
+			c.Order = ""
+			return true, state.Put(tx, c)
+		}
+		return true, nil
+	}
+	return false, nil
+}
+
+// recordHeldOrder records what the agent reports of one order, and whether that was new.
+func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrder) (did bool, err error) {
+	if o, known := state.Edit[model.Order](tx, h.ID); known {
+		if o.AgentID != a.ID {
+			return false, nil
+		}
+		c, ok := EditChange(tx, o.ChangeID)
+		if !ok {
+			return false, nil
+		}
+		return applySteps(tx, o, c, h, false)
+	}
+	if !changeIDs().MatchString(h.ChangeID) {
+		return false, nil
+	}
+	c, known := EditChange(tx, h.ChangeID)
+	switch {
+	case known && (c.HostID != a.HostID || c.Done || c.Order != ""):
+		return false, nil
+	case !known && h.Sequence <= l.LastSequence: // the change was done and deleted
+		return false, nil
+	case !known:
+		if c, err = restoredChange(tx, a, h); err != nil {
+			return false, err
+		}
+	}
+	c.Order = h.ID
+	return applySteps(tx, &model.Order{
+		ID: h.ID, AgentID: a.ID, HostID: a.HostID, OrgID: a.OrgID, ChangeID: c.ID,
+		Epoch: h.Epoch, Term: h.Term, Sequence: h.Sequence, Issued: h.Issued, Expires: h.Expires, Answered: true,
+	}, c, h, true)
+}
+
+// changeIDs matches valid ids of changes from agents.
+func changeIDs() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`) }
+
+// applySteps records the reported results of an order's steps, and stores change and order if anything is new.
+func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news bool) (bool, error) {
+	for _, out := range maskOutcomes(tx, c.HostID, h.Steps) {
+		if out.Step < len(c.Tasks) && recordTask(c, &c.Tasks[out.Step], out) {
+			news = true
+		}
+	}
+	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
+	if open && h.Done {
+		EndPending(c, unknownOutcome, true)
+		open, news = false, true
+	}
+	if o.Done == open || !o.Answered {
+		news = true
+	}
+	if !news {
+		return false, nil
+	}
+	o.Answered, o.Done, c.Done = true, !open, !open
+	if err := PutChange(tx, c); err != nil {
+		return false, err
+	}
+	return true, state.Put(tx, o)
+}
+
+// maxRestoredTasks bounds the tasks of a restored change.
+const maxRestoredTasks = 100_000
+
+// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is in use.
+func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, error) {
+	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
+	if !ok {
+		counter = &model.ChangeCounter{HostID: a.HostID}
+	}
+	num := h.ChangeNum
+	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken {
+		num = counter.Next
+	}
+	if num >= counter.Next {
+		counter.Next = num + 1
+		_ = state.Put(tx, counter) // cannot fail
+	}
+	c := &model.Change{
+		ID: h.ChangeID, OrgID: a.OrgID, HostID: a.HostID, OrderNum: num, Created: cmp.Or(h.Issued, tx.Now()), Epoch: tx.Epoch(), Actor: "system",
+		Description: "Change from before the restore, as the agent reports it",
+		Secrets:     []model.Owner{lookup.OwnerOfOrganizationID(a.OrgID)}, // which ones its files read was lost
+	}
+	for i := range min(h.Total, maxRestoredTasks) {
+		c.Tasks = append(c.Tasks, model.Task{
+			OrderNum: i, Description: fmt.Sprintf("Step %d", i), Status: model.TaskPending, Fail: "the content of this step was lost in the restore: rebuild the host",
+		})
+	}
+	if err := doubtApplied(tx, a.HostID); err != nil {
+		return nil, err
+	}
+	return c, CreateChange(tx, c)
+}
+
+// interruptLostChange ends one open change from before the restore that has no order, since the agent may have done and forgotten it.
+func interruptLostChange(tx *state.Tx, a *model.Agent) (did bool, err error) {
+	for _, open := range ByNumber(state.List[model.Change](tx, model.OpenChangesOf(a.HostID))) {
+		if open.Order != "" || open.Epoch == tx.Epoch() {
+			continue
+		}
+		c, _ := EditChange(tx, open.ID)
+		EndPending(c, unknownOutcome, true)
+		return true, PutChange(tx, c)
+	}
+	return false, nil
+}
+
+// ByNumber returns the changes sorted by number.
+func ByNumber(cs []*model.Change) []*model.Change {
+	cs = slices.Clone(cs)
+	slices.SortFunc(cs, func(a, b *model.Change) int { return cmp.Compare(a.OrderNum, b.OrderNum) })
+	return cs
+}

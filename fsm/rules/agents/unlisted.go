@@ -1,0 +1,99 @@
+package agents
+
+import (
+	"crypto/sha256"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// The size of a host's set of unlisted drift. It has room for 16,384 resources, and fits a third of a commit.
+const (
+	unlistedParts = 64
+	hashesPerPart = 256
+	hashLen       = 4
+)
+
+// slot is the place of a resource in the set.
+type slot struct {
+	part int
+	hash string
+}
+
+// slotOf returns the slot for a result of resourceID.
+func slotOf(resource string) slot {
+	sum := sha256.Sum256([]byte(resource))
+	return slot{int(sum[hashLen]) % unlistedParts, string(sum[:hashLen])}
+}
+
+// setUnlisted adds a resource to the unlisted drift of a host, or removes it.
+func setUnlisted(tx *state.Tx, hostID, resource string, drifted bool) error {
+	at := slotOf(resource)
+	u := &model.UnlistedDrift{HostID: hostID, Part: at.part}
+	if old, ok := state.Get[model.UnlistedDrift](tx, u.Key()); ok {
+		u = old
+	}
+	hashes := keptHashes(u, func(s slot) bool { return s != at })
+	if drifted && len(hashes) < hashesPerPart*hashLen {
+		hashes = append(hashes, at.hash...)
+	}
+	return putHashes(tx, u, hashes)
+}
+
+func keptHashes(u *model.UnlistedDrift, keep func(slot) bool) (hashes []byte) {
+	for hash := range slices.Chunk(u.Hashes, hashLen) {
+		if keep(slot{u.Part, string(hash)}) {
+			hashes = append(hashes, hash...)
+		}
+	}
+	return hashes
+}
+
+// putHashes writes a part if it has grown or shrunk.
+func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
+	switch len(hashes) {
+	case len(old.Hashes):
+		return nil
+	case 0:
+		state.Delete[model.UnlistedDrift](tx, old.Key())
+		return nil
+	}
+	return state.Put(tx, &model.UnlistedDrift{HostID: old.HostID, Part: old.Part, Hashes: hashes})
+}
+
+// Dismiss deletes compliance errors. That does not repair the machine, so the host is not in sync until the resources are applied,
+// released, or reported again.
+func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
+	for _, c := range errs {
+		state.Delete[model.ComplianceRow](tx, c.Key())
+		if err := setUnlisted(tx, c.HostID, c.Resource, c.Resource != ""); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// endRepairedDrift ends the unlisted drift of the resources that a change has applied, and of those that the machine no longer has.
+func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error {
+	parts := state.List[model.UnlistedDrift](tx, model.UnlistedDriftOf(a.HostID))
+	if len(parts) == 0 {
+		return nil
+	}
+	untouched := map[slot]bool{}
+	for _, t := range plan.AppliedTasks(tx, a) {
+		untouched[slotOf(resourceID(t.Collection, t.Resource))] = true
+	}
+	for _, t := range c.Tasks {
+		if t.Monitor != nil && t.Status == model.TaskOK {
+			delete(untouched, slotOf(resourceID(t.Collection, t.Resource)))
+		}
+	}
+	for _, u := range parts {
+		if err := putHashes(tx, u, keptHashes(u, func(s slot) bool { return untouched[s] })); err != nil {
+			return err
+		}
+	}
+	return nil
+}

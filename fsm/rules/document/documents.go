@@ -1,0 +1,208 @@
+// Package document makes the documents that the API shows of stored objects. It writes nothing.
+package document
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"slices"
+	"strings"
+)
+
+// Application is the document of an application: as it was given, with what the server sets, and secret defaults as
+// show says.
+func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) model.Application {
+	doc := a.Document
+	_, doc.Parameters = shownParts(a, show)
+	doc.UUID, doc.Version, doc.Locked = a.ID, a.Version, a.Locked
+	doc.Organization = lookup.OrganizationName(r, a.OrgID)
+	return doc
+}
+
+// PlatformContext is the document of a host's platform.
+func PlatformContext(r state.Reader, c *model.PlatformContextRow, show lookup.Show) model.PlatformContext {
+	doc := model.PlatformContext{UUID: c.ID, Version: c.Version, Settings: lookup.Settings(r, lookup.OwnerOf(c), show)}
+	if p, ok := state.Get[model.PlatformRow](r, c.OfID); ok {
+		doc.Platform = p.Name
+	}
+	doc.Organization, doc.Environment, doc.Host = placeOf(r, c.HostID)
+	return doc
+}
+
+// DistributionContext is the document of a host's distribution.
+func DistributionContext(r state.Reader, c *model.DistributionContextRow, show lookup.Show) model.DistributionContext {
+	doc := model.DistributionContext{UUID: c.ID, Version: c.Version, Settings: lookup.Settings(r, lookup.OwnerOf(c), show)}
+	if d, ok := state.Get[model.DistributionRow](r, c.OfID); ok {
+		doc.Distribution = d.Name
+	}
+	doc.Organization, doc.Environment, doc.Host = placeOf(r, c.HostID)
+	return doc
+}
+
+// ApplicationContext is the document of an application on a host.
+func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) model.ApplicationContext {
+	doc := model.ApplicationContext{
+		UUID: c.ID, Version: c.Version, Application: lookup.ApplicationName(r, c.AppID), Enabled: c.Enabled,
+		Services: slices.Clone(c.Services), Settings: lookup.Settings(r, lookup.OwnerOf(c), show), Organization: lookup.OrganizationName(r, c.OrgID),
+	}
+	if doc.Services == nil {
+		doc.Services = []model.ServiceSwitch{}
+	}
+	if h, ok := state.Get[model.HostRow](r, c.HostID); ok {
+		doc.Host = h.Name
+		if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+			doc.Environment = e.Name
+		}
+	}
+	return doc
+}
+
+// Host is the document of a host. Its state is derived from its machine, changes and drift.
+func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
+	doc := model.Host{
+		UUID: h.ID, Version: h.Version, Name: h.Name, Description: h.Description, Organization: lookup.OrganizationName(r, h.OrgID),
+		Labels: h.Labels, Pause: h.Pause, DriftRule: h.DriftRule, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
+	}
+	setState(r, &doc, h.ID)
+	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+		doc.Environment = e.Name
+	}
+	if _, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
+		doc.Platform = &p.Name
+	}
+	if _, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
+		doc.Distribution = &d.Name
+	}
+	for _, c := range lookup.Contexts(r, h.OrgID, h.ID) {
+		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, c.AppID))
+	}
+	return doc
+}
+
+// Environment is the document of an environment.
+func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
+	doc := model.Environment{
+		UUID: e.ID, Version: e.Version, Name: e.Name, Description: e.Description, Organization: lookup.OrganizationName(r, e.OrgID),
+		Hosts: []string{}, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
+	}
+	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
+		doc.Hosts = append(doc.Hosts, h.Name)
+	}
+	return doc
+}
+
+// Organization is the document of an organization, with its access keys: the caller drops them for those
+// without the right.
+func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) model.Organization {
+	doc := model.Organization{
+		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description,
+		Access:       &model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey},
+		Environments: []string{}, Waves: o.Waves, DriftRule: o.DriftRule, Groups: model.GroupNames(), Settings: lookup.Settings(r, lookup.OwnerOf(o), show),
+	}
+	for _, e := range lookup.All[model.EnvironmentRow](r, o.ID) {
+		doc.Environments = append(doc.Environments, e.Name)
+	}
+	return doc
+}
+
+// Distribution is the document of a distribution: as it was given, with what the server sets.
+func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) model.Distribution {
+	doc := d.Document
+	doc.UUID, doc.Version, doc.Organization, doc.Locked = d.ID, d.Version, lookup.OrganizationName(r, d.OrgID), d.Locked
+	doc.Settings = lookup.Settings(r, lookup.OwnerOf(d), show)
+	doc.Files, doc.Parameters = shownParts(d, show)
+	return doc
+}
+
+// Hostgroup is the document of a host group. Of its hosts, those that may answers false to are left out; nil is all.
+func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func(*model.HostRow) bool) model.Hostgroup {
+	doc := model.Hostgroup{
+		UUID: g.ID, Version: g.Version, Name: g.Name, Description: g.Description, Organization: lookup.OrganizationName(r, g.OrgID),
+		Hosts: []model.GroupedHost{}, Settings: lookup.Settings(r, lookup.OwnerOf(g), show),
+	}
+	for i, id := range g.Hosts {
+		h, ok := state.Get[model.HostRow](r, id)
+		if !ok || may != nil && !may(h) || hostDeleting(r, h) {
+			continue
+		}
+		org, env, host := placeOf(r, id)
+		doc.Hosts = append(doc.Hosts, model.GroupedHost{Position: i, Organization: org, Environment: env, Host: host, CanonicalName: env + "/" + host})
+	}
+	return doc
+}
+
+// installs says whether the applications of a machine that was provisioned are being installed still.
+func installs(r state.Reader, i *model.InstanceRow) bool {
+	first := agents.FirstOpen(r, i.HostID)
+	return first != nil && first.OrderNum < i.Installs
+}
+
+// OrchestrationsOfHost lists by name those with a group that the host is in.
+func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.OrchestrationRow {
+	var out []*model.OrchestrationRow
+	for _, g := range lookup.HostgroupsOf(r, hostID) {
+		for _, o := range state.List[model.OrchestrationRow](r, model.OrchestrationsNaming(g.ID)) {
+			if o.OrgID == orgID && !slices.ContainsFunc(out, func(have *model.OrchestrationRow) bool { return have.ID == o.ID }) {
+				out = append(out, o)
+			}
+		}
+	}
+	return lookup.SortedByName(out, func(o *model.OrchestrationRow) string { return o.Name })
+}
+
+// Orchestration is the document of an orchestration, with its host groups in full: show and may as of HostgroupDoc.
+func Orchestration(r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool) model.Orchestration {
+	doc := model.Orchestration{
+		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description, Organization: lookup.OrganizationName(r, o.OrgID),
+		Operations: []model.Operation{}, Hostgroups: []model.OrderedHostgroup{},
+	}
+	for i, op := range o.Operations {
+		doc.Operations = append(doc.Operations, model.Operation{
+			Position: i, Application: lookup.ApplicationName(r, op.AppID), Handler: op.Handler, ServiceAction: op.ServiceAction,
+		})
+	}
+	for i, id := range o.Hostgroups {
+		if g, ok := state.Get[model.HostgroupRow](r, id); ok {
+			doc.Hostgroups = append(doc.Hostgroups, model.OrderedHostgroup{Position: i, Hostgroup: Hostgroup(r, g, show, may)})
+		}
+	}
+	return doc
+}
+
+// DescribeOrchestrationHandler finds a handler by name.
+func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, error) {
+	i := slices.IndexFunc(o.Handlers, func(h model.OrchestrationHandler) bool { return h.Name == name })
+	if i < 0 {
+		return 0, model.Errorf(model.NotFound, "orchestration %q has no handler %q", o.Name, name)
+	}
+	return i, nil
+}
+
+// OrchestrationHandler is one handler of an orchestration. Error: NotFound.
+func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.OrchestrationHandler, error) {
+	i, err := DescribeOrchestrationHandler(o, name)
+	if err != nil {
+		return model.OrchestrationHandler{}, err
+	}
+	return o.Handlers[i], nil
+}
+
+// Platform is the document of a platform: as it was given, with what the server sets.
+func Platform(r state.Reader, p *model.PlatformRow, show lookup.Show) model.Platform {
+	doc := p.Document
+	doc.UUID, doc.Version, doc.Organization = p.ID, p.Version, lookup.OrganizationName(r, p.OrgID)
+	doc.Driver.Name, doc.Driver.Description = driverWords(doc.Driver.ClassName)
+	doc.Settings = lookup.Settings(r, lookup.OwnerOf(p), show)
+	doc.Files, doc.Parameters = shownParts(p, show)
+	return doc
+}
+
+// driverWords are the name and description of a driver's class.
+func driverWords(class string) (name, description string) {
+	name = class[strings.LastIndexByte(class, '.')+1:]
+	if class == model.FreeDriver {
+		return name, "machines that somebody else made"
+	}
+	return name, "this server has no driver of that class"
+}

@@ -1,0 +1,108 @@
+package document
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// DescribeFile shows a file. A file of a platform or distribution always tells its delimiter (contract section 3.4).
+func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
+	doc := *f
+	st := k.State().Files[f.Name]
+	doc.UUID, doc.Version = k.State().FileID(f.Name), st.Version
+	if _, app := k.(*model.ApplicationRow); !app && doc.Delimiter == nil {
+		start, end := f.Marks()
+		doc.Delimiter = &model.Delimiter{Start: start, End: end}
+	}
+	return doc
+}
+
+// Files lists the files in their order. Error: NotFound.
+func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
+	k, err := lookup.TemplatedByID(r, orgID, ofID)
+	if err != nil {
+		return nil, err
+	}
+	out := []model.File{}
+	for i := range *k.FileList() {
+		out = append(out, DescribeFile(k, &(*k.FileList())[i]))
+	}
+	return out, nil
+}
+
+// File is one file. Error: NotFound.
+func File(r state.Reader, orgID, ofID, name string) (model.File, error) {
+	k, err := lookup.TemplatedByID(r, orgID, ofID)
+	if err != nil {
+		return model.File{}, err
+	}
+	f, err := lookup.FindFile(k, name)
+	if err != nil {
+		return model.File{}, err
+	}
+	return DescribeFile(k, f), nil
+}
+
+// parameterDoc masks a secret default for whom secret settings are left out: the parameter itself is no secret.
+func parameterDoc(k model.TemplatedRow, p *model.Parameter, show lookup.Show) model.Parameter {
+	doc := *p
+	if secrecy := model.ParseSecrecy(doc.Schema); secrecy != nil && len(doc.Value) > 0 {
+		if show.NoSecret || show.Obfuscate {
+			doc.Value = secrecy.Mask(doc.Value)
+		} else {
+			show.NoteClear()
+		}
+	}
+	doc.UUID = k.State().Parameters[p.Name].ID
+	return doc
+}
+
+// FindParameter returns a parameter of a templated object by its name. The error is NotFound.
+func FindParameter(k model.TemplatedRow, name string) (*model.Parameter, error) {
+	list := *k.ParameterList()
+	for i := range list {
+		if list[i].Name == name {
+			return &list[i], nil
+		}
+	}
+	return nil, model.Errorf(model.NotFound, "%s %q has no parameter %q", k.Table(), k.Base().Name, name)
+}
+
+// Parameters lists the parameters in their order, secret defaults as show says. Error: NotFound.
+func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.Parameter, error) {
+	k, err := lookup.TemplatedByID(r, orgID, ofID)
+	if err != nil {
+		return nil, err
+	}
+	out := []model.Parameter{}
+	for i := range *k.ParameterList() {
+		out = append(out, parameterDoc(k, &(*k.ParameterList())[i], show))
+	}
+	return out, nil
+}
+
+// Parameter is one parameter by its name, not its key, a secret default as show says. Error: NotFound.
+func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (model.Parameter, error) {
+	k, err := lookup.TemplatedByID(r, orgID, ofID)
+	if err != nil {
+		return model.Parameter{}, err
+	}
+	p, err := FindParameter(k, name)
+	if err != nil {
+		return model.Parameter{}, err
+	}
+	return parameterDoc(k, p, show), nil
+}
+
+// shownParts are the files and parameters of a document with what the server sets, and secret defaults as show says.
+func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, params []model.Parameter) {
+	files, params = []model.File{}, []model.Parameter{}
+	for i := range *k.FileList() {
+		files = append(files, DescribeFile(k, &(*k.FileList())[i]))
+	}
+	for i := range *k.ParameterList() {
+		params = append(params, parameterDoc(k, &(*k.ParameterList())[i], show))
+	}
+	return files, params
+}

@@ -1,0 +1,146 @@
+package document
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"slices"
+	"strings"
+)
+
+// placeOf names where a host is.
+func placeOf(r state.Reader, hostID string) (org, env, host string) {
+	h, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return "", "", ""
+	}
+	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+		env = e.Name
+	}
+	return lookup.OrganizationName(r, h.OrgID), env, h.Name
+}
+
+// UpcomingPlans lists the deferred plans of an organization that a host has not got its changes of, the oldest first.
+func UpcomingPlans(r state.Reader, orgID, hostID string) []*model.DeferredPlan {
+	all := state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID))
+	if len(all) == 0 {
+		return nil
+	}
+	c, ok := state.Get[model.ChangeCounter](r, hostID)
+	if !ok {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(p *model.DeferredPlan) bool { return p.Sequence <= c.Planned })
+}
+
+// UpcomingChanges lists the writes of which a host is still to get changes.
+func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChange {
+	out := []model.UpcomingChange{}
+	for _, p := range UpcomingPlans(r, orgID, hostID) {
+		if plan.NewScope(r, r, p).Affects(hostID, false) {
+			out = append(out, DescribeDeferred(r, p))
+		}
+	}
+	return out
+}
+
+// PendingPlans lists the writes whose changes are still being planned, the oldest first. Error: NotFound.
+func PendingPlans(r state.Reader, orgID string) ([]model.PendingPlan, error) {
+	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
+		return nil, err
+	}
+	out := []model.PendingPlan{}
+	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
+		progress, ok := state.Get[model.DeferredProgress](r, p.Key())
+		if !ok {
+			progress = &model.DeferredProgress{}
+		}
+		out = append(out, model.PendingPlan{UpcomingChange: DescribeDeferred(r, p), Done: progress.Done})
+	}
+	return out, nil
+}
+
+// DescribeDeferred returns a deferred plan as the API shows it among the changes to come.
+func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChange {
+	out := model.UpcomingChange{Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed", Created: model.FormatTime(p.Created), Actor: p.Actor}
+	if p.Unsent {
+		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
+	}
+	if p.Kind == model.DeferredApplication {
+		out.Description = "Apply application " + lookup.ApplicationName(r, p.AppID)
+	}
+	return out
+}
+
+// hostDeleting says whether a host goes with its environment.
+func hostDeleting(r state.Reader, h *model.HostRow) bool {
+	e, ok := state.Get[model.EnvironmentRow](r, h.EnvID())
+	return ok && e.Deleting != nil
+}
+
+// Instance is the document of a host's machine. Error: NotFound.
+func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
+	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
+	if err != nil {
+		return model.Instance{}, err
+	}
+	i, ok := state.Get[model.InstanceRow](r, hostID)
+	if !ok {
+		return model.Instance{}, NoInstance(model.NotFound, h)
+	}
+	doc := model.Instance{
+		UUID: i.ID, Version: i.Version, Organization: lookup.OrganizationName(r, orgID), Host: h.Name, State: i.State,
+		SynapseState: model.SynapseDown, Hostname: h.Name, Locked: i.Locked, Properties: slices.Clone(i.Properties),
+	}
+	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+		doc.Environment = e.Name
+	}
+	if name, ok := i.Property("hostname"); ok {
+		doc.Hostname = name
+	}
+	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
+		if p, ok := state.Get[model.Presence](r, a.ID); ok {
+			if doc.AgentVersion = p.Version; p.Up {
+				doc.SynapseState = model.SynapseUp
+			}
+		}
+	}
+	doc.Waiting, doc.Error, doc.Reason = agents.WaitsFor(r, hostID), i.Error, i.Reason
+	if doc.Waiting == "" {
+		doc.Waiting = machineWaits(r, i)
+	}
+	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
+		doc.Step = w.Stage
+	}
+	if doc.Properties == nil {
+		doc.Properties = []model.Property{}
+	}
+	return doc, nil
+}
+
+// NoInstance returns the error for a host without an instance.
+func NoInstance(code model.Code, h *model.HostRow) error {
+	return model.Errorf(code, "host %q has no instance", h.Name)
+}
+
+// machineWaits says what the machine of a host waits for; "" when nothing is done to it.
+func machineWaits(r state.Reader, i *model.InstanceRow) string {
+	w, ok := state.Get[model.MachineWork](r, i.ID)
+	switch {
+	case !ok && i.Provisioning:
+		return "its agent is to enrol again, with the token of muster host reenrol or muster host separate"
+	case !ok || !w.Blocks():
+		return ""
+	case w.Progress != "" && w.Error == "":
+		return w.Progress
+	case w.Step == model.StepEnrol:
+		return "the machine is there: its agent is to enrol with the machine's own token"
+	case w.Error != "":
+		return string(w.Do) + ": it is tried again at " + model.FormatTime(w.Next) + ": " + w.Error
+	case w.Step == model.StepBoot:
+		return string(w.Do) + ": the driver was asked, and is looked after"
+	}
+	return string(w.Do) + ": the driver is asked"
+}

@@ -1,0 +1,226 @@
+package drift
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// definitionOf returns the definition of a resource for a diff, without its secrets. It returns "" for nil.
+func definitionOf(res model.Resource) string {
+	switch r := res.(type) {
+	case nil:
+		return ""
+	case *model.UserResource:
+		if masked := *r; masked.Password != "" {
+			masked.Password = lookup.MaskText
+			res = &masked
+		}
+	case *model.Entry:
+		d, _ := collection.Get(r.Collection)
+		_, attributes := r.Apply()
+		maps.DeleteFunc(attributes, func(name string, _ any) bool { return d.IsSecret(name) })
+		masked := *r
+		masked.Attributes = model.ToJSON(attributes)
+		res = &masked
+	}
+	var b bytes.Buffer
+	_ = json.Indent(&b, model.ToJSON(res), "", "  ") // it is valid JSON
+	return b.String() + "\n"
+}
+
+func (p *Proposal) isMissing() bool {
+	return string(p.observed["present"]) == "false" || string(p.observed["installed"]) == "false"
+}
+
+func (p *Proposal) editResource(res model.Resource) error {
+	if e, ok := res.(*model.Entry); ok {
+		return p.editEntry(e)
+	}
+	if tree := p.treeOf(res); tree != nil {
+		return p.editTree(tree, res)
+	}
+	if p.isMissing() {
+		p.remove(res)
+		return nil
+	}
+	switch r := res.(type) {
+	case *model.Service:
+		return p.switchService(r)
+	case *model.File:
+		return p.editFile(r)
+	case *model.Directory:
+		return p.copyValues(map[string]any{"owner": &r.Owner, "group": &r.Group, "mode": &r.Mode})
+	case *model.GroupResource:
+		return p.copyValues(map[string]any{"gid": &r.GID})
+	case *model.UserResource:
+		return p.copyValues(map[string]any{
+			"uid": &r.UID, "group": &r.LoginGroup, "groups": &r.Groups, "dir": &r.Home, "shell": &r.Shell, "gecos": &r.FullName,
+		})
+	case *model.Package:
+		if r.Absent() {
+			r.Ensure = ""
+			p.describe("make %s in application %s present instead of absent", p.noun(), p.app.Name)
+			return nil
+		}
+		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
+	case *model.Repository:
+		r.Components = nil // the observed location has them
+		return p.copyValues(map[string]any{"location": &r.Location})
+	}
+	return p.copyValues(nil)
+}
+
+// copyValues decodes the observed values into the fields for their attributes. It ignores an attribute whose field is nil.
+func (p *Proposal) copyValues(fields map[string]any) error {
+	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
+		field, known := fields[name]
+		if known && field == nil {
+			continue
+		}
+		if !known || json.Unmarshal(p.observed[name], field) != nil {
+			return errNotStatable(name)
+		}
+		p.describeValue(name)
+	}
+	return nil
+}
+
+func (p *Proposal) describeValue(name string) {
+	p.describe("set %s of %s in application %s to %s", name, p.noun(), p.app.Name, p.observed[name])
+}
+
+func errNotStatable(name string) error {
+	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive", name)
+}
+
+// noun names the resource: "file motd".
+func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + p.Drift.Name }
+
+// remove deletes a resource from the application.
+func (p *Proposal) remove(res model.Resource) {
+	doc, ref := &p.app.Document, res.Ref()
+	doc.Files, doc.Directories = without(doc.Files, ref), without(doc.Directories, ref)
+	doc.Users, doc.Groups = without(doc.Users, ref), without(doc.Groups, ref)
+	doc.Packages, doc.Repositories = without(doc.Packages, ref), without(doc.Repositories, ref)
+	doc.Services, doc.Entries = without(doc.Services, ref), without(doc.Entries, ref)
+	p.describe("remove %s from application %s; all its hosts get back what they had before it", p.noun(), p.app.Name)
+}
+
+func without[T any, P interface {
+	*T
+	model.Resource
+}](list []T, ref model.ResourceRef) []T {
+	return slices.DeleteFunc(list, func(res T) bool { return P(&res).Ref() == ref })
+}
+
+// switchService overrides a service on the host. It follows whether the service runs, so that an adoption never starts or stops one.
+func (p *Proposal) switchService(s *model.Service) error {
+	var running bool
+	if json.Unmarshal(p.observed["running"], &running) != nil {
+		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop it: reapply or waive")
+	}
+	was := plan.Enabled(p.ctx, s)
+	if was != nil && *was == running {
+		return nil
+	}
+	words := "stopped, and not started at boot"
+	if p.service = "disable"; running {
+		p.service, words = "enable", "running, and started at boot"
+	}
+	p.describe("describe %s as %s, on host %s only", p.noun(), words, p.Host.Name)
+	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(was)), fmt.Sprintf("enabled: %t\n", running))
+	return nil
+}
+
+// editEntry copies observed values into the attributes of an entry of "resources".
+func (p *Proposal) editEntry(e *model.Entry) error {
+	_, attributes := e.Apply()
+	was := *e
+	d, builtIn := collection.Get(e.Collection)
+	statable := func(name string) bool { return attributes[name] != nil || builtIn && hasAttribute(d, name) }
+	if p.isMissing() {
+		if !statable("ensure") {
+			p.remove(e)
+			return nil
+		}
+		p.observed = map[string]json.RawMessage{"ensure": model.ToJSON("absent")}
+	} else if p.observed["present"] != nil {
+		delete(p.observed, "present")
+		p.observed["ensure"] = model.ToJSON("present")
+	}
+	if running := p.observed["running"]; running != nil && e.Collection == "timers" { // enabled describes both
+		delete(p.observed, "running")
+		p.observed["enabled"] = running
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
+		isTemplate := slices.ContainsFunc(was.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
+		switch {
+		case builtIn && name == "edits":
+			return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
+		case d.IsSecret(name) || !statable(name) || builtIn && isInstruction(name) || string(p.observed[name]) == "null":
+			return errNotStatable(name)
+		case (name == "url" || name == "source") && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), d.IsSecret):
+			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application", name)
+		case isTemplate:
+			if err := p.editTemplatedAttribute(attributes, name); err != nil {
+				return err
+			}
+		default:
+			attributes[name] = p.observed[name]
+			p.describeValue(name)
+			if alone := (model.Entry{Attributes: model.ToJSON(map[string]any{name: attributes[name]})}); len(alone.Templates()) > 0 {
+				e.Verbatim = true
+			}
+		}
+	}
+	e.Attributes = model.ToJSON(attributes)
+	if e.Verbatim && len(was.Templates()) > 0 {
+		return errors.New("a value of the machine would be read as template code: edit the application")
+	}
+	if e.Ref() != was.Ref() {
+		return errors.New("the values of the machine would make it another resource: edit the application")
+	}
+	return nil
+}
+
+// isInstruction reports whether an attribute of a built-in collection says how to apply a resource. Only a forged report has one.
+func isInstruction(name string) bool {
+	return slices.Contains([]string{"validate", "force", "create", "after", "before", "knownHosts", "username", "maxSize", "depth"}, name)
+}
+
+// hasAttribute reports whether a built-in collection has an attribute.
+func hasAttribute(d collection.Definition, name string) bool {
+	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeOf(d.New()).Elem()), func(f reflect.StructField) bool {
+		return strings.HasPrefix(f.Tag.Get("json")+",", name+",")
+	})
+}
+
+// editTemplatedAttribute carries an observed value into the template of an attribute, or into its settings.
+func (p *Proposal) editTemplatedAttribute(attributes map[string]any, name string) error {
+	template, ok := attributes[name].(string)
+	if !ok {
+		return fmt.Errorf("%.40q has templates inside a list or an object: edit the application or its settings", name)
+	}
+	var found string
+	if json.Unmarshal(p.observed[name], &found) != nil { // a template may stand for a number or a boolean
+		found = string(p.observed[name])
+	}
+	public := func(o model.Owner, secret bool) bool { return !secret && p.See(o, false) }
+	text, err := p.carry(p.templateOf(template, freemarker.Options{Start: "${", End: "}"}, public), found)
+	if attributes[name] = text; text != template {
+		p.describe("edit the template of %s of %s in application %s", name, p.noun(), p.app.Name)
+	}
+	return err
+}

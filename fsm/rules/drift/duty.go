@@ -1,0 +1,99 @@
+package drift
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of the duty.
+const (
+	commitBytes = 64 << 10               // after which a commit takes no further row
+	rest        = 500 * time.Millisecond // between two steps
+	maxIdle     = time.Minute            // the cluster's clock may jump
+)
+
+// Store reads and writes the state as the leader.
+type Store interface {
+	View(ctx context.Context) (*state.View, error)
+	Update(ctx context.Context, fn func(*state.Tx) error) error
+}
+
+// Run is the leader's duty that ends expired waivers, sends reminders and deletes old questions. It works until ctx ends.
+func Run(ctx context.Context, store Store) error {
+	for {
+		ws := state.NewWatchSet()
+		idle, err := Step(ctx, store, ws)
+		if err != nil {
+			return err
+		}
+		wait, cancel := context.WithTimeout(ctx, idle)
+		_ = ws.Wait(wait) // the next step follows in any case
+		cancel()
+		select {
+		case <-time.After(rest):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Step makes one commit for each organization in which something is due. It returns how long there is nothing to do unless something
+// in ws changes.
+func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, error) {
+	view, err := store.View(ctx)
+	if err != nil {
+		return 0, err
+	}
+	idle, due := maxIdle, map[string][]string{} // keys by organization
+	add := func(res *model.HostResource, at time.Time) {
+		left := at.Sub(view.Now())
+		if idle = min(idle, left); left <= 0 && lookup.OrganizationThere(view, res.OrgID) {
+			due[res.OrgID] = append(due[res.OrgID], res.Key())
+		}
+	}
+	for _, w := range state.List[model.WaiverRow](view.Watched(ws), model.AllAnswers) {
+		add(&w.HostResource, w.Until)
+	}
+	for _, q := range state.List[model.QuestionRow](view.Watched(ws), model.AllAnswers) {
+		add(&q.HostResource, q.Due)
+	}
+	for _, keys := range due {
+		err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
+			tx.SetActor("")
+			for _, key := range keys {
+				if err := doDue(tx, key, view.Now()); err != nil || tx.Size() > commitBytes {
+					return err
+				}
+			}
+			return nil
+		}))
+	}
+	return idle, err
+}
+
+// doDue does what is due for the waiver or the question of a resource.
+func doDue(tx *state.Tx, key string, now time.Time) error {
+	if w, ok := state.Get[model.WaiverRow](tx, key); ok && !w.Until.After(now) {
+		return endWaiver(tx, w, "has expired")
+	}
+	q, ok := state.Edit[model.QuestionRow](tx, key)
+	if !ok || q.Due.After(now) {
+		return nil
+	}
+	if q.Answer != "" {
+		state.Delete[model.QuestionRow](tx, key)
+		return nil
+	}
+	c := agents.DriftOf(tx, &q.HostResource)
+	if c == nil { // the agent did not report it again after a restore or a new enrolment
+		return agents.CloseQuestion(tx, *q, model.AnswerNone)
+	}
+	q.Reminders++
+	return send(tx, q, c)
+}

@@ -1,0 +1,226 @@
+package drift
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of waivers and questions.
+const (
+	maxPerHost   = 100 // of each
+	maxText      = 300 // bytes of a reason or a message
+	maxAddressee = 100 // bytes
+	day          = 24 * time.Hour
+	maxWaiver    = 3650 * day
+	minRemind    = time.Minute
+	maxRemind    = 30 * day
+)
+
+// Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its path.
+// Errors: NotFound, Invalid (several match).
+func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, error) {
+	all := state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID))
+	c, err := find(r, all, name, func(c *model.ComplianceRow) model.HostResource { return agents.ResourceOf(r, c) })
+	if c == nil && err == nil {
+		err = model.Errorf(model.NotFound, "host %q has no compliance error %.200q: muster drift lists what has drifted", h.Name, name)
+	}
+	return c, err
+}
+
+// find returns the row whose resource has a name, or nil.
+func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) model.HostResource) (found *T, err error) {
+	if name == "" {
+		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
+	}
+	first := ""
+	for _, row := range rows {
+		res := resourceOf(row)
+		id := agents.OriginOf(r, &res).ID()
+		inPath := model.IsEntryType(res.Type) && name[0] == '/' && strings.HasPrefix(res.ID, name+"#")
+		if !inPath && !slices.Contains([]string{id, res.Type + "/" + res.Name, res.Name, res.ID}, name) {
+			continue
+		}
+		if found != nil {
+			return nil, model.Errorf(model.Invalid, "%.200q names several resources: write %s or %s", name, first, id)
+		}
+		found, first = row, id
+	}
+	return found, nil
+}
+
+// Waive accepts the drift of a resource for a time. It replaces an earlier waiver, and answers an open question. Errors: Invalid,
+// NotFound, Conflict (the host has too many).
+func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow, error) {
+	until, err := endOfWaiver(tx.Now(), a)
+	if err := cmp.Or(err, checkLength("reason", a.Reason, maxText)); err != nil {
+		return nil, err
+	}
+	reason := strings.TrimSpace(model.PlainText(a.Reason))
+	if reason == "" {
+		return nil, model.Errorf(model.Invalid, "reason is missing: say why this drift is acceptable")
+	}
+	found, err := Find(tx, h, a.Resource)
+	if err != nil {
+		return nil, err
+	}
+	w := &model.WaiverRow{
+		HostResource: agents.ResourceOf(tx, found), Covers: agents.Deviations(found),
+		Waiver: model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
+	}
+	if !agents.HasWaiver(tx, found) {
+		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
+			return nil, model.Errorf(model.Conflict, "host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
+		}
+		if err := agents.RecordAnswer(tx, found, model.AnswerWaive); err != nil {
+			return nil, err
+		}
+	}
+	waived := *found
+	waived.Sync = model.SyncWaived
+	if err := cmp.Or(state.Put(tx, w), state.Put(tx, &waived)); err != nil {
+		return nil, err
+	}
+	return w, notify.Host(tx, model.NotificationLogOf, "", h.ID, agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
+}
+
+// endOfWaiver returns the time that until or for states. A date includes its day, in UTC.
+func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
+	if (a.Until == "") == (a.For == "") {
+		return now, model.Errorf(model.Invalid, "a waiver needs one end: give either until, a date like %s, or for, a duration like 7d", now.Add(7*day).Format(time.DateOnly))
+	}
+	if a.For != "" {
+		length := model.ParseDuration(a.For)
+		if length < time.Second || length > maxWaiver {
+			return now, model.Errorf(model.Invalid, "for is %.40q: give a duration from 1s to 3650d, like 12h or 7d", a.For)
+		}
+		return now.Add(length), nil
+	}
+	until, err := model.ParseTime("until", a.Until)
+	if date, notDate := time.Parse(time.DateOnly, a.Until); notDate == nil {
+		until, err = date.Add(day-time.Second), nil
+	}
+	if example := now.Add(7 * day).UTC(); err != nil || !until.After(now) || until.Sub(now) > maxWaiver {
+		return now, model.Errorf(model.Invalid, "until is %.40q: give a date or a time in the next ten years, like %s or %s",
+			a.Until, example.Format(time.DateOnly), example.Format(time.RFC3339))
+	}
+	return until, nil
+}
+
+func checkLength(field, text string, limit int) error {
+	if len(text) > limit {
+		return model.Errorf(model.Invalid, "%s has %d bytes: give at most %d", field, len(text), limit)
+	}
+	return nil
+}
+
+// Revoke ends the waiver of a resource, which is named as for Find. Errors: NotFound, Invalid.
+func Revoke(tx *state.Tx, h *model.HostRow, name string) (*model.WaiverRow, error) {
+	all := state.List[model.WaiverRow](tx, model.ObjectsOf(h.ID))
+	w, err := find(tx, all, name, func(w *model.WaiverRow) model.HostResource { return w.HostResource })
+	if err != nil {
+		return nil, err
+	}
+	if w == nil {
+		return nil, model.Errorf(model.NotFound, "host %q has no waiver for %.200q: see muster drift waivers", h.Name, name)
+	}
+	return w, endWaiver(tx, w, "was revoked by "+tx.Actor())
+}
+
+// endWaiver deletes a waiver, and reports the drift that it covered.
+func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
+	c, err := agents.DeleteWaiver(tx, w, why)
+	if err != nil || c == nil {
+		return err
+	}
+	text := agents.OriginOf(tx, &w.HostResource).ID() + " has drifted, and its waiver " + why + ": " + c.Message
+	return notify.Host(tx, nil, model.NoticeDrift, w.HostID, text)
+}
+
+// Ask opens a question about the drift of a resource, and sends it. It replaces an earlier question or a waiver. Errors: Invalid,
+// NotFound, Conflict (the host has too many).
+func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
+	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
+	if remind < minRemind || remind > maxRemind {
+		return nil, model.Errorf(model.Invalid, "remind is %.40q: give the time between reminders, from 1m to 30d", a.Remind)
+	}
+	if err := cmp.Or(checkLength("message", a.Message, maxText), checkLength("to", a.To, maxAddressee)); err != nil {
+		return nil, err
+	}
+	c, err := Find(tx, h, a.Resource)
+	if err != nil {
+		return nil, err
+	}
+	q := &model.QuestionRow{
+		HostResource: agents.ResourceOf(tx, c), Remind: int(remind.Seconds()),
+		Question: model.Question{To: model.PlainText(a.To), Message: model.PlainText(a.Message), By: tx.Actor(), Since: tx.Now().UTC()},
+	}
+	if err := makeRoom(tx, q); err != nil {
+		return nil, err
+	}
+	if agents.HasWaiver(tx, c) {
+		if err := agents.RecordAnswer(tx, c, "ask"); err != nil {
+			return nil, err
+		}
+	}
+	return q, send(tx, q, c)
+}
+
+// makeRoom deletes a closed question if the host has no room for a new one.
+func makeRoom(tx *state.Tx, q *model.QuestionRow) error {
+	all := state.List[model.QuestionRow](tx, model.ObjectsOf(q.HostID))
+	if _, replaces := state.Get[model.QuestionRow](tx, q.Key()); replaces || len(all) < maxPerHost {
+		return nil
+	}
+	i := slices.IndexFunc(all, func(old *model.QuestionRow) bool { return old.Answer != "" })
+	if i < 0 {
+		return model.Errorf(model.Conflict, "the host has %d open questions, which is the limit: answer some", maxPerHost)
+	}
+	state.Delete[model.QuestionRow](tx, all[i].Key())
+	return nil
+}
+
+// send stores a question with the time of its next reminder, and sends it to the channels.
+func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
+	q.Due = tx.Now().Add(time.Duration(q.Remind) * time.Second)
+	if err := state.Put(tx, q); err != nil {
+		return err
+	}
+	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift questions): " + q.String() + " (" + c.Message + ")"
+	if q.Reminders > 0 {
+		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text
+	}
+	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID, text)
+}
+
+// DescribeWaiver returns the document of a waiver.
+func DescribeWaiver(r state.Reader, w *model.WaiverRow) model.HostWaiver {
+	c := agents.DriftOf(r, &w.HostResource)
+	return model.HostWaiver{Subject: subjectOf(r, &w.HostResource, c), Waiver: w.Waiver, Exceeded: c != nil && c.Sync != model.SyncWaived}
+}
+
+// DescribeQuestion returns the document of a question.
+func DescribeQuestion(r state.Reader, q *model.QuestionRow) model.HostQuestion {
+	return model.HostQuestion{Subject: subjectOf(r, &q.HostResource, agents.DriftOf(r, &q.HostResource)), Question: q.Question}
+}
+
+func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) model.Subject {
+	s := model.Subject{Resource: agents.OriginOf(r, res).ID()}
+	if h, ok := state.Get[model.HostRow](r, res.HostID); ok {
+		s.Host = h.Name
+		if env, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
+			s.Environment = env.Name
+		}
+	}
+	if c != nil {
+		s.Drift = c.Message
+	}
+	return s
+}

@@ -1,0 +1,163 @@
+package fleet
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/internal/collection/version"
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// namedField returns the field of a key like label.tier.
+func (q *query) namedField(family, name string) (f *field, err error) {
+	f = &field{key: family + "." + model.QuoteWord(name), versions: strings.Contains(strings.ToLower(name), "version")}
+	switch family {
+	case keyLabel:
+		f.values = func(h *Host, list []string) []string {
+			if value, ok := h.Summary.Labels[name]; ok {
+				return append(list, value)
+			}
+			return list
+		}
+		err = q.checkSpelling(family, name)
+	case keyFact:
+		canonical, known := inventory.FactName(name)
+		f.values = single(func(h *Host) string { return h.fact(canonical, q.own.Now()) })
+		f.versions = canonical == "osVersion" || canonical == "kernel"
+		if slices.Contains([]string{"cpus", "memoryBytes", "swapBytes", "uptime"}, canonical) {
+			f.normalize = func(text string) (string, error) {
+				if _, ok := number(text); !ok {
+					return "", fmt.Errorf("%s is a number: give digits without a unit, not %.80q", f.key, text)
+				}
+				return text, nil
+			}
+		}
+		if !known && q.typed() && !q.someHostHas(family, name) {
+			err = unknown(family, name, q.knownNames(family))
+		}
+	case keyPackage:
+		q.packageField(f, name)
+	case keyDocument:
+		f.values = func(h *Host, list []string) []string { return append(list, q.documentValues(h, name)...) }
+		err = q.checkSpelling(family, name)
+	case keySetting:
+		f.values, err = q.settingValues(name)
+	}
+	return f, err
+}
+
+func (q *query) packageField(f *field, name string) {
+	versions := func(h *Host) []string { return inventory.PackagesIn(q.own, h.packages).Versions(name) }
+	installed := func(h *Host) bool { return versions(h) != nil }
+	if q.typed() && !slices.ContainsFunc(q.hosts, installed) {
+		q.warn(fmt.Sprintf("no host has the package %.80q", name))
+	}
+	f.versions = true
+	f.values = func(h *Host, list []string) []string {
+		if h.instance != nil && h.packages == nil {
+			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
+		}
+		return append(list, versions(h)...)
+	}
+	f.compare = func(h *Host, have, given string) int { return version.Installed(h.osFamily, have, given) }
+	f.normalize = func(text string) (string, error) {
+		if !beginsWithDigit(text) {
+			return "", fmt.Errorf("%.80q is not a version like 3.0.2; package:%s selects hosts with any version", text, name)
+		}
+		return text, nil
+	}
+}
+
+// documentValues returns the values at COMMAND.PATH. The documents of plugins may contain secrets.
+func (q *query) documentValues(h *Host, name string) []string {
+	for _, d := range slices.Backward(h.documents) { // the longer of two commands like "a" and "a.b" comes first
+		path, ok := cutName(name, d.Command)
+		switch {
+		case !ok:
+		case !inventory.Native(d.Command) && !q.access.Secrets(h.profile.environment, h.Summary.UUID):
+			q.warn("documents of plugins match only on hosts whose secrets you may see")
+		case q.spend(d.Latest.Size):
+			return inventory.Values(q.own, d.HostID, d.Command, path)
+		}
+	}
+	return nil
+}
+
+// cutName reports whether a dotted path is a name or begins with it, and returns the rest.
+func cutName(path, name string) (rest string, ok bool) {
+	if rest, ok = strings.CutPrefix(path, name); !ok || rest == "" {
+		return "", ok
+	}
+	return strings.CutPrefix(rest, ".")
+}
+
+// namesIn returns the names that a host has in a family, such as the keys of its labels.
+func (q *query) namesIn(family string) valuesFunc {
+	if family == keySetting {
+		return q.settingKeys()
+	}
+	return func(h *Host, list []string) []string {
+		switch family {
+		case keyLabel:
+			list = slices.AppendSeq(list, maps.Keys(h.Summary.Labels))
+		case keyFact:
+			if list = slices.AppendSeq(list, maps.Keys(h.facts)); h.instance != nil {
+				for _, p := range h.instance.Properties {
+					list = append(list, p.Key)
+				}
+			}
+		case keyPackage:
+			for name := range inventory.PackagesIn(q.own, h.packages).All() {
+				list = append(list, name)
+			}
+		case keyDocument:
+			for _, d := range h.documents {
+				if d.Latest.Version > 0 {
+					list = append(list, d.Command)
+				}
+			}
+		}
+		return list
+	}
+}
+
+// knownNames returns the names in a family that the caller can know of.
+func (q *query) knownNames(family string) []string {
+	switch family {
+	case keyFact:
+		return inventory.FactNames()
+	case keySetting:
+		return append(q.declaredKeys(), q.distinct(q.namesIn(family))...)
+	}
+	return q.distinct(q.namesIn(family))
+}
+
+// someHostHas reports whether a readable host has a name in a family, or one with which a path begins.
+func (q *query) someHostHas(family, path string) bool {
+	return slices.ContainsFunc(q.hosts, q.anyValue(&field{values: q.namesIn(family)}, func(_ *Host, name string) bool {
+		rest, ok := cutName(path, name)
+		return ok && (rest == "" || family == keySetting || family == keyDocument)
+	}))
+}
+
+// checkSpelling refuses a label or document that no host has if it looks like a typing error. Otherwise it only warns, since
+// -label.hold:yes must work while no host has the label.
+func (q *query) checkSpelling(family, name string) error {
+	if !q.typed() || q.someHostHas(family, name) {
+		return nil
+	}
+	if family == keyDocument {
+		name, _, _ = strings.Cut(name, ".")
+	}
+	for _, known := range q.knownNames(family) {
+		if q.spend(len(name)*len(known)) && (strings.EqualFold(name, known) || typo.Likely(name, known)) {
+			return fmt.Errorf("no host has the %s %.80q: did you mean %q?", family, name, known)
+		}
+	}
+	q.warn(fmt.Sprintf("no host has the %s %.80q", family, name))
+	return nil
+}

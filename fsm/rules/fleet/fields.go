@@ -1,0 +1,275 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// The keys of selectors.
+const (
+	keyName         = "name"
+	keyID           = "id"
+	keyAddress      = "address"
+	keyState        = "state"
+	keyReason       = "reason"
+	keyEnvironment  = "environment"
+	keyApplication  = "application"
+	keyOS           = "os"
+	keyPlatform     = "platform"
+	keyDistribution = "distribution"
+	keyHostgroup    = "hostgroup"
+	keyGroup        = "group"
+	keyAgent        = "agent"
+	keyAgentVersion = "agent.version"
+	keyDrift        = "drift"
+	keyLabel        = "label"
+	keySetting      = "setting"
+	keyFact         = "fact"
+	keyPackage      = "package"
+	keyDocument     = "document"
+)
+
+// plainKeys returns the keys that take no name.
+func plainKeys() []string {
+	return []string{
+		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS, keyPlatform, keyDistribution, keyHostgroup, keyGroup,
+		keyAgent, keyAgentVersion, keyDrift, keyReason,
+	}
+}
+
+// families returns the keys that are followed by a dot and a name.
+func families() []string { return []string{keyLabel, keySetting, keyFact, keyPackage, keyDocument} }
+
+// canonicalKey returns the key that an alias stands for.
+func canonicalKey(key string) string {
+	switch key = strings.ToLower(key); key {
+	case "env":
+		return keyEnvironment
+	case "app":
+		return keyApplication
+	case "system":
+		return keyOS
+	case "status":
+		return keyState
+	case "host":
+		return keyName
+	case "uuid":
+		return keyID
+	case "ip":
+		return keyAddress
+	case "doc":
+		return keyDocument
+	case "pkg":
+		return keyPackage
+	}
+	return key
+}
+
+// valuesFunc appends values of a host to a list.
+type valuesFunc func(h *Host, list []string) []string
+
+// field is what a key means. Only key and values are required.
+type field struct {
+	key       string
+	values    valuesFunc
+	synonyms  valuesFunc                            // match like values, but are not counted
+	choices   func() []string                       // returns all possible values
+	normalize func(given string) (string, error)    // checks a value in a selector
+	compare   func(h *Host, have, given string) int // replaces equality and order
+	exact     bool                                  // case counts
+	versions  bool                                  // 9.10 is more than 9.9
+}
+
+// single returns the values of a field that has one, or none if it is empty.
+func single(value func(h *Host) string) valuesFunc {
+	return func(h *Host, list []string) []string {
+		if v := value(h); v != "" {
+			return append(list, v)
+		}
+		return list
+	}
+}
+
+// field returns what a key means, or an error with a proposal.
+func (q *query) field(key string) (*field, error) {
+	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
+		return f, nil
+	}
+	family, name, dotted := strings.Cut(key, ".")
+	switch family = canonicalKey(family); {
+	case family == keyGroup:
+		return nil, fmt.Errorf("a group can only be selected: write %s:NAME", keyGroup)
+	case !slices.Contains(families(), family):
+		return nil, q.unknownKey(key)
+	case !dotted:
+		return &field{key: family, values: q.namesIn(family)}, nil
+	case name == "" || strings.ContainsAny(name, "*?"):
+		return nil, fmt.Errorf("%.80q needs a name without wildcards after the dot; %s:PATTERN matches names", key, family)
+	}
+	return q.namedField(family, name)
+}
+
+// unknownKey proposes a label, setting or fact with the name, or else a similar key.
+func (q *query) unknownKey(key string) error {
+	for _, family := range []string{keyLabel, keySetting, keyFact} {
+		if slices.Contains(q.knownNames(family), key) {
+			return fmt.Errorf("there is no key %.80q: did you mean %q?", key, family+"."+key)
+		}
+	}
+	if family, name, dotted := strings.Cut(key, "."); dotted && nearest(family, families()) != "" {
+		return fmt.Errorf("there is no key %.80q: did you mean %.80q?", key, nearest(family, families())+"."+name)
+	}
+	known := slices.Concat(plainKeys(), families())
+	if short := []string{"env", "app"}; nearest(key, short) != "" {
+		known = append(known, short...)
+	}
+	return unknown("key", key, known)
+}
+
+// hostField returns the field of a property of the host itself, or nil.
+func (q *query) hostField(key string) *field {
+	f := &field{key: key}
+	switch key {
+	case keyName:
+		f.values, f.exact = single(func(h *Host) string { return h.Summary.Name }), true
+	case keyID:
+		f.values, f.exact = single(func(h *Host) string { return h.Summary.UUID }), true
+		f.normalize = func(id string) (string, error) { return strings.ToUpper(id), nil }
+	case keyAddress:
+		f.values = func(h *Host, list []string) []string { return append(list, h.addresses...) }
+	case keyReason:
+		f.values = single(func(h *Host) string { return h.Summary.Reason })
+	case keyOS:
+		f.values = single(func(h *Host) string { return h.Summary.OS })
+		f.synonyms = single(func(h *Host) string {
+			name, _, _ := strings.Cut(h.Summary.OS, " ")
+			return name
+		})
+	case keyState:
+		f.values, f.choices = single(func(h *Host) string { return string(h.Summary.Status) }), stateWords
+		lower := memoize(strings.ToLower)
+		f.synonyms = single(func(h *Host) string { return lower(string(h.Summary.State)) })
+		f.normalize = func(word string) (string, error) { return strings.NewReplacer("_", "-", " ", "-").Replace(word), nil }
+	case keyAgent:
+		f.values, f.normalize, f.versions = single(func(h *Host) string { return h.Summary.Agent }), q.agentWord, true
+		f.synonyms = single(func(h *Host) string { return h.Summary.AgentVersion })
+	case keyAgentVersion:
+		f.values, f.versions = single(func(h *Host) string { return h.Summary.AgentVersion }), true
+	case keyDrift:
+		id := q.resourceIDs()
+		f.values = func(h *Host, list []string) []string {
+			for _, c := range h.drift {
+				list = append(list, id(c))
+			}
+			return list
+		}
+		f.synonyms = func(h *Host, list []string) []string {
+			for _, c := range h.drift {
+				list = append(list, c.Name)
+			}
+			if len(h.drift) > 0 {
+				list = append(list, strconv.Itoa(len(h.drift)))
+			}
+			return list
+		}
+	default:
+		return nil
+	}
+	return f
+}
+
+// objectField returns the field of objects that hosts refer to, or nil.
+func (q *query) objectField(key string) *field {
+	f := &field{key: key}
+	switch key {
+	case keyEnvironment:
+		f.values = single(func(h *Host) string { return h.Summary.Environment })
+		f.choices = func() (names []string) {
+			if !q.access.Complete {
+				names = q.distinct(f.values)
+			}
+			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
+				if q.access.Read(env.ID, "") || !q.typed() { // the author of a saved selector may see more
+					names = append(names, env.Name)
+				}
+			}
+			return names
+		}
+	case keyApplication:
+		f.values = func(h *Host, list []string) []string { return append(list, h.Summary.Applications...) }
+		f.choices = func() []string { return objectNames[model.ApplicationRow](q, f.values) }
+	case keyPlatform:
+		f.values = single(func(h *Host) string { return h.Summary.Platform })
+		f.choices = func() []string { return objectNames[model.PlatformRow](q, f.values) }
+	case keyDistribution:
+		f.values = single(func(h *Host) string { return h.Summary.Distribution })
+		f.choices = func() []string { return objectNames[model.DistributionRow](q, f.values) }
+	case keyHostgroup:
+		visible := q.access.Read("", "")
+		f.values = func(h *Host, list []string) []string {
+			if visible {
+				return append(list, h.names.hostgroups...)
+			}
+			return list
+		}
+		f.choices = func() []string { return objectNames[model.HostgroupRow](q, nil) }
+	default:
+		return nil
+	}
+	return f
+}
+
+// objectNames returns the names of the organization's objects of a type. Callers who may not list them get those that their hosts
+// show, if shown is not nil.
+func objectNames[T any, P interface {
+	*T
+	state.Row
+	Base() *model.Object
+}](q *query, shown valuesFunc) (names []string) {
+	switch {
+	case q.access.Read("", ""):
+		for _, row := range lookup.All[T, P](q.shared, q.orgID) {
+			names = append(names, P(row).Base().Name)
+		}
+	case shown != nil:
+		names = q.distinct(shown)
+	}
+	return names
+}
+
+// distinct returns the sorted values that the readable hosts have.
+func (q *query) distinct(values valuesFunc) []string {
+	return slices.Sorted(maps.Keys(q.count(values, q.hosts)))
+}
+
+func stateWords() []string {
+	words := []string{"ready", "error", "defined", "provisioning"}
+	for _, status := range model.HostStatuses() {
+		words = append(words, string(status))
+	}
+	return words
+}
+
+// agentWord accepts the words for the connection of an agent, and versions.
+func (q *query) agentWord(word string) (string, error) {
+	switch strings.ToLower(word) {
+	case agentOnline, "up", "connected":
+		return agentOnline, nil
+	case agentOffline, "down", "disconnected":
+		return agentOffline, nil
+	case agentNone:
+		return agentNone, nil
+	}
+	if !q.typed() || beginsWithDigit(strings.TrimPrefix(word, "v")) || slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
+		return word, nil
+	}
+	return "", unknown("agent state or version", word, []string{agentOnline, agentOffline, agentNone})
+}

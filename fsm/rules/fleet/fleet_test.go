@@ -1,0 +1,161 @@
+package fleet_test
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/lab/fleetseed"
+)
+
+const orgID = "ACME"
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func seeded(t testing.TB, hosts int) *statetest.DB {
+	db := statetest.New(t, orchestrate.Tables()...)
+	must(t, db.Update(t.Context(), func(tx *state.Tx) error { return state.Put(tx, &model.OrganizationRow{ID: orgID, Name: "acme"}) }))
+	must(t, fleetseed.Seed(t.Context(), db, "acme", hosts))
+	return db
+}
+
+func selected(t testing.TB, index *fleet.Index, db *statetest.DB, text string) *fleet.Selection {
+	s, err := index.Get(db.Local(), orgID).Select(text, fleet.FullAccess())
+	must(t, err)
+	return s
+}
+
+// repair deletes the compliance errors of the host that has drifted first.
+func repair(t testing.TB, db *statetest.DB) {
+	id := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Hosts[0].Row.ID
+	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
+		state.Delete[model.ComplianceRow](tx, state.Keys[model.ComplianceRow](tx, model.ComplianceOf(id))[0])
+		return nil
+	}))
+}
+
+// report runs a reporter until it is done, and returns its events.
+func report(t *testing.T, db *statetest.DB, r *fleet.Reporter) (events []state.Event) {
+	before := state.EventsEnd(db.Local())
+	var err error
+	for more := true; more; must(t, err) {
+		more, err = r.Step(t.Context(), db.Local())
+	}
+	events, _, err = state.Events(db.Local(), before, math.MaxInt, nil)
+	must(t, err)
+	return events
+}
+
+func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
+	db := seeded(t, 300) // more than fit into one commit
+	r := fleet.NewReporter(db, &fleet.Index{})
+	if events := report(t, db, r); len(events) != 300 {
+		t.Fatalf("300 new hosts cause %d events", len(events))
+	}
+	repair(t, db)
+	events := report(t, db, r)
+	if len(events) != 1 || events[0].Kind != "host.state" || events[0].Path != "/organizations/acme/environments/prod/hosts/web-00001.ams" {
+		t.Fatalf("a repair causes %+v", events)
+	}
+	if note := model.ParseEventNote(events[0].Note); note.Previous != model.StatusDrifted || note.Summary.Status != model.StatusInSync {
+		t.Errorf("the event says %s", events[0].Note)
+	}
+	if events := report(t, db, fleet.NewReporter(db, &fleet.Index{})); len(events) != 0 {
+		t.Errorf("the next leader repeats %d events", len(events))
+	}
+	if drift, err := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Drift("", "", fleet.PageRequest{Limit: 1}); err != nil || drift.LastDrift == "" {
+		t.Errorf("the time of the last drift is missing: %+v, %v", drift, err)
+	}
+}
+
+func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
+	db, index := seeded(t, 5), &fleet.Index{}
+	r, now := fleet.NewReporter(db, index), db.Now().Truncate(time.Hour).Add(61*time.Minute)
+	db.SetClock(func() time.Time { return now })
+	after := func(d time.Duration) []model.HostCounts {
+		now = now.Add(d)
+		report(t, db, r)
+		return index.Get(db.Local(), orgID).History(time.Time{}, fleet.FullAccess())
+	}
+	after(0)
+	repair(t, db)
+	if points := after(30 * time.Minute); len(points) != 4 || points[1].States[model.StatusDrifted] != 1 || points[2].States[model.StatusInSync] != 3 {
+		t.Errorf("after half an hour: %v", points)
+	}
+	points := after(8 * 24 * time.Hour)
+	if rows := state.Keys[model.HostCountsRow](db.Local(), model.ObjectsOf(orgID)); len(points) != 7*24*4+1 || len(rows) != 1 {
+		t.Errorf("after eight days: %d points from %d rows", len(points), len(rows))
+	}
+}
+
+func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
+	db, index := seeded(t, 20), &fleet.Index{}
+	before := selected(t, index, db, "").Hosts
+	repair(t, db)
+	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateEnvironment(tx, orgID, before[0].Row.EnvID(), []byte(`{"description": "new"}`))
+		return err
+	}))
+	for i, h := range selected(t, index, db, "").Hosts {
+		if renewed := h != before[i]; renewed != (h.Summary.Name == fleetseed.Name(1)) {
+			t.Errorf("%s was read again: %v", h.Summary.Name, renewed)
+		}
+	}
+}
+
+func FuzzSelect(f *testing.F) {
+	hosts := new(fleet.Index).Get(seeded(f, 4).Local(), orgID)
+	for _, text := range []string{"app:web -(env:prod or w*)", "package:openssl<3", `{"é" == name or -1.50 < fact.cpus / 0}`, "setting.port..", `label."a`, "{len(nil) in []}"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		hosts.Suggest(text, fleet.FullAccess())
+		s, err := hosts.Select(text, fleet.FullAccess())
+		if err != nil {
+			if model.CodeOf(err) != model.Invalid {
+				t.Fatal(err)
+			}
+			return
+		}
+		if others, err := hosts.Select("-("+text+")", fleet.FullAccess()); err == nil && len(s.Hosts)+len(others.Hosts) != s.All {
+			t.Errorf("%d hosts match and %d do not, of %d", len(s.Hosts), len(others.Hosts), s.All)
+		}
+	})
+}
+
+func BenchmarkPage(b *testing.B) {
+	db, index := seeded(b, 10_000), &fleet.Index{}
+	page := func(text string) {
+		s := selected(b, index, db, text)
+		s.Facets()
+		_, _, err := s.Page(fleet.PageRequest{Limit: 100})
+		must(b, err)
+	}
+	envID := selected(b, index, db, "").Hosts[0].Row.EnvID()
+	b.Run("after a write", func(b *testing.B) {
+		for b.Loop() {
+			must(b, db.Update(b.Context(), func(tx *state.Tx) error {
+				_, err := orchestrate.UpdateEnvironment(tx, orgID, envID, []byte(`{"description": "new"}`))
+				return err
+			}))
+			page("")
+		}
+	})
+	for _, text := range []string{"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}"} {
+		b.Run(text, func(b *testing.B) {
+			for b.Loop() {
+				page(text)
+			}
+		})
+	}
+}

@@ -1,0 +1,179 @@
+// Package fleet answers questions about all hosts of an organization: it summarizes, selects, sorts and counts them. See DESIGN.md.
+package fleet
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Index caches the summaries of hosts on one node. The zero value is ready, and safe for concurrent use.
+type Index struct {
+	mu   sync.Mutex
+	orgs map[string]*cache
+}
+
+// cache holds the newest snapshot of an organization.
+type cache struct {
+	mu     sync.Mutex
+	newest snapshot
+	names  map[profile]*names
+}
+
+// snapshot holds the hosts of an organization in one state. It never changes.
+type snapshot struct {
+	at       state.Position
+	ids      []string // of all hosts, sorted
+	hosts    []*Host  // sorted by id; without those that are being deleted
+	warnings []string // about label rules
+
+	members state.Dependencies // of ids
+	shared  state.Dependencies // of what hosts have in common: names, rules, inherited settings
+}
+
+// Fleet is the hosts of an organization in one view.
+type Fleet struct {
+	snapshot
+	view  *state.View
+	orgID string
+}
+
+// Get returns the hosts of an organization. It reads only those again that have changed since the last call. For a transaction, it
+// reads the state before it and causes no conflicts. A watched view watches the events of the organization.
+func (x *Index) Get(r state.Reader, orgID string) *Fleet {
+	view := state.Committed(r)
+	view.WatchEvents(orgID)
+	f := &Fleet{view: view.Watched(nil), orgID: orgID}
+	c := x.cacheOf(orgID, f.view)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f.snapshot = c.newest; f.at != view.Position() {
+		if len(c.names) > 2*len(f.hosts) { // most are no longer used
+			clear(c.names)
+		}
+		f.refresh(c.names)
+	}
+	if !f.at.Before(c.newest.at) {
+		c.newest = f.snapshot
+	}
+	return f
+}
+
+// Organizations with more than warmFrom hosts are refreshed every warmEvery.
+const (
+	warmFrom  = 200
+	warmEvery = 5 * time.Second
+)
+
+// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. local returns the
+// state of this node.
+func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(warmEvery):
+		}
+		view := local()
+		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+			if ctx.Err() == nil && state.Exceeds[model.HostRow](view, model.HostsOfOrganization(orgID), warmFrom) {
+				// A node that has not got its keys yet cannot read rows. Requests report that.
+				_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
+					x.Get(tx, orgID)
+					return nil
+				})
+			}
+		}
+	}
+}
+
+// cacheOf returns the cache of an organization. Before it adds one, it drops those of deleted organizations.
+func (x *Index) cacheOf(orgID string, r state.Reader) *cache {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.orgs == nil {
+		x.orgs = map[string]*cache{}
+	}
+	if x.orgs[orgID] == nil {
+		maps.DeleteFunc(x.orgs, func(id string, _ *cache) bool { return !lookup.OrgKept(r, id) })
+		x.orgs[orgID] = &cache{names: map[profile]*names{}}
+	}
+	return x.orgs[orgID]
+}
+
+// refresh replaces the snapshot by that of the view.
+func (f *Fleet) refresh(known map[profile]*names) {
+	changed, old := f.view.DifferenceFrom(f.at), f.hosts
+	own, shared := state.NewWatchSet(), state.NewWatchSet()
+	view := f.view.WithAdmission(nil) // waiting for a turn under the lock would block the holder of the turn
+	ownView := view.Watched(own)
+	if changed.Affects(f.members) {
+		f.ids = state.Keys[model.HostRow](ownView, model.HostsOfOrganization(f.orgID))
+		f.members = own.Take()
+	}
+	sharedChanged := changed.Affects(f.shared)
+	if sharedChanged {
+		f.shared = nil
+	}
+	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
+	// Thousands of hosts wait for a rollout, and each wave writes it. They depend only on whether it is halted.
+	halt := memoize(func(key string) model.RolloutState {
+		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
+			return rollout.Halt
+		}
+		return ""
+	})
+	f.hosts = make([]*Host, 0, len(f.ids))
+	for _, id := range f.ids {
+		for len(old) > 0 && old[0].Summary.UUID != id && old[0].Summary.UUID < id {
+			old = old[1:]
+		}
+		var h *Host
+		switch {
+		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies) || old[0].rollout != "" && old[0].halt != halt(old[0].rollout):
+			rec := readRecord(ownView, id)
+			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
+			rec.dependencies, rec.halt = own.Take(), halt(rec.rollout)
+			h = s.summarize(rec, nil)
+		case sharedChanged:
+			h = s.summarize(old[0].record, old[0])
+		default:
+			h = old[0]
+		}
+		if h != nil {
+			f.hosts = append(f.hosts, h)
+		}
+	}
+	f.shared = append(shared.Take(), f.shared...)
+	slices.Sort(f.shared)
+	f.at, f.shared, f.warnings = f.view.Position(), slices.Compact(f.shared), s.rules.warnings
+}
+
+// Host returns a host by its id, or nil.
+func (f *Fleet) Host(id string) *Host {
+	i, ok := slices.BinarySearchFunc(f.hosts, id, func(h *Host, id string) int { return strings.Compare(h.Summary.UUID, id) })
+	if !ok {
+		return nil
+	}
+	return f.hosts[i]
+}
+
+// memoize returns a function that calls f once for each key. It is not safe for concurrent use.
+func memoize[K comparable, V any](f func(K) V) func(K) V {
+	known := map[K]V{}
+	return func(key K) V {
+		value, ok := known[key]
+		if !ok {
+			value = f(key)
+			known[key] = value
+		}
+		return value
+	}
+}

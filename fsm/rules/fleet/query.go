@@ -1,0 +1,267 @@
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// Limits of a query. Work is counted in bytes compared, so that the limit does not depend on the load of the machine.
+const (
+	maxTerms      = 200 // with those of saved selectors and expressions
+	maxWork       = 1 << 29
+	workPerValue  = 32
+	freeWork      = 1 << 24 // after this much, the query waits for the turn of its organization
+	shortestIDHit = 6       // shorter words, such as "db", occur in many ids by chance
+)
+
+// predicate reports whether a host matches.
+type predicate func(h *Host) bool
+
+// query compiles selectors for one caller, and counts their work.
+type query struct {
+	own, shared state.Reader // for the rows of hosts, and for all others
+	orgID       string
+	access      Access
+	hosts       []*Host // that the caller may read
+
+	within    []*model.SelectorRow // the saved selectors that are being compiled, outermost first
+	terms     int
+	work      int // that is left
+	bareWords bool
+	warnings  []string
+
+	excluding     bool // the term that is being compiled is negated
+	excludesLabel bool
+}
+
+// spend counts the work for a value of a size, and reports whether it may be done.
+func (q *query) spend(bytes int) bool {
+	free := q.work > maxWork-freeWork
+	if q.work -= workPerValue + bytes; free && q.work <= maxWork-freeWork {
+		state.Admit(q.own, q.orgID)
+	}
+	return q.work >= 0
+}
+
+func (q *query) checkWork() error {
+	if q.work < 0 {
+		return model.Errorf(model.Invalid, "q: this takes too much work: put a term like app:NAME first, or use fewer patterns and documents")
+	}
+	return nil
+}
+
+func (q *query) warn(text string) {
+	if !slices.Contains(q.warnings, text) {
+		q.warnings = append(q.warnings, text)
+	}
+}
+
+// typed reports whether the caller wrote the text that is being compiled, rather than the author of a saved selector.
+func (q *query) typed() bool { return len(q.within) == 0 }
+
+func (q *query) countTerm() error {
+	if q.terms++; q.terms > maxTerms {
+		return fmt.Errorf("there are more than %d terms and patterns, with those of saved selectors: use fewer", maxTerms)
+	}
+	return nil
+}
+
+func (q *query) compile(node selector.Node) (predicate, error) {
+	switch node := node.(type) {
+	case selector.And:
+		parts, err := compileEach(q, node, q.compile)
+		return allOf(parts...), err
+	case selector.Or:
+		parts, err := compileEach(q, node, q.compile)
+		return anyOf(parts...), err
+	case selector.Not:
+		q.excluding = !q.excluding
+		part, err := q.compile(node.Node)
+		q.excluding = !q.excluding
+		return not(part), err
+	case selector.Expression:
+		return q.expression(string(node))
+	}
+	matches, err := q.term(node.(selector.Term))
+	if err == nil && q.excluding {
+		q.checkExclusion(node.(selector.Term))
+	}
+	return matches, err
+}
+
+// maxChecked is how many values of an exclusion are checked. Longer lists are not typed by hand.
+const maxChecked = 10
+
+// checkExclusion warns of an excluded value that no host has. If it is a typing error, the hosts that were to be spared are selected.
+func (q *query) checkExclusion(t selector.Term) {
+	family, name, _ := strings.Cut(t.Key, ".")
+	family = canonicalKey(family)
+	q.excludesLabel = q.excludesLabel || family == keyLabel
+	if !q.typed() || t.Key != "" && t.Operator != selector.Equal || family == keyLabel && !q.someHostHas(keyLabel, name) {
+		return
+	}
+	freeText := slices.Contains([]string{"", keyName, keyID, keyAddress, keyOS, keyLabel, keyFact}, family)
+	defer func(terms int) { q.terms = terms }(q.terms) // they were counted
+	for _, v := range t.Values[:min(len(t.Values), maxChecked)] {
+		if !freeText && (!v.Pattern || q.objectField(family) == nil) {
+			continue
+		}
+		matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
+		if err == nil && !slices.ContainsFunc(q.hosts, matches) {
+			q.bareWords = true
+			q.warn(fmt.Sprintf("-%.80s excludes no host", strings.TrimPrefix(t.Key+":"+v.Text, ":")))
+		}
+	}
+}
+
+// compileEach compiles items, each of which counts as a term.
+func compileEach[T, R any](q *query, items []T, compile func(T) (R, error)) (parts []R, err error) {
+	parts = make([]R, len(items))
+	for i, item := range items {
+		if err := q.countTerm(); err != nil {
+			return nil, err
+		}
+		if parts[i], err = compile(item); err != nil {
+			return nil, err
+		}
+	}
+	return parts, nil
+}
+
+func allOf(parts ...predicate) predicate {
+	return func(h *Host) bool { return !slices.ContainsFunc(parts, func(p predicate) bool { return !p(h) }) }
+}
+
+func anyOf(parts ...predicate) predicate {
+	return func(h *Host) bool { return slices.ContainsFunc(parts, func(p predicate) bool { return p(h) }) }
+}
+
+func not(part predicate) predicate { return func(h *Host) bool { return !part(h) } }
+
+func (q *query) term(t selector.Term) (predicate, error) {
+	var each func(selector.Value) (predicate, error)
+	switch key := canonicalKey(t.Key); {
+	case key == "":
+		each = q.word
+	case t.Operator != selector.Equal:
+	case key == keyGroup:
+		each = q.group
+	case key == keyPackage || key == keyFact || key == keySetting || key == keyLabel:
+		each = func(v selector.Value) (predicate, error) { return q.has(key, v) }
+	default:
+		if address, err := netip.ParseAddr(t.Key + ":" + t.Values[0].Text); err == nil {
+			return q.word(selector.Value{Text: address.String()})
+		}
+	}
+	if each == nil {
+		return q.compareKey(t.Key, t.Operator, t.Values...)
+	}
+	parts, err := compileEach(q, t.Values, each)
+	return anyOf(parts...), err
+}
+
+// has compiles terms like package:nginx. A name is looked up, which is faster than comparing it with all.
+func (q *query) has(key string, name selector.Value) (predicate, error) {
+	if name.Pattern {
+		return q.compareKey(key, selector.Equal, name)
+	}
+	return q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
+}
+
+// word compiles a pattern of names, or a bare word.
+func (q *query) word(v selector.Value) (predicate, error) {
+	if v.Pattern {
+		return q.compareKey(keyName, selector.Equal, v)
+	}
+	if v.Text == "" {
+		return nil, errors.New("a word is empty: give * for all hosts")
+	}
+	q.bareWords = true
+	word, id := strings.ToLower(v.Text), strings.ToUpper(v.Text)
+	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
+	return func(h *Host) bool {
+		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) || len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id)
+	}, nil
+}
+
+// group compiles the saved selector with a name, or else the host group.
+func (q *query) group(name selector.Value) (predicate, error) {
+	if !q.typed() && len(q.within[len(q.within)-1].Document.Labels) > 0 {
+		return nil, errors.New("a rule cannot use group:, since others may change the group: repeat its terms, or use hostgroup:NAME")
+	}
+	if !q.access.Read("", "") {
+		return nil, errors.New("groups belong to the organization, which you may not read: give their terms instead")
+	}
+	if row, err := lookup.ByName[model.SelectorRow](q.shared, q.orgID, name.Text); err == nil {
+		return q.saved(row)
+	}
+	if _, err := lookup.ByName[model.HostgroupRow](q.shared, q.orgID, name.Text); err == nil {
+		return q.compareKey(keyHostgroup, selector.Equal, name)
+	}
+	return nil, unknown("group", name.Text, q.groupNames())
+}
+
+func (q *query) groupNames() []string {
+	return append(objectNames[model.SelectorRow](q, nil), objectNames[model.HostgroupRow](q, nil)...)
+}
+
+func (q *query) saved(row *model.SelectorRow) (predicate, error) {
+	if slices.ContainsFunc(q.within, func(outer *model.SelectorRow) bool { return outer.ID == row.ID }) {
+		return nil, fmt.Errorf("the selector %q uses itself", row.Name)
+	}
+	q.within = append(q.within, row)
+	defer func() { q.within = q.within[:len(q.within)-1] }()
+	var matches predicate
+	tree, err := selector.Parse(row.Document.Query)
+	if err == nil {
+		matches, err = q.compile(tree)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("in the saved selector %q: %w", row.Name, err)
+	}
+	return matches, nil
+}
+
+// maxListed is how many alternatives an error lists.
+const maxListed = 20
+
+// unknown returns the error for a word that is not among the known ones, with a proposal.
+func unknown(what, word string, known []string) error {
+	text := fmt.Sprintf("there is no %s %.80q", what, word)
+	known = slices.Compact(slices.Sorted(slices.Values(known)))
+	switch near := nearest(word, known); {
+	case near != "":
+		return fmt.Errorf("%s: did you mean %q?", text, near)
+	case len(known) > maxListed:
+		known = append(known[:maxListed], "…")
+	case len(known) == 0:
+		return errors.New(text)
+	}
+	return fmt.Errorf("%s: use one of %s", text, strings.Join(known, ", "))
+}
+
+// nearest returns the known word that is a longer, shorter or corrected form of a word, or "".
+func nearest(word string, known []string) string {
+	if word == "" || len(word) > 80 {
+		return ""
+	}
+	if near := typo.Nearest(word, known); near != "" {
+		return near
+	}
+	word = strings.ToLower(word)
+	for _, k := range known {
+		if lower := strings.ToLower(k); strings.HasPrefix(lower, word) || len(lower) > 2 && strings.HasPrefix(word, lower) {
+			return k
+		}
+	}
+	return ""
+}

@@ -1,0 +1,114 @@
+package fleet
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of the label rules of an organization.
+const (
+	maxRuleLabels = 256     // of all rules together
+	maxRuleWork   = 1 << 18 // for one host, in the units of query.spend
+)
+
+// rules are the saved selectors with labels, by name.
+type rules struct {
+	query    *query
+	list     []rule
+	warnings []string
+}
+
+type rule struct {
+	matches predicate
+	labels  model.Labels
+}
+
+// HasRules reports whether an organization has label rules.
+func HasRules(r state.Reader, orgID string) bool {
+	return slices.ContainsFunc(state.List[model.SelectorRow](r, model.ObjectsOf(orgID)), func(s *model.SelectorRow) bool { return len(s.Document.Labels) > 0 })
+}
+
+func readRules(own, shared state.Reader, orgID string) *rules {
+	all, count := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}, 0
+	for _, row := range lookup.All[model.SelectorRow](shared, orgID) {
+		if len(row.Document.Labels) == 0 {
+			continue
+		}
+		all.query.terms, all.query.work = 0, maxWork
+		matches, err := all.query.saved(row)
+		if count += len(row.Document.Labels); count > maxRuleLabels {
+			err = errRuleLabels()
+		}
+		if err != nil {
+			all.warnings = append(all.warnings, fmt.Sprintf("the rule %q labels no hosts: %v", row.Name, err))
+			continue
+		}
+		all.list = append(all.list, rule{matches, row.Document.Labels})
+	}
+	return all
+}
+
+func errRuleLabels() error {
+	return fmt.Errorf("all rules together may give at most %d labels", maxRuleLabels)
+}
+
+// labels returns the labels that the rules add to those of a host. The first rule wins. skipped reports that the rules took too much work.
+func (r *rules) labels(h *Host) (labels model.Labels, skipped bool) {
+	r.query.work = maxRuleWork
+	for _, rule := range r.list {
+		matches := rule.matches(h)
+		switch {
+		case r.query.work < 0:
+			return nil, true
+		case matches && labels == nil:
+			labels = rule.labels
+		case matches:
+			earlier := labels
+			labels = maps.Clone(rule.labels)
+			maps.Copy(labels, earlier)
+		}
+	}
+	for key := range labels {
+		if _, own := h.base.Labels[key]; own {
+			labels = maps.Clone(labels)
+			delete(labels, key)
+		}
+	}
+	return labels, false
+}
+
+// CheckSelectors checks the saved selectors that a transaction writes, for their author. It returns Invalid for a bad one, and Conflict if
+// another one would no longer work.
+func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
+	compile := func(r state.Reader, row *model.SelectorRow) error {
+		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
+		return err
+	}
+	var broken error
+	labels := 0
+	for _, row := range lookup.All[model.SelectorRow](tx, f.orgID) {
+		labels += len(row.Document.Labels)
+		old, existed := state.Get[model.SelectorRow](f.view, row.ID)
+		written := !existed || old.Version != row.Version
+		if written {
+			if _, err := f.Select(row.Document.Query, access); err != nil {
+				return err
+			}
+		}
+		switch err := compile(tx.Untracked(), row); {
+		case err != nil && written:
+			return model.Errorf(model.Invalid, "q: %v", err)
+		case err != nil && compile(f.view, old) == nil:
+			broken = model.Errorf(model.Conflict, "the selector %q uses this one and would no longer work: change it first", row.Name)
+		}
+	}
+	if labels > maxRuleLabels {
+		return model.Errorf(model.Invalid, "labels: %v", errRuleLabels())
+	}
+	return broken
+}

@@ -1,0 +1,122 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// Access says what somebody may see. Its functions take the ids of an environment and a host; without the host they mean the
+// environment, and without both the organization.
+type Access struct {
+	Read     func(envID, hostID string) bool
+	Secrets  func(envID, hostID string) bool
+	Settings plan.See
+	Complete bool // nothing in the organization is hidden, except perhaps secrets
+}
+
+// FullAccess returns the access of the server itself.
+func FullAccess() Access {
+	all := func(string, string) bool { return true }
+	return Access{Read: all, Secrets: all, Settings: plan.SeeAll, Complete: true}
+}
+
+// Selection is the hosts that a selector matches. It is not safe for concurrent use.
+type Selection struct {
+	Hosts     []*Host
+	All       int  // number of hosts that the caller may read
+	BareWords bool // the selector may match more than was meant: it has parts of names, or an exclusion that may miss its hosts
+	Warnings  []string
+
+	query *query
+	// nearMisses are the hosts that fail only terms of one facet, by the key of the facet.
+	nearMisses map[string][]*Host
+}
+
+// condition is a top-level part of a selector.
+type condition struct {
+	matches predicate
+	facet   string // the key of the facet that is counted without it, or ""
+}
+
+func (f *Fleet) newQuery(access Access) *query {
+	q := &query{own: f.view, shared: f.view, orgID: f.orgID, access: access, hosts: f.hosts, work: maxWork}
+	if !access.Complete {
+		q.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool { return !access.Read(h.profile.environment, h.Summary.UUID) })
+	}
+	return q
+}
+
+// Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all. Error: Invalid.
+func (f *Fleet) Select(text string, access Access) (*Selection, error) {
+	q := f.newQuery(access)
+	conditions, err := q.conditions(text)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "q: %v", err)
+	}
+	s := &Selection{All: len(q.hosts), BareWords: q.bareWords, query: q, nearMisses: map[string][]*Host{}}
+	for _, h := range q.hosts {
+		s.add(h, conditions)
+		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
+			s.BareWords = true
+		}
+		if h.rulesSkipped {
+			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
+		}
+	}
+	if s.Warnings = q.warnings; access.Complete {
+		s.Warnings = append(s.Warnings, f.warnings...)
+	}
+	return s, q.checkWork()
+}
+
+// add adds a host to the matches, to the near misses of a facet, or to neither.
+func (s *Selection) add(h *Host, conditions []condition) {
+	missed := ""
+	for _, c := range conditions {
+		if c.matches(h) {
+			continue
+		}
+		if c.facet == "" || missed != "" && missed != c.facet {
+			return
+		}
+		missed = c.facet
+	}
+	if missed == "" {
+		s.Hosts = append(s.Hosts, h)
+	} else {
+		s.nearMisses[missed] = append(s.nearMisses[missed], h)
+	}
+}
+
+func (q *query) conditions(text string) ([]condition, error) {
+	tree, err := selector.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	nodes, ok := tree.(selector.And)
+	if !ok {
+		nodes = selector.And{tree}
+	}
+	conditions, seen := make([]condition, len(nodes)), map[string]string{}
+	for i, node := range nodes {
+		if conditions[i].matches, err = q.compile(node); err != nil {
+			return nil, err
+		}
+		term, _ := node.(selector.Term)
+		key := canonicalKey(term.Key)
+		if key == keyApplication || !slices.Contains(facetKeys(), key) {
+			continue
+		}
+		conditions[i].facet = key
+		value := term.Values[0].Text
+		if other, ok := seen[key]; ok && other != value {
+			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s", term.Key, model.Term(term.Key, other, value)))
+		}
+		seen[key] = value
+	}
+	return conditions, nil
+}

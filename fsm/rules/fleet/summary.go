@@ -1,0 +1,126 @@
+package fleet
+
+import (
+	"maps"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"unique"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Host is a host with its summary. All readers share it: do not change it.
+type Host struct {
+	*record
+	class    unique.Handle[class]
+	sortName string // name and environment
+
+	Summary    model.HostSummary
+	RuleLabels model.Labels // those of Summary.Labels that come from rules
+
+	names        *names
+	awaited      document.Awaited
+	rulesSkipped bool // the rules took too much work
+}
+
+// class is what facets count of a host. Many hosts have the same.
+type class struct {
+	names     *names
+	status    model.HostStatus
+	os, agent string
+}
+
+// names are the names of the objects in a profile.
+type names struct {
+	environment, platform, distribution string
+	applications, hostgroups            []string // sorted
+	hostsPath                           string
+	owners                              []model.Owner // of the settings that hosts inherit, nearest first
+}
+
+// summarizer completes records with what hosts have in common.
+type summarizer struct {
+	names    func(profile) *names
+	rules    *rules
+	deferred []deferred
+}
+
+// newSummarizer returns a summarizer that reads the rows of hosts from own, and all others from shared. It keeps the
+// names in known while they are right, so that hosts with equal names have the same pointer.
+func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*names) *summarizer {
+	return &summarizer{
+		names: memoize(func(p profile) *names {
+			if n := readNames(shared, orgID, p); !reflect.DeepEqual(n, known[p]) {
+				known[p] = n
+			}
+			return known[p]
+		}),
+		rules:    readRules(own, shared, orgID),
+		deferred: readDeferred(shared, orgID),
+	}
+}
+
+// summarize returns the host of a record, or nil if its environment is being deleted. old is an earlier result for the same record,
+// or nil. It is returned if nothing differs.
+func (s *summarizer) summarize(rec *record, old *Host) *Host {
+	n := s.names(rec.profile)
+	if n == nil {
+		return nil
+	}
+	awaits := awaited(rec, s.deferred)
+	same := old != nil && old.awaited == awaits && old.names == n
+	if same && old.RuleLabels == nil && !old.rulesSkipped && len(s.rules.list) == 0 {
+		return old
+	}
+	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
+	h.addAwaited()
+	h.Summary.Environment, h.Summary.Applications = n.environment, n.applications
+	h.Summary.Platform, h.Summary.Distribution = n.platform, n.distribution
+	h.RuleLabels, h.rulesSkipped = s.rules.labels(h)
+	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && old.rulesSkipped == h.rulesSkipped {
+		return old
+	}
+	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent})
+	h.sortName = h.Summary.Name + "\x00" + n.environment
+	h.Summary.Path = n.hostsPath + url.PathEscape(h.Summary.Name)
+	if h.RuleLabels != nil {
+		h.Summary.Labels = maps.Clone(h.RuleLabels)
+		maps.Copy(h.Summary.Labels, rec.base.Labels)
+	}
+	return h
+}
+
+// readNames returns nil if the environment is being deleted.
+func readNames(r state.Reader, orgID string, p profile) *names {
+	env, err := lookup.EnvironmentByID(r, orgID, p.environment)
+	if err != nil {
+		return nil
+	}
+	n := &names{environment: env.Name, hostsPath: lookup.URLPath(env, r) + "/hosts/", applications: []string{}}
+	if platform, ok := state.Get[model.PlatformRow](r, p.platform); ok {
+		n.platform = platform.Name
+	}
+	if distribution, ok := state.Get[model.DistributionRow](r, p.distribution); ok {
+		n.distribution = distribution.Name
+	}
+	for id := range strings.FieldsSeq(p.applications) {
+		n.applications = append(n.applications, lookup.ApplicationName(r, id))
+	}
+	slices.Sort(n.applications)
+	var groups []*model.HostgroupRow
+	for id := range strings.FieldsSeq(p.hostgroups) {
+		if group, ok := state.Get[model.HostgroupRow](r, id); ok {
+			groups = append(groups, group)
+		}
+	}
+	for _, group := range lookup.SortedByName(groups, func(g *model.HostgroupRow) string { return g.Name }) {
+		n.hostgroups, n.owners = append(n.hostgroups, group.Name), append(n.owners, lookup.OwnerOf(group))
+	}
+	n.owners = append(n.owners, lookup.OwnerOf(env), lookup.OwnerOfOrganizationID(orgID))
+	return n
+}

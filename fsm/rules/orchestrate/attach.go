@@ -1,0 +1,111 @@
+package orchestrate
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// attachment is the row that connects a host with its platform or distribution.
+type attachment[T any] interface {
+	row[T]
+	Base() *model.Attachment
+}
+
+// SetPlatform sets or replaces the platform of a host, with the settings of the context. Errors: NotFound (the host), Invalid (the
+// platform does not exist), Conflict (the host has an instance, made on another platform).
+func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) (*model.PlatformContextRow, error) {
+	return attach[model.PlatformContextRow, model.PlatformRow](tx, orgID, hostID, doc.Platform, doc.Settings)
+}
+
+// SetDistribution sets or replaces the distribution of a host. The errors are those of SetPlatform.
+func SetDistribution(tx *state.Tx, orgID, hostID string, doc model.DistributionContext) (*model.DistributionContextRow, error) {
+	return attach[model.DistributionContextRow, model.DistributionRow](tx, orgID, hostID, doc.Distribution, doc.Settings)
+}
+
+func attach[C, T any, CP attachment[C], TP namedRow[T]](tx *state.Tx, orgID, hostID, name string, settings []model.Setting) (*C, error) {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	what := TP(nil).Table()
+	if name == "" {
+		return nil, model.Errorf(model.Invalid, "%s is missing: name the %s of the host", what, what)
+	}
+	of, err := lookup.ByName[T, TP](tx, orgID, name)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "%s %q does not exist: create it first", what, name)
+	}
+	c := CP(new(C))
+	*c.Base() = model.Attachment{ID: model.NewID(), OrgID: orgID, HostID: hostID, OfID: TP(of).Key(), Version: 1}
+	old, had := state.Find[C, CP](tx, model.AttachedTo(hostID))
+	if had {
+		if CP(old).Base().OfID != c.Base().OfID {
+			if err := checkReplaceable(tx, h, what); err != nil {
+				return nil, err
+			}
+		}
+		c.Base().Version = CP(old).Base().Version + 1
+	}
+	return c, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
+		if had {
+			deleteRow(tx, CP(old))
+		}
+		if err := state.Put[C, CP](tx, c); err != nil {
+			return err
+		}
+		return createSettings(tx, lookup.OwnerOf(c), settings)
+	}, lookup.Path(tx, c))
+}
+
+// checkReplaceable returns Conflict if a host has an instance, which was made with its platform and distribution.
+func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
+	if _, ok := state.Get[model.InstanceRow](r, h.ID); ok {
+		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance", h.Name, what)
+	}
+	return nil
+}
+
+// DetachPlatform removes the platform of a host. Errors: NotFound, Conflict (the host has an instance).
+func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
+	c, p, err := lookup.PlatformOf(tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	return detach(tx, hostID, p.Table(), c)
+}
+
+// DetachDistribution removes the distribution of a host. Errors: NotFound, Conflict (the host has an instance).
+func DetachDistribution(tx *state.Tx, orgID, hostID string) error {
+	c, d, err := lookup.DistributionOf(tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	return detach(tx, hostID, d.Table(), c)
+}
+
+func detach(tx *state.Tx, hostID, what string, c state.Row) error {
+	if h, ok := state.Get[model.HostRow](tx, hostID); ok {
+		if err := checkReplaceable(tx, h, what); err != nil {
+			return err
+		}
+	}
+	return deleteLinked(tx, c)
+}
+
+// copyAttachments copies the platform and distribution of a host, with the settings of their contexts.
+func copyAttachments(tx *state.Tx, from, to *model.HostRow) error {
+	if c, p, err := lookup.PlatformOf(tx, from.OrgID, from.ID); err == nil {
+		doc := model.PlatformContext{Platform: p.Name, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(c))}
+		if _, err := SetPlatform(tx, to.OrgID, to.ID, doc); err != nil {
+			return err
+		}
+	}
+	if c, d, err := lookup.DistributionOf(tx, from.OrgID, from.ID); err == nil {
+		doc := model.DistributionContext{Distribution: d.Name, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(c))}
+		if _, err := SetDistribution(tx, to.OrgID, to.ID, doc); err != nil {
+			return err
+		}
+	}
+	return nil
+}

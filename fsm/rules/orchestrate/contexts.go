@@ -1,0 +1,161 @@
+package orchestrate
+
+import (
+	"encoding/json"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// InstallApplication adds an application to a host. If the host has an instance, it queues the installation (contract section 4.2). Errors:
+// NotFound (the host), Invalid, Conflict (it is installed already).
+func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (ctx *model.ContextRow, err error) {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	err = withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() (err error) {
+		ctx, err = install(tx, orgID, hostID, doc)
+		return err
+	}, lookup.Path(tx, h)+"/applications/"+doc.Application)
+	return ctx, err
+}
+
+func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (*model.ContextRow, error) {
+	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	if doc.Application == "" {
+		return nil, model.Errorf(model.Invalid, "application is missing: name the application to install")
+	}
+	app, err := lookup.ByName[model.ApplicationRow](tx, orgID, doc.Application)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
+	}
+	if _, ok := state.Find[model.ContextRow](tx, model.ContextOf(hostID, app.ID)); ok {
+		return nil, model.Errorf(model.Conflict, "application %q is installed on host %q already", app.Name, host.Name)
+	}
+	if err := checkContext(app, doc); err != nil {
+		return nil, err
+	}
+	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
+		return nil, err
+	}
+	ctx := &model.ContextRow{
+		ID: model.NewID(), OrgID: orgID, HostID: hostID, AppID: app.ID, Version: 1, Enabled: doc.Enabled, Services: doc.Services,
+	}
+	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
+		ctx.Position = max(ctx.Position, other.Position+1)
+	}
+	if err := state.Put(tx, ctx); err != nil {
+		return nil, err
+	}
+	if err := createSettings(tx, lookup.OwnerOf(ctx), doc.Settings); err != nil {
+		return nil, err
+	}
+	if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
+		return ctx, nil
+	}
+	_, err = QueueChange(tx, hostID, plan.Install(tx, ctx))
+	return ctx, err
+}
+
+// checkContext returns Invalid for overrides that the application does not allow.
+func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
+	for i, s := range doc.Services {
+		if app.Document.Service(s.Name) == nil {
+			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name", s.Name, app.Name)
+		}
+		for _, other := range doc.Services[:i] {
+			if other.Name == s.Name {
+				return model.Errorf(model.Invalid, "service %q is given twice: keep one", s.Name)
+			}
+		}
+	}
+	if len(doc.Enabled) == 0 {
+		return nil
+	}
+	var v any
+	if err := json.Unmarshal(doc.Enabled, &v); err == nil {
+		switch v.(type) {
+		case nil, bool, string:
+			return nil
+		}
+	}
+	return model.Errorf(model.Invalid, "enabled must be true, false or a text")
+}
+
+// UpdateContext changes the overrides of an application on a host, and queues a change if services are switched on or off.
+// Errors: NotFound, Invalid.
+func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t Trigger) (*model.ContextRow, error) {
+	found, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	if err != nil {
+		return nil, err
+	}
+	type changeable struct {
+		Application string                `json:"application"`
+		Enabled     json.RawMessage       `json:"enabled,omitempty"`
+		Services    []model.ServiceSwitch `json:"services"`
+	}
+	doc, err := model.Merge(changeable{app.Name, found.Enabled, found.Services}, patch)
+	if err != nil {
+		return nil, err
+	}
+	if doc.Application != app.Name {
+		return nil, model.Errorf(model.Invalid, "the application of a context cannot change: uninstall %q and install %q", app.Name, doc.Application)
+	}
+	if err := checkContext(app, model.ApplicationContext{Enabled: doc.Enabled, Services: doc.Services}); err != nil {
+		return nil, err
+	}
+	ctx, _ := state.Edit[model.ContextRow](tx, found.ID)
+	ctx.Enabled, ctx.Services = doc.Enabled, doc.Services
+	ctx.Version++
+	if err := state.Put(tx, ctx); err != nil {
+		return nil, err
+	}
+	if t.Force {
+		_, err = QueueChange(tx, hostID, plan.Apply(tx, ctx))
+		return ctx, err
+	}
+	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, found, ctx))
+	return ctx, err
+}
+
+// UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, with _uninstall
+// handlers first. Error: NotFound.
+func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
+	ctx, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	if err != nil {
+		return err
+	}
+	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+		return err
+	}
+	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)
+	return withLinkHandlers(tx, owner, nil, func() error {
+		for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
+			if c.AppID != ctx.AppID {
+				continue
+			}
+			if err := agents.Dismiss(tx, c); err != nil { // another application may share the resource
+				return err
+			}
+		}
+		agents.DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return res.AppID == ctx.AppID })
+		deleteRow(tx, ctx)
+		_, err := QueueChange(tx, hostID, draft)
+		return err
+	}, lookup.OwnerPath(tx, owner))
+}
+
+func settingKeys(r state.Reader, ownerID string) []string {
+	var keys []string
+	for _, s := range lookup.SettingRows(r, ownerID) {
+		keys = append(keys, s.Name)
+	}
+	return keys
+}

@@ -1,0 +1,196 @@
+package orchestrate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	// maxHostsAtOnce is how many hosts are deleted in one transaction with their owner.
+	maxHostsAtOnce = 200
+	// firstRows and leastRows bound how many rows and ranges one commit of a deletion visits. They are halved while a commit is too large.
+	firstRows = 400
+	leastRows = 16
+)
+
+// DeletesInBackground reports whether an environment, or the organization if envID is "", has too many hosts to be deleted in one
+// transaction.
+func DeletesInBackground(r state.Reader, orgID, envID string) bool {
+	rng := model.ObjectsOf(envID)
+	if envID == "" {
+		rng = model.HostsOfOrganization(orgID)
+	}
+	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
+}
+
+// checkDeletable returns an InUseError if a host of an organization, or of an environment if o is nil, has an instance. The transaction
+// conflicts with one that creates an instance.
+func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
+	if o == nil {
+		with := instancesIn(tx, e)
+		return errInUse(tx, with, "environment %q has %d host(s) with an instance: delete or forget the instances first", e.Name, len(with))
+	}
+	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
+	if err := errInUse(tx, with, "organization %q has %d host(s) with an instance: delete or forget the instances first", o.Name, len(with)); err != nil {
+		return err
+	}
+	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOf(o.ID))); n > 0 {
+		return model.Errorf(model.Conflict, "%d machine(s) of organization %q are still to be destroyed: list its machines, and delete from that list those that are to be kept", n, o.Name)
+	}
+	return nil
+}
+
+// instancesIn returns the hosts of an environment that have an instance. For many hosts the transaction reads two ranges instead
+// of each host, so that it fits a commit.
+func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
+	hosts := state.Keys[model.HostRow](tx, model.ObjectsOf(e.ID))
+	if len(hosts) <= maxHostsAtOnce {
+		return slices.DeleteFunc(hosts, func(id string) bool { _, ok := state.Get[model.InstanceRow](tx, id); return !ok })
+	}
+	slices.Sort(hosts)
+	return slices.DeleteFunc(state.Keys[model.InstanceRow](tx, model.InstancesOf(e.OrgID)), func(id string) bool {
+		_, in := slices.BinarySearch(hosts, id)
+		return !in
+	})
+}
+
+// MarkOrganizationDeleted starts the background deletion of a large organization. It is invisible, and its name is free, as soon as this
+// commits. The errors are those of DeleteOrganization.
+func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
+	o, err := lookup.OrganizationByID(tx, orgID)
+	if err != nil {
+		return err
+	}
+	if err := checkDeletable(tx, o, nil); err != nil {
+		return err
+	}
+	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
+	o.Deleting = deletionMark(tx)
+	return state.Put(tx, o)
+}
+
+// MarkEnvironmentDeleted starts the background deletion of a large environment. The errors are those of DeleteEnvironment.
+func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
+	e, err := lookup.EnvironmentByID(tx, orgID, envID)
+	if err != nil {
+		return err
+	}
+	if err := checkDeletable(tx, nil, e); err != nil {
+		return err
+	}
+	e, _ = state.Edit[model.EnvironmentRow](tx, envID)
+	e.Deleting = deletionMark(tx)
+	return withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error { return state.Put(tx, e) }, lookup.Path(tx, e))
+}
+
+func deletionMark(tx *state.Tx) *model.Deletion {
+	return &model.Deletion{By: tx.Actor(), Since: tx.Now()}
+}
+
+// DeletionPending reports whether a Deleter has anything to do. Use it with a watched view.
+func DeletionPending(r state.Reader) bool {
+	return len(state.Keys[model.OrganizationRow](r, model.AllDeleting))+len(state.Keys[model.EnvironmentRow](r, model.AllDeleting)) > 0
+}
+
+// Deleted reports whether the deletion of an organization or environment is complete.
+func Deleted(r state.Reader, id string) bool {
+	_, org := state.Get[model.OrganizationRow](r, id)
+	_, env := state.Get[model.EnvironmentRow](r, id)
+	return !org && !env
+}
+
+// Deleter deletes organizations and environments that are marked as deleted, in small commits. A new leader continues from the
+// rows that are left. It is not safe for concurrent use.
+type Deleter struct {
+	store Store
+	most  int // rows and ranges that the next commit may visit
+}
+
+// NewDeleter returns a Deleter for one term of leadership.
+func NewDeleter(s Store) *Deleter { return &Deleter{store: s, most: firstRows} }
+
+// Step deletes a part of each marked organization and environment, and reports whether more is left. Errors are those of the store.
+func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
+	view, err := d.store.View(ctx)
+	if err != nil {
+		return false, err
+	}
+	for _, id := range state.Keys[model.OrganizationRow](view, model.AllDeleting) {
+		more = true
+		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
+			if o, ok := state.Get[model.OrganizationRow](tx, id); ok && o.Deleting != nil {
+				tx.SetActor(o.Deleting.By)
+				rows.row(o.Table(), id)
+			}
+		})
+		if err != nil {
+			return true, fmt.Errorf("delete organization %s: %w", id, err)
+		}
+	}
+	for _, id := range state.Keys[model.EnvironmentRow](view, model.AllDeleting) {
+		more = true
+		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
+			if e, ok := state.Get[model.EnvironmentRow](tx, id); ok && e.Deleting != nil {
+				tx.SetActor(e.Deleting.By)
+				rows.row(e.Table(), id)
+			}
+		})
+		if err != nil {
+			return true, fmt.Errorf("delete environment %s: %w", id, err)
+		}
+	}
+	return more, nil
+}
+
+// part commits a part of a deletion. If the commit is too large, the next one is smaller.
+func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deletion)) error {
+	err := d.store.Update(ctx, func(tx *state.Tx) error {
+		drop(tx, newDeletion(tx, d.most))
+		return nil
+	})
+	if model.CodeOf(err) == model.TooLarge && d.most > leastRows {
+		d.most /= 2
+		return nil
+	}
+	return err
+}
+
+// Work deletes until ctx ends or the store fails. wait returns when there may be something to delete. Pauses between commits let requests
+// through.
+func (d *Deleter) Work(ctx context.Context, wait func(ctx context.Context) error) error {
+	return workLoop(ctx, d.Step, wait)
+}
+
+// The pause between two steps is a multiple of the last step's duration.
+const (
+	restFactor = 2
+	maxRest    = 50 * time.Millisecond
+)
+
+// workLoop calls step while it reports more work, and then waits.
+func workLoop(ctx context.Context, step func(ctx context.Context) (more bool, err error), wait func(ctx context.Context) error) error {
+	for {
+		start := time.Now()
+		more, err := step(ctx)
+		if err != nil {
+			return err
+		}
+		if !more {
+			if err := wait(ctx); err != nil {
+				return nil //nolint:nilerr // ctx has ended
+			}
+			continue
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(min(restFactor*time.Since(start), maxRest)):
+		}
+	}
+}

@@ -1,0 +1,124 @@
+package orchestrate_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// leave returns the two ways to mark an object as deleted.
+func (w *world) leave() map[string]func(tx *state.Tx) error {
+	return map[string]func(tx *state.Tx) error{
+		"organization": func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.org) },
+		"environment":  func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.org, w.env) },
+	}
+}
+
+// crowd creates DEFINED hosts in the environment.
+func (w *world) crowd(n int) {
+	w.t.Helper()
+	for from := 0; from < n; from += 100 {
+		w.do(func(tx *state.Tx) error {
+			for i := from; i < min(from+100, n); i++ {
+				if _, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: fmt.Sprintf("h%05d", i)}); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// An instance that is created at the same time conflicts with the deletion; a later one is refused.
+func TestNoInstanceInADeletedEnvironment(t *testing.T) {
+	for _, hosts := range []int{3, 250} { // each host is looked at, or ranges
+		for _, kind := range []string{"organization", "environment"} {
+			t.Run(fmt.Sprint(kind, " of ", hosts), func(t *testing.T) {
+				w := newWorld(t)
+				w.crowd(hosts)
+				adopt := func(name string) func(tx *state.Tx) error {
+					return func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.org, w.env, name); return err }
+				}
+				mark, concurrent := w.leave()[kind], true
+				w.db.BeforeCommit(func(*state.Commit) {
+					if concurrent {
+						concurrent = false
+						if err := w.db.Inject(adopt("h00001")); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+				if err := w.try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with an instance") {
+					t.Fatalf("with an instance created at the same time: %v", err)
+				}
+				host, err := lookup.HostByName(w.db.Local(), w.org, w.env, "h00001")
+				if err != nil {
+					t.Fatal(err)
+				}
+				w.do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, host.ID) })
+				concurrent = true
+				w.db.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
+					if concurrent {
+						concurrent = false
+						if err := w.db.Inject(mark); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+				for _, name := range []string{"h00001", "new"} {
+					if err := w.try(adopt(name)); model.CodeOf(err) != model.NotFound {
+						t.Errorf("machine %s in a deleted object: %v", name, err)
+					}
+				}
+			})
+		}
+	}
+}
+
+// An environment and its organization are deleted at the same time, with a group of all their hosts that each commit writes again.
+func TestLargeDeletionsFitTheirCommits(t *testing.T) {
+	w := newWorld(t)
+	w.crowd(1200)
+	w.do(func(tx *state.Tx) error {
+		doc := model.Hostgroup{Name: "all"}
+		for i := range 1200 {
+			doc.Hosts = append(doc.Hosts, model.GroupedHost{Environment: "Default", Host: fmt.Sprintf("h%05d", i)})
+		}
+		_, err := orchestrate.CreateHostgroup(tx, w.org, doc, nil)
+		return err
+	})
+	for _, kind := range []string{"environment", "organization"} {
+		w.do(w.leave()[kind])
+	}
+	commits := 0
+	w.db.BeforeCommit(func(*state.Commit) { commits++ })
+	for n := 0; ; n++ {
+		more, err := orchestrate.NewDeleter(w.db).Step(context.Background()) // each is another leader's
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !more {
+			break
+		}
+		if n > 1000 {
+			t.Fatal("it does not end")
+		}
+	}
+	if commits < 5 {
+		t.Errorf("all went in %d commits", commits)
+	}
+	if err := state.Rows(w.db.Local(), func(r state.RawRow) error {
+		if !strings.HasPrefix(r.Table, "_") {
+			t.Errorf("left is %s %s", r.Table, r.Key)
+		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,103 @@
+package orchestrate
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// CreateDistribution creates a distribution with its settings, files and parameters. A flavor adds default settings; "" is none. Errors:
+// NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
+func CreateDistribution(tx *state.Tx, orgID string, doc model.Distribution, flavor string) (*model.DistributionRow, error) {
+	doc, err := cloneOf(doc)
+	if err != nil {
+		return nil, err
+	}
+	settings, err := flavored(doc.Settings, flavor)
+	if err != nil {
+		return nil, err
+	}
+	doc.Settings = nil
+	doc.ClearServerFields()
+	d := &model.DistributionRow{Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)}, Document: doc}
+	if err := checkNew(tx, d); err != nil {
+		return nil, err
+	}
+	return d, createLinked(tx, d, settings)
+}
+
+// flavored adds the settings of a flavor that are not given. Error: Invalid (there is no such flavor).
+func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) {
+	if flavor == "" {
+		return settings, nil
+	}
+	f, ok := model.FlavorNamed(flavor)
+	if !ok {
+		return nil, model.Errorf(model.Invalid, "there is no flavor %q: choose one of %s", flavor, model.FlavorNames())
+	}
+	for _, p := range f.Parameters {
+		if !slices.ContainsFunc(settings, func(s model.Setting) bool { return slices.Contains(model.Spellings(p.Key), s.Key) }) {
+			settings = append(settings, model.Setting{Key: p.Key, Value: p.Value, Schema: p.Schema})
+		}
+	}
+	return settings, nil
+}
+
+// UpdateDistribution changes a distribution except its settings, files and parameters, which have their own collections (contract section
+// 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
+func UpdateDistribution(tx *state.Tx, orgID, id string, patch []byte) (*model.DistributionRow, error) {
+	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
+		return nil, err
+	}
+	d, _ := state.Edit[model.DistributionRow](tx, id)
+	return d, updateTemplated(tx, d, func() (name string, err error) {
+		d.Document, err = model.Merge(d.Document, patch)
+		d.Document.ClearServerFields()
+		d.Document.Settings = nil
+		return d.Document.Name, err
+	})
+}
+
+// DeleteDistribution deletes a distribution that no host has. Errors: NotFound, Conflict (InUseError, it is locked).
+func DeleteDistribution(tx *state.Tx, orgID, id string) error {
+	d, err := lookup.ByID[model.DistributionRow](tx, orgID, id)
+	if err != nil {
+		return err
+	}
+	if err := checkUnlocked(d); err != nil {
+		return err
+	}
+	if err := checkDetached[model.DistributionContextRow](tx, d); err != nil {
+		return err
+	}
+	return deleteLinked(tx, d)
+}
+
+// CloneDistribution copies a distribution with its settings, parameters, picture and files. Errors: NotFound, Invalid, Conflict.
+func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.DistributionRow, error) {
+	from, err := lookup.ByID[model.DistributionRow](tx, orgID, id)
+	if err != nil {
+		return nil, err
+	}
+	doc := from.Document
+	doc.Name, doc.Settings = name, lookup.OwnSettings(tx, lookup.OwnerOf(from))
+	to, err := CreateDistribution(tx, orgID, doc, "")
+	if err != nil {
+		return nil, err
+	}
+	copyParts(&from.Templated, &to.Templated)
+	if err := state.Put(tx, to); err != nil {
+		return nil, err
+	}
+	return to, pointLinksIntoCopy(tx, from, to)
+}
+
+// LockDistribution locks a distribution with its files and parameters against changes, or unlocks it. Error: NotFound.
+func LockDistribution(tx *state.Tx, orgID, id string, locked bool) error {
+	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
+		return err
+	}
+	return lockTemplated(tx, orgID, id, locked)
+}

@@ -1,0 +1,260 @@
+package orchestrate
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// MachineStatus is what a driver reports of a machine.
+type MachineStatus struct {
+	State      model.InstanceState // "": unknown
+	Gone       bool                // the machine does not exist
+	Reason     string              // for the state
+	Properties map[string]string
+}
+
+// DriverResult is the result of a step of the work on a machine.
+type DriverResult struct {
+	MachineStatus
+	Handle string            // the driver's id of the machine; "": unchanged
+	Next   model.MachineStep // "": the work is done
+	Seeded bool              // the driver has to clean up after the enrolment
+	Image  string            // id of the image that was made
+
+	Error      string        // "": no error
+	Final      bool          // retrying is useless
+	RetryAfter time.Duration // until the next attempt
+	Inputs     string        // see model.MachineWork; "": other settings would not help
+	Console    string        // the end of the console output, with a final error
+}
+
+// Limits in bytes of what a driver reports.
+const (
+	maxHandle    = 4096
+	maxWorkError = 4096
+	maxConsole   = 64 << 10
+)
+
+// DeletedOnPlatform is the error of an instance whose machine no longer exists.
+const DeletedOnPlatform = "the machine was deleted on the platform: provision the host for a new one"
+
+// currentWork returns the work with a mark for a change, unless it has failed or was replaced.
+func currentWork(tx *state.Tx, instanceID, mark string) (*model.MachineWork, bool) {
+	w, ok := state.Edit[model.MachineWork](tx, instanceID)
+	return w, ok && w.Mark == mark && !w.Failed
+}
+
+// instanceOfWork returns the instance of w for a change; nil if it was deleted.
+func instanceOfWork(tx *state.Tx, w *model.MachineWork) *model.InstanceRow {
+	if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok && i.ID == w.InstanceID {
+		return i
+	}
+	return nil
+}
+
+// putInstance stores an instance with the next version, if what drivers report of it has changed.
+func putInstance(tx *state.Tx, i *model.InstanceRow) error {
+	if old, ok := state.Get[model.InstanceRow](tx, i.HostID); ok && sameStatus(old, i) {
+		return nil
+	}
+	i.Version++
+	return state.Put(tx, i)
+}
+
+func sameStatus(a, b *model.InstanceRow) bool {
+	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone && a.Handle == b.Handle && a.Seeded == b.Seeded
+}
+
+// RecordProgress records the steps that a driver has begun, with their texts and times.
+func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.MachineEntry) error {
+	w, ok := currentWork(tx, instanceID, mark)
+	if !ok || len(steps) == 0 {
+		return nil
+	}
+	for _, e := range steps {
+		e.Instance, e.Result, e.Text = instanceID, model.StepRunning, model.PlainText(e.Text)
+		w.Stage, w.Progress = e.Step, e.Text
+		if e.Step == stageInstall && w.Since.IsZero() {
+			w.Since = tx.Now()
+		}
+		if err := notify.MachineEntry(tx, w.HostID, e); err != nil {
+			return err
+		}
+	}
+	return state.Put(tx, w)
+}
+
+// RecordDriverResult records the result of a step. mark identifies the work: a result for work that was replaced in the
+// meantime is ignored.
+func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) error {
+	w, ok := currentWork(tx, instanceID, mark)
+	if !ok {
+		return nil
+	}
+	if len(a.Handle) > maxHandle {
+		a = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
+	}
+	if instanceOfWork(tx, w) != nil {
+		if err := SetProperties(tx, w.HostID, properties(a.Properties)); err != nil {
+			return err
+		}
+	}
+	i := instanceOfWork(tx, w)
+	if i != nil {
+		i.Handle, i.Seeded = cmp.Or(a.Handle, i.Handle), i.Seeded || a.Seeded
+	}
+	switch {
+	case a.Error != "":
+		return recordFailure(tx, w, i, a)
+	case i == nil:
+		return finishWork(tx, w, nil, "it was destroyed")
+	case w.Do == model.ActionCleanUp:
+		i.Seeded = false
+		return finishWork(tx, w, i, "")
+	}
+	i.Error = ""
+	switch {
+	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
+		return finishProvisioning(tx, w, i)
+	case a.Next != "":
+		return continueWork(tx, w, i, a.Next)
+	case w.Do == model.ActionImage:
+		return finishImage(tx, w, i, a.Image)
+	}
+	i.State, i.Reason = a.State, ""
+	return finishWork(tx, w, i, string(w.Do)+" is done, it is "+string(a.State))
+}
+
+// continueWork moves the work to its next step.
+func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next model.MachineStep) error {
+	var err error
+	switch {
+	case w.Provisions() && next != model.StepCall && next != w.Step:
+		err = beginStage(tx, w, string(next))
+	case w.Stage == string(model.StepCheck):
+		err = endStage(tx, w, model.StepDone, "")
+		w.Stage = string(w.Do)
+	}
+	if next != model.StepCall && w.Since.IsZero() {
+		w.Since = tx.Now()
+	}
+	w.Step, w.Error, w.Attempts, w.Next, w.Inputs = next, "", 0, time.Time{}, ""
+	return errors.Join(err, putInstance(tx, i), state.Put(tx, w))
+}
+
+// finishProvisioning ends the work on a machine whose agent has enrolled.
+func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
+	if err := beginStage(tx, w, string(model.StepEnrol)); err != nil {
+		return err
+	}
+	return finishWork(tx, w, i, "")
+}
+
+// finishWork ends work that has succeeded, with a line in the host's log unless it is "". i may be nil.
+func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line string) error {
+	state.Delete[model.MachineWork](tx, w.InstanceID)
+	if line != "" {
+		if err := notify.Host(tx, model.OtherLogOf, "", w.HostID, "machine: "+line); err != nil {
+			return err
+		}
+	}
+	if err := endStage(tx, w, model.StepDone, ""); err != nil || i == nil {
+		return err
+	}
+	if err := putInstance(tx, i); err != nil {
+		return err
+	}
+	return beginCleanUp(tx, i)
+}
+
+// beginCleanUp starts to remove the token of an enrolled machine from its platform, if it may be there.
+func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
+	if !i.Seeded || i.Provisioning {
+		return nil
+	}
+	h, hasHost := state.Get[model.HostRow](tx, i.HostID)
+	p, hasPlatform := state.Get[model.PlatformRow](tx, i.PlatformID)
+	if !hasHost || !hasPlatform {
+		return nil
+	}
+	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionCleanUp, Step: model.StepCall})
+}
+
+// recordFailure records a failed attempt, or that a time limit was exceeded. i may be nil.
+func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
+	w.Attempts++
+	w.Error, w.Failed, w.Inputs, w.Next = plainLines(a.Error), a.Final, a.Inputs, tx.Now().Add(a.RetryAfter)
+	var err error
+	if a.Final {
+		w.Next, w.Console = time.Time{}, consoleTail(a.Console)
+		err = errors.Join(endStage(tx, w, model.StepFailed, w.Error),
+			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID, "machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
+	} else {
+		err = retryStage(tx, w)
+	}
+	if err != nil {
+		return err
+	}
+	if i == nil || w.Do == model.ActionCleanUp {
+		return state.Put(tx, w)
+	}
+	i.Error, i.Gone = w.Error, i.Gone || a.Gone
+	switch {
+	case !a.Final:
+	case a.Gone, w.Provisions() && i.Provisioning, w.Do == model.ActionStart:
+		i.State = model.InstanceError
+	case a.State != "":
+		i.State = a.State
+	}
+	return errors.Join(putInstance(tx, i), state.Put(tx, w))
+}
+
+// plainLines joins the lines of an error. Each is cut on its own, so that a long finding does not hide the next.
+func plainLines(text string) string {
+	lines := strings.Split(text, "\n")
+	for n, line := range lines {
+		lines[n] = model.PlainText(line)
+	}
+	return model.CutText(strings.Join(lines, " "), maxWorkError)
+}
+
+// consoleTail returns the end of a machine's output, without control characters and short enough for a commit as JSON.
+func consoleTail(text string) string {
+	text = strings.Map(func(r rune) rune {
+		if r != '\n' && r != '\t' && !strconv.IsPrint(r) {
+			return -1
+		}
+		return r
+	}, text)
+	for size := maxConsole; ; size /= 2 {
+		text = strings.ToValidUTF8(text[max(len(text)-size, 0):], "")
+		if quoted, _ := json.Marshal(text); len(quoted) <= maxConsole*3/2 { // a text always encodes
+			return text
+		}
+	}
+}
+
+// finishImage records that an image was made, and creates its distribution if requested.
+func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, imageID string) error {
+	if w.Image.CreateDistribution {
+		settings := slices.DeleteFunc(slices.Clone(w.Image.Settings), func(s model.Setting) bool { return s.Key == "image" })
+		value, _ := json.Marshal(imageID) // a text always encodes
+		doc := model.Distribution{
+			Name: w.Image.Name, Description: "made from the image " + w.Image.Name + " of " + w.Name,
+			Settings: append(settings, model.Setting{Key: "image", Value: value}),
+		}
+		if _, err := CreateDistribution(tx, w.OrgID, doc, ""); err != nil {
+			return recordFailure(tx, w, i, DriverResult{Error: "the image was made, the distribution was not: " + err.Error(), Final: true})
+		}
+	}
+	return finishWork(tx, w, i, "the image "+w.Image.Name+" was made")
+}

@@ -1,0 +1,194 @@
+package orchestrate
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a dry run.
+const (
+	maxDryRunHosts = 100     // hosts shown with their steps
+	maxDryRunDiffs = 4 << 20 // total size of all diffs, in bytes
+)
+
+// DryRun describes the effect of a transaction that will not be committed: its changes on the hosts for which may returns true,
+// and the differences of their files. Secrets are masked, and so is what see hides. Deferred
+// plans are carried out for the first hosts; the others are only counted. For a new machine it shows the files rendered for it,
+// and what will be installed once its agent has enrolled. It stops when ctx ends.
+func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
+	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
+	for _, d := range tx.WritesByKind() {
+		if isShownKind(d.Kind) {
+			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
+		}
+	}
+	ids, err := hostsInDryRun(ctx, tx)
+	if err != nil {
+		return out, err
+	}
+	var places []hostPlace
+	for _, id := range ids {
+		h, ok := state.Get[model.HostRow](tx, id)
+		if !ok {
+			continue
+		}
+		if !may(h) {
+			out.NoAccessToAllResources = true
+			continue
+		}
+		p := hostPlace{host: h}
+		if e, ok := state.Get[model.EnvironmentRow](tx, h.EnvID()); ok {
+			p.env = e.Name
+		}
+		places = append(places, p)
+	}
+	slices.SortFunc(places, func(a, b hostPlace) int {
+		return cmp.Or(cmp.Compare(a.env, b.env), cmp.Compare(a.host.Name, b.host.Name))
+	})
+	shown := places[:min(len(places), maxDryRunHosts)]
+	for _, p := range shown {
+		if err := CatchUp(tx, p.host.ID); err != nil {
+			return out, err
+		}
+	}
+	out.Count, out.LeftOut = len(places), len(places)-len(shown)
+	return out, describeHosts(ctx, tx, &out, shown, see)
+}
+
+// isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and bookkeeping not at all.
+func isShownKind(kind string) bool {
+	switch table, _, _ := strings.Cut(kind, "."); table {
+	case "notapplied", "presence":
+		return false
+	}
+	return kind != "change.created" && kind != "rollout.created"
+}
+
+// hostPlace is a host and the name of its environment.
+type hostPlace struct {
+	env  string
+	host *model.HostRow
+}
+
+// describeHosts adds the hosts with their changes to out.
+func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see plan.See) error {
+	byHost := map[string][]*model.Change{}
+	for _, c := range state.Created[model.Change](tx) {
+		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
+	}
+	budget, machines := maxDryRunDiffs, newMachines(tx)
+	for _, p := range shown {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		o := plan.HostPlan{Before: tx.Before(), After: tx, Host: p.host, See: see, Budget: &budget, Renderers: map[string]*plan.Renderer{}}
+		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
+		changes := agents.ByNumber(byHost[p.host.ID])
+		if i := machines[p.host.ID]; i != nil {
+			var err error
+			if changes, err = planInstallation(tx, p.host, i); err != nil {
+				return err
+			}
+			o.NewMachine, doc.Machine = true, o.Machine()
+		}
+		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
+			out.Count--
+			continue
+		}
+		for _, c := range changes {
+			doc.Changes = append(doc.Changes, o.Change(c))
+		}
+		out.Hosts = append(out.Hosts, doc)
+	}
+	return nil
+}
+
+// hostsInDryRun lists the hosts that get changes, from the write itself or from its deferred plans.
+func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
+	var ids []string
+	for _, c := range state.Created[model.Change](tx) {
+		ids = append(ids, c.HostID)
+	}
+	ids = slices.AppendSeq(ids, maps.Keys(newMachines(tx)))
+	for _, p := range state.Created[model.DeferredPlan](tx) {
+		scope, err := plan.DeferredScope(tx.Before(), tx, p)
+		if err != nil {
+			return nil, err
+		}
+		last := ""
+		for _, c := range scope.Contexts() {
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			if c.HostID != last && scope.Affects(c.HostID, true) {
+				ids = append(ids, c.HostID)
+			}
+			last = c.HostID
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// newMachines returns the instances, by host, whose provisioning the write begins or retries. Their changes are queued only when
+// their agents have enrolled.
+func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
+	out := map[string]*model.InstanceRow{}
+	for _, e := range state.Changed[model.InstanceRow](tx) {
+		if e.New == nil || !e.New.Provisioning {
+			continue
+		}
+		if e.Old == nil || e.Old.State == model.InstanceError && e.New.State != model.InstanceError {
+			out[e.New.HostID] = e.New
+		}
+	}
+	return out
+}
+
+// planInstallation plans what will be installed on a new machine once its agent has enrolled, using the properties known so far.
+func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*model.Change, error) {
+	i, _ = state.Edit[model.InstanceRow](tx, i.HostID)
+	i.Properties = knownProperties(h, i, nil)
+	if err := state.Put(tx, i); err != nil {
+		return nil, err
+	}
+	first := 0
+	if counter, ok := state.Get[model.ChangeCounter](tx, h.ID); ok {
+		first = counter.Next
+	}
+	var out []*model.Change
+	for _, ctx := range plan.ContextsByPosition(tx, h.ID) {
+		if d := plan.Install(tx, ctx); len(d.Tasks) > 0 {
+			out = append(out, &model.Change{HostID: h.ID, OrderNum: first + len(out), Description: d.Description, Tasks: d.Tasks, Secrets: d.Secrets, Warnings: d.Warnings})
+		}
+	}
+	return out, nil
+}
+
+// GroupHosts returns the hosts of a plan in groups with equal steps and differences.
+func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
+	at := map[string]int{}
+	for _, h := range hosts {
+		unnumbered := slices.Clone(h.Changes)
+		for i := range unnumbered {
+			unnumbered[i].OrderNum = 0
+		}
+		key := state.Digest(model.ToJSON(unnumbered))
+		if _, ok := at[key]; !ok {
+			at[key] = len(groups)
+			groups = append(groups, model.PlanGroup{Changes: h.Changes})
+		}
+		g := &groups[at[key]]
+		g.Hosts = append(g.Hosts, h.Environment+"/"+h.Host)
+	}
+	return groups
+}

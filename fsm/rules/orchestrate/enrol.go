@@ -1,0 +1,206 @@
+package orchestrate
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// CreateEnrolToken stores the public key of a new enrolment token. uses is how many agents may enrol with it, 0 for any number; a
+// zero expires means never. The caller generates id and key, and shows the private key once. Errors: NotFound (the environment),
+// Invalid.
+func CreateEnrolToken(tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string) (*model.EnrolToken, error) {
+	env, ok := state.Get[model.EnvironmentRow](tx, envID)
+	if !ok || env.Deleting != nil || !lookup.OrgKept(tx, env.OrgID) {
+		return nil, model.Errorf(model.NotFound, "environment not found")
+	}
+	if uses < 0 {
+		return nil, model.Errorf(model.Invalid, "uses is %d: give how many machines may enrol with the token, or 0 for any number", uses)
+	}
+	if !expires.IsZero() && !expires.After(tx.Now()) {
+		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out", expires.Format(time.RFC3339))
+	}
+	t := &model.EnrolToken{ID: id, OrgID: env.OrgID, EnvID: envID, PublicKey: key, Uses: uses, Expires: expires, Created: tx.Now(), Creator: creator}
+	return t, state.Put(tx, t)
+}
+
+// TokenKey returns the public key of an enrolment token, even if it is used up or expired: its holder may log in to learn why
+// enrolling fails. Error: NotFound.
+func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
+	t, ok := state.Get[model.EnrolToken](r, id)
+	if !ok {
+		return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+	}
+	return t.PublicKey, nil
+}
+
+// AgentKey returns the public key of an agent. Error: NotFound.
+func AgentKey(r state.Reader, id string) (ed25519.PublicKey, error) {
+	a, ok := state.Get[model.Agent](r, id)
+	if !ok {
+		return nil, model.Errorf(model.NotFound, "unknown agent")
+	}
+	return a.PublicKey, nil
+}
+
+// Enrolment is a request to enrol whose signatures were verified.
+type Enrolment struct {
+	TokenID    string
+	AgentID    string
+	PublicKey  ed25519.PublicKey
+	SealingKey []byte
+	Name       string // requested host name
+	Facts      map[string]string
+	Again      bool // only check whether the agent was deleted and its machine may enrol with new keys
+}
+
+// hostNames matches the names that a machine may request. Users may choose others, too.
+func hostNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`) }
+
+// Limits of the facts of an agent that become properties of its instance. Others are ignored.
+const (
+	maxFacts     = 256
+	maxFactValue = 1024 // bytes
+	maxFactBytes = 32 << 10
+)
+
+func factNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._:@-]{0,63}$`) }
+
+// properties returns the facts that become properties, by key.
+func properties(facts map[string]string) []model.Property {
+	names := factNames()
+	var out []model.Property
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(facts)) {
+		p := model.Property{Key: key, Value: facts[key]}
+		switch {
+		case p.Value == "" || !names.MatchString(key) || checkValue(p) != nil || len(out) == maxFacts:
+		case (key == "hostname" || key == "publicDnsName") && !hostNames().MatchString(p.Value):
+		default:
+			if size += len(key) + len(p.Value); size > maxFactBytes {
+				return out
+			}
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// checkValue returns Invalid for a value that could add lines or words to a file that contains it: settings of other hosts may link to it.
+func checkValue(p model.Property) error {
+	addr, err := netip.ParseAddr(p.Value)
+	switch {
+	case len(p.Value) > maxFactValue:
+		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: give at most %d", p.Key, len(p.Value), maxFactValue)
+	case !utf8.ValidString(p.Value) || strings.ContainsFunc(p.Value, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: give printable text on one line", p.Key, p.Value)
+	case (strings.HasPrefix(p.Key, "ip.") || p.Key == "publicIp") && (err != nil || addr.Zone() != ""): // a zone may be any text
+		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1", p.Key, p.Value)
+	}
+	return nil
+}
+
+// knownProperties merges the host's name, the properties known before the agent enrolled, and the agent's facts.
+func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]string) []model.Property {
+	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties), properties(facts))
+}
+
+// Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same answer and the
+// token is not used again. A DEFINED host of the requested name is taken over; one that has an agent is not, since any holder of
+// the token could claim it.
+//
+// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired), Conflict (the name), Invalid (the name),
+// Gone (answers e.Again: yes).
+func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
+	token, ok := state.Edit[model.EnrolToken](tx, e.TokenID)
+	if ok {
+		_, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
+		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
+	}
+	if !ok {
+		return nil, model.Errorf(model.NotFound, "unknown enrolment token: it was deleted, or belongs to another cluster; ask for a new one")
+	}
+	if a, ok := state.Get[model.Agent](tx, e.AgentID); ok {
+		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
+			return a, nil
+		}
+		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state folder to enrol it again")
+	}
+	if !token.Expires.IsZero() && !tx.Now().Before(token.Expires) {
+		return nil, model.Errorf(model.Forbidden, "the enrolment token expired at %s: ask for a new one", token.Expires.UTC().Format(time.RFC3339))
+	}
+	if token.Uses > 0 && token.Used >= token.Uses {
+		return nil, model.Errorf(model.Forbidden, "the enrolment token was valid for %d enrolment(s) and is used up: ask for a new one", token.Uses)
+	}
+	host, err := hostOfEnrolment(tx, token, e)
+	if err != nil {
+		return nil, err
+	}
+	if e.Again { // the agent's journal would refuse the orders of a new host, which are numbered from 1
+		return nil, model.Errorf(model.Gone, "this agent was deleted: enrol the machine with new keys")
+	}
+	if err := applyTokenDefaults(tx, token, host.ID); err != nil {
+		return nil, err
+	}
+	if err := warnOfSharedMachineID(tx, host.ID); err != nil {
+		return nil, err
+	}
+	token.Used++
+	if err := state.Put(tx, token); err != nil {
+		return nil, err
+	}
+	a := &model.Agent{
+		ID: e.AgentID, OrgID: token.OrgID, EnvID: host.EnvID(), HostID: host.Key(), PublicKey: e.PublicKey, SealingKey: e.SealingKey,
+		TokenID: e.TokenID, Enrolled: tx.Now(),
+	}
+	if err := state.Put(tx, a); err != nil {
+		return nil, err
+	}
+	if err := state.Put(tx, &model.AgentSync{AgentID: a.ID, Epoch: tx.Epoch()}); err != nil {
+		return nil, err
+	}
+	if err := notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, "a machine enrolled"); err != nil {
+		return nil, err
+	}
+	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
+}
+
+// hostOfEnrolment returns the host for a new agent: that of the token's machine, or else the one with the requested name.
+func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.HostRow, error) {
+	if token.InstanceID != "" {
+		return enrolMachine(tx, token, e.Facts)
+	}
+	if !hostNames().MatchString(e.Name) {
+		return nil, model.Errorf(model.Invalid, "the host name %q is invalid: give one of letters, digits, dots and dashes with --name", e.Name)
+	}
+	return AdoptHost(tx, token.OrgID, token.EnvID, e.Name, properties(e.Facts)...)
+}
+
+// deleteAgent deletes the agent of a host, if any, with its orders.
+func deleteAgent(tx *state.Tx, hostID string) {
+	a, ok := state.Find[model.Agent](tx, model.AgentOfHost(hostID))
+	if !ok {
+		return
+	}
+	state.Delete[model.AgentSync](tx, a.ID)
+	state.Delete[model.Presence](tx, a.ID)
+	for _, k := range state.Keys[model.AlertMark](tx, model.AlertMarksOf(a.ID)) {
+		state.Delete[model.AlertMark](tx, k)
+	}
+	state.Delete[model.Agent](tx, a.ID)
+	for _, o := range state.List[model.Order](tx, model.OrdersOf(hostID)) {
+		state.Delete[model.Order](tx, o.ID)
+	}
+}

@@ -1,0 +1,62 @@
+package orchestrate
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// SetTokenDefaults sets the labels and applications of the hosts that enrol with a token. Errors: NotFound, Invalid.
+func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string) (*model.EnrolToken, error) {
+	t, ok := state.Edit[model.EnrolToken](tx, tokenID)
+	if !ok || t.OrgID != orgID {
+		return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+	}
+	if err := labels.Validate(); err != nil {
+		return nil, err
+	}
+	t.Labels, t.AppIDs = labels, nil
+	for _, name := range applications {
+		app, err := lookup.ByName[model.ApplicationRow](tx, orgID, name)
+		if err != nil {
+			return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", name)
+		}
+		if !slices.Contains(t.AppIDs, app.ID) {
+			t.AppIDs = append(t.AppIDs, app.ID)
+		}
+	}
+	return t, state.Put(tx, t)
+}
+
+// applyTokenDefaults gives a host those labels and applications of a token that it lacks.
+func applyTokenDefaults(tx *state.Tx, t *model.EnrolToken, hostID string) error {
+	if len(t.Labels) > 0 {
+		h, _ := state.Edit[model.HostRow](tx, hostID)
+		labels := maps.Clone(t.Labels)
+		maps.Copy(labels, h.Labels)
+		if err := labels.Validate(); err != nil {
+			return err
+		}
+		h.Labels = labels
+		h.Version++
+		if err := state.Put(tx, h); err != nil {
+			return err
+		}
+	}
+	for _, id := range t.AppIDs {
+		app, err := lookup.ByID[model.ApplicationRow](tx, t.OrgID, id)
+		if err != nil {
+			return model.Errorf(model.Conflict, "an application of the enrolment token was deleted: ask for a new token")
+		}
+		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed {
+			continue
+		}
+		if _, err := InstallApplication(tx, t.OrgID, hostID, model.ApplicationContext{Application: app.Name}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

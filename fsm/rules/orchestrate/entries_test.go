@@ -1,0 +1,152 @@
+package orchestrate_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func entry(collection, name, attributes string, more ...string) string {
+	fields := append(more, fmt.Sprintf(`"collection": %q, "name": %q, "attributes": {%s}`, collection, name, attributes))
+	return "{" + strings.Join(fields, ", ") + "}"
+}
+
+// withEntries returns the write that replaces the entries of the application.
+func (w *synced) withEntries(entries ...string) func(*state.Tx) error {
+	return func(tx *state.Tx) error {
+		patch := `{"resources": [` + strings.Join(entries, ", ") + `]}`
+		_, err := orchestrate.UpdateApplication(tx, w.org, w.appID, []byte(patch), orchestrate.Trigger{})
+		return err
+	}
+}
+
+// expectSteps checks the open changes of the host, and ends them.
+func (w *synced) expectSteps(want string) {
+	w.t.Helper()
+	if got := w.steps(w.h); got != want {
+		w.t.Errorf("the steps are\n%s, want\n%s", got, want)
+	}
+	w.finish(w.h)
+}
+
+func TestInvalidEntriesAreRefused(t *testing.T) {
+	w := newSynced(t)
+	const link = `"path": "/l", "target": "x"`
+	for want, entries := range map[string]string{
+		`did you mean "links"?`:        entry("link", "l", link),
+		`did you mean "target"?`:       entry("links", "l", `"path": "/l", "traget": "${x}"`),
+		`a list of their own`:          entry("packages", "l", ""),
+		`or plugin.NAME`:               entry("plugin.../x", "l", ""),
+		`link "/l" is given twice`:     entry("links", "l", link) + "," + entry("links", "m", link),
+		`"plugin.a/l" is given twice`:  entry("plugin.a", "l", "") + "," + entry("plugin.a", "l", ""),
+		`path "/etc/a" is given twice`: entry("links", "l", `"path": "/etc/a", "target": "x"`),
+		`also describes as a whole`:    entry("lines", "l", `"path": "/etc/a", "line": "x"`),
+		`"path" is missing`:            entry("links", "l", `"target": "${x}"`),
+		`must be an absolute path`:     entry("links", "l", `"path": "l", "target": "${x}"`),
+		`cannot be a template`:         entry("links", "l", `"path": "/${x}", "target": "x"`),
+		`add "verbatim": true`:         entry("links", "l", `"path": "/l", "target": "${X:-y}"`),
+		`write it in quotes`:           entry("links", "l", `"path": "/l", "target": 1`),
+		`move it into "attributes"`:    entry("links", "l", link, `"ensure": "absent"`),
+		`place is "soon"`:              entry("links", "l", link, `"place": "soon"`),
+		`put it into a secret setting`: entry("git", "l", `"path": "/l", "url": "https://a/b", "username": "u", "password": "p"`),
+		`_secret is reserved`:          entry("plugin.a", "l", `"_secret": {}`),
+		`the maximum is 65536`:         entry("plugin.a", "l", `"a": "`+strings.Repeat("x", model.MaxAttributeBytes)+`"`),
+		`attributes must be an object`: `{"collection": "plugin.a", "name": "l", "attributes": []}`,
+	} {
+		w.refused(model.Invalid, want, w.withEntries(entries))
+	}
+	w.refused(model.TooLarge, "the maximum is 1000", w.withEntries(strings.Repeat("{},", model.MaxEntries)+"{}"))
+}
+
+func TestEntriesAreAppliedInOrderAndReleasedInReverse(t *testing.T) {
+	w := newSynced(t)
+	w.do(w.withEntries(
+		entry("plugin.db", "late", "", `"place": "after-services"`), entry("links", "l", `"path": "/l", "target": "x"`),
+		entry("plugin.db", "plain", ""), entry("mounts", "m", `"path": "/m", "device": "tmpfs"`),
+	))
+	w.expectSteps("apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
+	w.do(w.withEntries())
+	w.expectSteps("release plugin.db late, release plugin.db plain, release links /l, release mounts /m, apply services httpd restart[2]")
+	w.expect(inSync)
+}
+
+func TestSettingsRenderEntriesAgain(t *testing.T) {
+	w := newSynced(t)
+	w.do(w.withEntries(
+		entry("git", "g", `"path": "/g", "url": "/origin", "depth": "${depth!1}"`),
+		entry("plugin.db", "same", `"text": "${depth???string('a', 'a')}"`), entry("plugin.db", "shell", `"text": "${depth}"`, `"verbatim": true`),
+	))
+	w.finish(w.h)
+	w.set(w.at, plainSetting("depth", "5"))
+	if got := string(w.change(w.h).Tasks[0].Want); !strings.Contains(got, `"depth":5`) {
+		t.Errorf("the agent gets %s", got)
+	}
+	w.expectSteps("apply git /g")
+	w.save(w.at, plainSetting("depth", "6"))
+	w.expect("READY NOT_APPLIED; checkout /g: not applied: depth changed")
+	w.repair()
+	w.set(w.at, plainSetting("depth", `"deep"`))
+	w.expectSteps("apply git /g FAIL")
+}
+
+func TestEntriesFollowTheFilesThatTheyAreMadeFrom(t *testing.T) {
+	w := newSynced(t)
+	w.do(w.withEntries(
+		entry("archives", "code", `"path": "/opt", "source": "/etc/${file!'b'}"`),
+		entry("links", "l", `"path": "/l", "target": "/etc/a", "type": "hard", "force": true`),
+	))
+	w.finish(w.h)
+	w.content(w.appID, "b", "version 2")
+	w.expectSteps("apply files /etc/b, apply archives /opt#code, apply services httpd restart[0 1]")
+	w.set(w.at, plainSetting("name", `"x"`))
+	w.expectSteps("apply files /etc/a, apply links /l")
+}
+
+func TestSecretsInEntriesAreNotShown(t *testing.T) {
+	w := newSynced(t)
+	w.save(w.at, secretSetting("pw", "hunter2"))
+	tx := state.DryRun(w.db.Local(), "admin")
+	if err := w.withEntries(
+		entry("plugin.db", "user", `"password": "${pw?upper_case}", "port": "${port}"`),
+		entry("links", "l", `"path": "/l", "target": "x", "type": "${pw}"`), entry("plugin.db", "shell", `"text": "${HOME}"`),
+	)(tx); err != nil {
+		t.Fatal(err)
+	}
+	p, err := orchestrate.DryRun(t.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
+	shown := strings.ToLower(string(model.ToJSON(p)))
+	for _, want := range []string{`+password: ********\n+port: 80`, `type \"***\" is not known`, "verbatim"} {
+		if err != nil || !strings.Contains(shown, want) || strings.Contains(shown, "hunter2") {
+			t.Errorf("want %s and no secret in %s (error %v)", want, shown, err)
+		}
+	}
+	if got := plan.MaskState(w.db.Local(), w.h, value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
+		t.Errorf("an observed state is shown as %s", got)
+	}
+}
+
+func TestContradictingApplicationsGetAWarning(t *testing.T) {
+	for list, want := range map[string]string{
+		`"resources": [` + entry("plugin.db", "x", `"port": "80", "more": 1`) + `]`:   "",
+		`"resources": [` + entry("plugin.db", "x", `"port": "81"`) + `]`:              "describe plugin.db x differently",
+		`"resources": [` + entry("lines", "x", `"path": "/etc/a", "line": "x"`) + `]`: "describe /etc/a differently",
+		`"files": [{"name": "a", "path": "/etc/a"}]`:                                  "describe /etc/a differently",
+		`"services": [{"name": "httpd.service", "enabled": false}]`:                   "describe service httpd.service differently",
+	} {
+		w := newSynced(t)
+		w.do(w.withEntries(entry("plugin.db", "x", `"port": "${port}"`)))
+		w.finish(w.h)
+		w.app(`{"name": "other", ` + list + `}`)
+		w.do(func(tx *state.Tx) error {
+			_, err := orchestrate.InstallApplication(tx, w.org, w.h, model.ApplicationContext{Application: "other"})
+			return err
+		})
+		if got := strings.Join(w.change(w.h).Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: the warning is %q, want %q", list, got, want)
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package orchestrate
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// ExposedSetting returns the path of a setting whose value would stop being secret because the transaction renames or deletes a
+// parameter or changes its schema; "" if there is none. Its reads are untracked.
+func ExposedSetting(tx *state.Tx, orgID string) string {
+	r := tx.Untracked()
+	lost := map[string]*model.Secrecy{}
+	for _, e := range parameterEdits(tx) {
+		for key, secrecy := range lostSecrets(e.was, e.is) {
+			lost[key] = lost[key].Or(secrecy)
+			if at := exposedBelow(r, e.was.Base().ID, key, secrecy); e.is != nil && at != "" {
+				return at
+			}
+		}
+	}
+	if len(lost) == 0 {
+		return ""
+	}
+	owners := organizationOwners(r, orgID)
+	for key, secrecy := range lost {
+		if lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
+			continue // another parameter with the key is secret
+		}
+		for _, o := range owners {
+			if hasPlainSetting(r, o.ID, key, secrecy) {
+				return lookup.OwnerPath(r, o) + "/settings/" + key
+			}
+		}
+	}
+	return ""
+}
+
+// parameterEdit is an application, platform or distribution before and after a transaction; is is nil if it was deleted.
+type parameterEdit struct{ was, is model.TemplatedRow }
+
+func parameterEdits(tx *state.Tx) (out []parameterEdit) {
+	return append(append(editsOf[model.ApplicationRow](tx), editsOf[model.PlatformRow](tx)...), editsOf[model.DistributionRow](tx)...)
+}
+
+func editsOf[T any, P interface {
+	*T
+	model.TemplatedRow
+	state.Row
+}](tx *state.Tx) (out []parameterEdit) {
+	for _, e := range state.Changed[T, P](tx) {
+		if e.Old == nil {
+			continue
+		}
+		k := parameterEdit{was: P(e.Old)}
+		if e.New != nil {
+			k.is = P(e.New)
+		}
+		out = append(out, k)
+	}
+	return out
+}
+
+// lostSecrets returns, by key, what parameters marked as secret and no longer do.
+func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
+	marked := func(k model.TemplatedRow) map[string]*model.Secrecy {
+		out := map[string]*model.Secrecy{}
+		for _, p := range *k.ParameterList() {
+			if s := model.ParseSecrecy(p.Schema); s != nil {
+				out[p.Key] = out[p.Key].Or(s)
+			}
+		}
+		return out
+	}
+	out := marked(was)
+	if is == nil {
+		return out
+	}
+	for key, s := range marked(is) {
+		if s.Covers(out[key]) {
+			delete(out, key)
+		}
+	}
+	return out
+}
+
+// exposedBelow returns the path of a plain setting with the key at an application, platform or distribution, or at one of its contexts.
+func exposedBelow(r state.Reader, ofID, key string, secrecy *model.Secrecy) string {
+	if hasPlainSetting(r, ofID, key, secrecy) {
+		return "settings/" + key
+	}
+	for _, c := range state.List[model.ContextRow](r, model.ContextsOfApplication(ofID)) {
+		if hasPlainSetting(r, c.ID, key, secrecy) {
+			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
+		}
+	}
+	for _, c := range state.List[model.PlatformContextRow](r, model.AttachmentsOf(ofID)) {
+		if hasPlainSetting(r, c.ID, key, secrecy) {
+			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
+		}
+	}
+	for _, c := range state.List[model.DistributionContextRow](r, model.AttachmentsOf(ofID)) {
+		if hasPlainSetting(r, c.ID, key, secrecy) {
+			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
+		}
+	}
+	return ""
+}
+
+// organizationOwners returns the owners whose settings apply to all applications, platforms and distributions.
+func organizationOwners(r state.Reader, orgID string) []model.Owner {
+	out := []model.Owner{lookup.OwnerOfOrganizationID(orgID)}
+	for _, g := range lookup.All[model.HostgroupRow](r, orgID) {
+		out = append(out, lookup.OwnerOf(g))
+	}
+	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
+		out = append(out, lookup.OwnerOf(e))
+		for _, h := range lookup.Hosts(r, orgID, e.ID) {
+			out = append(out, lookup.OwnerOf(h))
+		}
+	}
+	return out
+}
+
+// hasPlainSetting reports whether an owner has a setting whose own schema does not mark the secret parts.
+func hasPlainSetting(r state.Reader, ownerID, key string, secrecy *model.Secrecy) bool {
+	row, ok := state.Get[model.SettingRow](r, model.SettingKey(ownerID, key))
+	return ok && len(row.Value) > 0 && !model.ParseSecrecy(row.Schema).Covers(secrecy)
+}
+
+// sameJSON reports whether two documents are equal as JSON. Two empty ones are equal.
+func sameJSON(a, b json.RawMessage) bool {
+	var x, y any
+	if len(a) == 0 || len(b) == 0 {
+		return len(a) == len(b)
+	}
+	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && reflect.DeepEqual(x, y)
+}
+
+// AddedLinks returns the link settings that a transaction creates or redirects.
+func AddedLinks(tx *state.Tx) []state.RowChange[model.SettingRow] {
+	return slices.DeleteFunc(state.Changed[model.SettingRow](tx), func(e state.RowChange[model.SettingRow]) bool {
+		return e.New == nil || e.New.Kind() != model.SettingLink || e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink
+	})
+}

@@ -1,0 +1,89 @@
+package orchestrate
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// FileLinkLife is how long a one-time URL of a rendered file is valid.
+const FileLinkLife = time.Hour
+
+// maxFileLinks is how many unused URLs a host may have. A new one replaces the oldest.
+const maxFileLinks = 64
+
+// CreateFileLink stores a one-time URL of a context's file and returns when it expires. digest is model.HashSecret of the token
+// in the URL; the token itself is not stored. Errors: NotFound, Forbidden (the file contains what see hides).
+func CreateFileLink(tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See) (time.Time, error) {
+	k := lookup.TemplatedOfOwner(tx, owner)
+	if k == nil || owner.OrgID != orgID {
+		return time.Time{}, model.Errorf(model.NotFound, "context not found")
+	}
+	if _, err := lookup.FindFile(k, file); err != nil {
+		return time.Time{}, err
+	}
+	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{}) // an error is reported when the file is read
+	if !see.All(read) {
+		return time.Time{}, model.Errorf(model.Forbidden, "file %q contains settings that you may not see: ask a member of the organization's group users for the address", file)
+	}
+	trimFileLinks(tx, hostID)
+	l := &model.FileLinkRow{
+		Digest: digest, OrgID: orgID, HostID: hostID, Owner: owner, File: file,
+		Made: tx.Now(), Expires: tx.Now().Add(FileLinkLife), Actor: tx.Actor(), Sources: read,
+	}
+	return l.Expires, state.Put(tx, l)
+}
+
+// trimFileLinks deletes the expired URLs of a host, and the oldest if there is no space for another.
+func trimFileLinks(tx *state.Tx, hostID string) {
+	links := slices.Clone(state.List[model.FileLinkRow](tx, model.FileLinksOf(hostID)))
+	slices.SortFunc(links, func(a, b *model.FileLinkRow) int {
+		return cmp.Or(a.Made.Compare(b.Made), cmp.Compare(a.Digest, b.Digest))
+	})
+	for i, l := range links {
+		if !l.Expires.After(tx.Now()) || i <= len(links)-maxFileLinks {
+			state.Delete[model.FileLinkRow](tx, l.Digest)
+		}
+	}
+}
+
+// errNoFileLink does not reveal whether a URL existed.
+func errNoFileLink() error {
+	return model.Errorf(model.NotFound, "this address is invalid, expired or was used already: request another")
+}
+
+// GetFileLink returns a one-time URL that is still valid. Error: NotFound.
+func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
+	l, ok := state.Get[model.FileLinkRow](r, digest)
+	if !ok || !l.Expires.After(r.Now()) {
+		return nil, errNoFileLink()
+	}
+	return l, nil
+}
+
+// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds. After an error
+// the URL stays valid. It is invalid once the file reads other settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
+func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
+	l, err := GetFileLink(tx, digest)
+	if err != nil {
+		return nil, err
+	}
+	k := lookup.TemplatedOfOwner(tx, l.Owner)
+	if k == nil {
+		return nil, errNoFileLink()
+	}
+	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, plan.SeeAll, boot)
+	if slices.ContainsFunc(read, func(s model.Source) bool { return !slices.Contains(l.Sources, s) }) {
+		return nil, errNoFileLink()
+	}
+	if err != nil {
+		return nil, err
+	}
+	state.Delete[model.FileLinkRow](tx, digest)
+	return content, nil
+}

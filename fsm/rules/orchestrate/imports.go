@@ -1,0 +1,112 @@
+package orchestrate
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// An import creates an organization in many commits. Until the last one it has a temporary name and is in no list.
+// A failed import is deleted in parts by the node that ran it, or later by a duty of the leader.
+const (
+	importHeartbeat = 30 * time.Second // how often an import updates Importing.Seen
+	importTimeout   = 10 * time.Minute // an import without such an update is abandoned
+	importRows      = 400              // rows and ranges that one commit of a deletion visits
+	importsEvery    = time.Minute
+)
+
+// BeginImport creates the organization of an import, which is invisible until FinishImport. Errors: Invalid, Conflict (the name is taken).
+func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.OrganizationRow, error) {
+	if err := checkOrganizationName(tx, doc.Name); err != nil {
+		return nil, err
+	}
+	name := doc.Name
+	doc.Name = "import " + model.NewID()
+	o, err := CreateOrganization(tx, doc, "", false)
+	if err != nil {
+		return nil, err
+	}
+	o, _ = state.Edit[model.OrganizationRow](tx, o.ID)
+	o.Importing = &model.Importing{Name: name, By: by, Seen: tx.Now()}
+	return o, state.Put(tx, o)
+}
+
+// ContinueImport checks that an import was not abandoned, and records that it is running. Error: Conflict (it was deleted as abandoned).
+func ContinueImport(tx *state.Tx, orgID string) error {
+	o, ok := state.Get[model.OrganizationRow](tx, orgID)
+	if !ok || o.Importing == nil {
+		return model.Errorf(model.Conflict, "the import took too long and was deleted: start it again")
+	}
+	if tx.Now().Sub(o.Importing.Seen) < importHeartbeat {
+		return nil
+	}
+	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
+	o.Importing = &model.Importing{Name: o.Importing.Name, By: o.Importing.By, Seen: tx.Now()}
+	return state.Put(tx, o)
+}
+
+// FinishImport gives an imported organization its name. If it has no administrator, adminID becomes one. Error: Conflict (the
+// name was taken in the meantime, or the import was deleted as abandoned).
+func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, error) {
+	if err := ContinueImport(tx, orgID); err != nil {
+		return nil, err
+	}
+	o, _ := state.Edit[model.OrganizationRow](tx, orgID)
+	if err := checkOrganizationName(tx, o.Importing.Name); err != nil {
+		return nil, err
+	}
+	o.Name, o.Importing = o.Importing.Name, nil
+	if err := state.Put(tx, o); err != nil {
+		return nil, err
+	}
+	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(o.ID, model.GroupAdmin))
+	switch {
+	case ok && len(g.Users) > 0:
+		return o, nil
+	case !ok:
+		g = &model.GroupRow{Owner: lookup.OwnerOf(o), Name: model.GroupAdmin, Version: 1}
+	}
+	g.Users = []string{adminID}
+	return o, state.Put(tx, g)
+}
+
+// DeleteImport deletes a part of an unfinished import, and reports whether more is left.
+func DeleteImport(tx *state.Tx, orgID string) (more bool, err error) {
+	o, ok := state.Get[model.OrganizationRow](tx, orgID)
+	if !ok || o.Importing == nil {
+		return false, nil
+	}
+	d := newDeletion(tx, importRows)
+	d.row(o.Table(), orgID)
+	return d.stopped(), nil
+}
+
+// DeleteAbandonedImports deletes all abandoned imports, and returns how many and when to call it again.
+func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next time.Duration, err error) {
+	view, err := s.View(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, o := range state.List[model.OrganizationRow](view, model.AllOrganizations) {
+		if o.Importing == nil || view.Now().Sub(o.Importing.Seen) < importTimeout {
+			continue
+		}
+		for more := true; more; {
+			err := s.Update(ctx, func(tx *state.Tx) error {
+				tx.SetActor("system")
+				var err error
+				more, err = DeleteImport(tx, o.ID)
+				return err
+			})
+			if err != nil {
+				return dropped, 0, fmt.Errorf("delete an abandoned import: %w", err)
+			}
+		}
+		dropped++
+	}
+	return dropped, importsEvery, nil
+}

@@ -1,0 +1,74 @@
+package orchestrate_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func TestJobsFollowRenamedApplications(t *testing.T) {
+	w := newWorld(t)
+	app := w.app(web)
+	w.host("h1", "web")
+	const host = "organizations/Demo/environments/Default/hosts/h1/applications/"
+	w.do(func(tx *state.Tx) error {
+		for _, of := range []string{"web", "webby"} {
+			doc := model.Job{Name: of, Action: string(model.JobRunHandler), Input: host + of + "/handlers/conf changed"}
+			if _, err := jobs.Create(tx, w.org, doc, model.JobActor{}); err != nil {
+				return err
+			}
+		}
+		_, err := orchestrate.UpdateApplication(tx, w.org, app, []byte(`{"name": "site"}`), orchestrate.Trigger{})
+		return err
+	})
+	for job, of := range map[string]string{"web": "site", "webby": "webby"} {
+		j, err := jobs.ByName(w.db.Local(), w.org, job)
+		if want := host + of + "/handlers/conf changed"; err != nil || j.Document.Input != want {
+			t.Errorf("the input of job %s is %q (%v), expected %q", job, j.Document.Input, err, want)
+		}
+	}
+}
+
+func TestJobRunsOnceWhenItIsDue(t *testing.T) {
+	w := newWorld(t)
+	now := time.Now()
+	w.db.SetClock(func() time.Time { return now })
+	w.app(web)
+	h := w.host("h1", "web")
+	doc := model.Job{Name: "rebuild", Action: string(model.JobRebuildHost), Input: "organizations/Demo/environments/Default/hosts/h1", Date: model.FormatTime(now.Add(time.Hour))}
+	w.do(func(tx *state.Tx) error {
+		_, err := jobs.Create(tx, w.org, doc, model.JobActor{Name: "ann"})
+		return err
+	})
+	if due, next := jobs.Due(w.db.Local(), now); len(due) != 0 || next.IsZero() {
+		t.Errorf("due early: %v, next %s", due, next)
+	}
+	now = now.Add(61 * time.Minute)
+	due, _ := jobs.Due(w.db.Local(), now)
+	if len(due) != 1 {
+		t.Fatalf("due: %v", due)
+	}
+	for _, may := range []bool{false, true, true} { // refused, run, and not due any more
+		world := jobs.World{May: func(state.Reader, model.JobActor, *model.HostRow) bool { return may }}
+		err := w.try(func(tx *state.Tx) error { return jobs.RunDue(tx, due[0], world) })
+		if may != (err == nil) {
+			t.Errorf("who asks may change the host: %v, but the job ends with %v", may, err)
+		}
+	}
+	if n := len(w.open(h)); n != 1 {
+		t.Errorf("the host has %d changes, want 1", n)
+	}
+}
+
+func TestJobWithADateThatHasPassedIsRefused(t *testing.T) {
+	w := newWorld(t)
+	doc := model.Job{Name: "late", Action: string(model.JobRebuildHost), Input: "organizations/Demo/environments/Default/hosts/h1", Date: "2001-01-01T00:00:00.000+0000"}
+	w.refused(model.Invalid, "which is past", func(tx *state.Tx) error {
+		_, err := jobs.Create(tx, w.org, doc, model.JobActor{})
+		return err
+	})
+}

@@ -1,0 +1,402 @@
+package orchestrate
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// DriverInfo describes a driver to requests.
+type DriverInfo struct {
+	Name, Text string
+	Power      bool // it starts and stops machines
+	Images     bool // it makes images
+}
+
+// Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then on. It
+// also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform.
+// driver returns a driver by the class that the platform names. Errors:
+// NotFound (the host), Conflict (no platform, no driver, there is a machine).
+func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	if i, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
+		if !i.Gone {
+			return provisionAgain(tx, h, i)
+		}
+		if err := Destroy(tx, orgID, hostID); err != nil { // its disks may be left
+			return err
+		}
+	}
+	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
+}
+
+// Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's agent has
+// enrolled with its token. Errors: those of Provision; Invalid (a property).
+func Reattach(tx *state.Tx, orgID, hostID string, props []model.Property, driver func(class string) (DriverInfo, bool)) error {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	if err := checkProperties(props); err != nil {
+		return err
+	}
+	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
+		return errHasInstance(h)
+	}
+	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall}, sortedProperties(nil, props))
+}
+
+// checkProperties returns Invalid for properties that cannot be stored.
+func checkProperties(props []model.Property) error {
+	if len(props) > maxFacts {
+		return model.Errorf(model.Invalid, "%d properties are too many: give at most %d", len(props), maxFacts)
+	}
+	names := factNames()
+	for i, p := range props {
+		switch {
+		case !names.MatchString(p.Key):
+			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: give letters, digits, dots, dashes, colons and underscores, at most 64, beginning with a letter", i, p.Key)
+		case slices.ContainsFunc(props[:i], func(o model.Property) bool { return o.Key == p.Key }):
+			return model.Errorf(model.Invalid, "property %q is given twice: keep one", p.Key)
+		}
+		if err := checkValue(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// beginProvisioning creates the instance of a host, the token of its agent, and the work on its machine.
+func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (DriverInfo, bool), w model.MachineWork, props []model.Property) error {
+	_, p, err := lookup.PlatformOf(tx, h.OrgID, h.ID)
+	if err != nil {
+		return model.Errorf(model.Conflict, "host %q has no platform, which is needed to make its machine: give it one first", h.Name)
+	}
+	class := p.Document.Driver.ClassName
+	if _, ok := driver(class); !ok {
+		return errNoDriver(p)
+	}
+	i := &model.InstanceRow{
+		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Version: 1, State: model.InstanceStarting, Properties: props, Created: tx.Now(),
+		Provisioning: true, PlatformID: p.ID,
+	}
+	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
+		return err
+	}
+	if _, err := ensureMachineToken(tx, i); err != nil {
+		return err
+	}
+	if err := beginWork(tx, h, i, class, w); err != nil || w.Do != model.ActionCreate {
+		return err
+	}
+	return warnOfOldAgent(tx, i)
+}
+
+func errNoDriver(p *model.PlatformRow) error {
+	return model.Errorf(model.Conflict, "platform %q needs the driver %s, which this server does not have", p.Name, p.Document.Driver.ClassName)
+}
+
+// beginWork stores the next work on a machine.
+func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class string, w model.MachineWork) error {
+	w.InstanceID, w.OrgID, w.HostID, w.PlatformID, w.Class = i.ID, i.OrgID, i.HostID, i.PlatformID, class
+	w.Name, w.Mark, w.Begun, w.Actor = canonicalName(tx, h), model.NewID(), tx.Now(), tx.Actor()
+	if w.Do == model.ActionCleanUp {
+		w.Actor = ""
+	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID, "machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
+		return err
+	}
+	if err := errors.Join(cancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
+		return err
+	}
+	return state.Put(tx, &w)
+}
+
+func errHasInstance(h *model.HostRow) error {
+	return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
+}
+
+// provisionAgain retries a provisioning that failed for good.
+func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
+	w, ok := state.Edit[model.MachineWork](tx, i.ID)
+	if !ok || !w.Provisions() {
+		return errHasInstance(h)
+	}
+	if !w.Failed {
+		return model.Errorf(model.Conflict, "host %q has an instance already: its provisioning is in progress since %s, at step %s", h.Name, model.FormatTime(w.Begun), w.Stage)
+	}
+	return retryWork(tx, w)
+}
+
+// retryWork is restartWork on a person's request, which also repeats an installation that has not succeeded.
+func retryWork(tx *state.Tx, w *model.MachineWork) error {
+	if w.Failed {
+		w.Retries++
+		w.Begun, w.Actor = tx.Now(), tx.Actor()
+		if w.Installer != "done" {
+			w.Installer = ""
+		}
+	}
+	return restartWork(tx, w)
+}
+
+// restartWork makes failed or waiting work due at once.
+func restartWork(tx *state.Tx, w *model.MachineWork) error {
+	failed := w.Failed
+	w.Failed, w.Attempts, w.Error, w.Inputs, w.Console, w.Next, w.Mark = false, 0, "", "", "", time.Time{}, model.NewID()
+	if i := instanceOfWork(tx, w); i != nil && w.Do != model.ActionCleanUp {
+		if i.Error, i.Gone = "", false; w.Provisions() && i.Provisioning {
+			i.State = model.InstanceStarting
+		}
+		if err := putInstance(tx, i); err != nil {
+			return err
+		}
+	}
+	if !failed {
+		return state.Put(tx, w)
+	}
+	w.Since = time.Time{}
+	if w.Step != model.StepCheck { // the driver continues with what it finds
+		w.Step = model.StepCall
+	}
+	if err := beginStage(tx, w, firstStage(w)); err != nil {
+		return err
+	}
+	return state.Put(tx, w)
+}
+
+// ResumeMachine retries the work with a mark, since its settings have changed.
+func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
+	w, ok := state.Edit[model.MachineWork](tx, instanceID)
+	if !ok || w.Mark != mark {
+		return nil
+	}
+	note := model.MachineEntry{Instance: instanceID, Step: w.Stage, Result: model.StepNote, Text: "settings or templates have changed: trying again"}
+	if err := notify.MachineEntry(tx, w.HostID, note); err != nil {
+		return err
+	}
+	return restartWork(tx, w)
+}
+
+// MachineToken derives the enrolment token of an instance from the organization's signing key: its id and the seed of its key. It
+// is not stored, and every leader derives the same one for a repeated call of the driver.
+func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
+	key, err := agents.SigningKey(r, orgID)
+	if err != nil {
+		return "", nil, err
+	}
+	const idBytes = 8
+	raw, err := hkdf.Key(sha256.New, key.Seed(), nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
+	if err != nil {
+		return "", nil, model.Errorf(model.Internal, "derive the token of a machine: %v", err)
+	}
+	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
+}
+
+// ensureMachineToken stores the public key of the token with which the agent of an instance enrols, unless it is stored already.
+func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrolToken, error) {
+	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, i.HostID)
+	if err != nil {
+		return nil, err
+	}
+	id, seed, err := MachineToken(tx, i.OrgID, i.ID)
+	if err != nil {
+		return nil, err
+	}
+	if t, ok := state.Get[model.EnrolToken](tx, id); ok {
+		return t, nil
+	}
+	t := &model.EnrolToken{
+		ID: id, OrgID: i.OrgID, EnvID: h.EnvID(), PublicKey: ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey), Uses: 1,
+		Created: tx.Now(), Creator: tx.Actor(), HostID: i.HostID, InstanceID: i.ID,
+	}
+	return t, state.Put(tx, t)
+}
+
+// MachineTokenOf returns the token of a host's machine, and its instance. Errors: NotFound (the host, the instance), Conflict
+// (the agent has enrolled).
+func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrolToken, *model.InstanceRow, error) {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return nil, nil, err
+	}
+	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	switch {
+	case !ok:
+		return nil, nil, document.NoInstance(model.NotFound, h)
+	case !i.Provisioning:
+		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up", h.Name)
+	}
+	t, err := ensureMachineToken(tx, i)
+	if err == nil && t.Used >= t.Uses {
+		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster host reenrol prints a new one", h.Name)
+	}
+	return t, i, err
+}
+
+// enrolMachine makes the machine of a token the one of its host, and queues the installation of the host's applications.
+func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*model.HostRow, error) {
+	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
+	h, there := state.Get[model.HostRow](tx, t.HostID)
+	if !ok || !there || i.ID != t.InstanceID {
+		return nil, model.Errorf(model.Forbidden, "the machine of this enrolment token was deleted: provision its host again, and use the new token")
+	}
+	if _, has := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); has || !i.Provisioning {
+		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
+	}
+	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil { // before the installation, which uses them
+		return nil, err
+	}
+	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
+	i.Provisioning, i.State, i.Error, i.Gone = false, model.InstanceRunning, "", false
+	i.Version++
+	if err := state.Put(tx, i); err != nil {
+		return nil, err
+	}
+	if err := skipDeferred(tx, h); err != nil {
+		return nil, err
+	}
+	if err := endWaitForAgent(tx, i); err != nil {
+		return nil, err
+	}
+	if err := installAll(tx, h.ID); err != nil {
+		return nil, err
+	}
+	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, h.ID, "provisioned: the machine runs and its agent has enrolled"); err != nil {
+		return nil, err
+	}
+	counter, ok := state.Get[model.ChangeCounter](tx, h.ID)
+	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(h.ID))) == 0 {
+		return h, nil
+	}
+	i.Installs = counter.Next
+	return h, state.Put(tx, i)
+}
+
+// endWaitForAgent ends the work that waits for the agent of a machine. Work in which the driver has more to do continues.
+func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
+	w, ok := state.Edit[model.MachineWork](tx, i.ID)
+	switch {
+	case !ok:
+		return beginCleanUp(tx, i)
+	case w.Failed, w.Provisions() && (w.Step == model.StepBoot || w.Step == model.StepEnrol):
+		return finishProvisioning(tx, w, i)
+	}
+	return nil
+}
+
+// checkHasAgent returns Conflict if the host has no machine with an agent.
+func checkHasAgent(r state.Reader, h *model.HostRow) error {
+	i, ok := state.Get[model.InstanceRow](r, h.ID)
+	switch {
+	case !ok:
+		return document.NoInstance(model.Conflict, h)
+	case i.Provisioning:
+		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned", h.Name)
+	}
+	return nil
+}
+
+// Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the driver. A
+// machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked).
+func Destroy(tx *state.Tx, orgID, hostID string) error {
+	i, err := instanceFor(tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	if err := DeleteInstance(tx, orgID, hostID); err != nil {
+		return err
+	}
+	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
+	if !ok {
+		return nil
+	}
+	return beginWork(tx, h, i, p.Document.Driver.ClassName,
+		model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall, Handle: i.Handle, Properties: i.Properties})
+}
+
+// deleteMachineWork deletes the work on the machine of a host and its token.
+func deleteMachineWork(tx *state.Tx, hostID string) {
+	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	if !ok {
+		return
+	}
+	state.Delete[model.MachineWork](tx, i.ID)
+	if id, _, err := MachineToken(tx, i.OrgID, i.ID); err == nil {
+		state.Delete[model.EnrolToken](tx, id)
+	}
+}
+
+// Machines lists the work on the machines of an organization, the oldest first.
+func Machines(r state.Reader, orgID string) []model.Machine {
+	rows := slices.Clone(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)))
+	slices.SortFunc(rows, func(a, b *model.MachineWork) int {
+		return cmp.Or(a.Begun.Compare(b.Begun), cmp.Compare(a.InstanceID, b.InstanceID))
+	})
+	out := []model.Machine{}
+	for _, w := range rows {
+		out = append(out, DescribeMachine(r, w))
+	}
+	return out
+}
+
+// DescribeMachine returns the document of the work on a machine.
+func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
+	doc := model.Machine{
+		ID: w.InstanceID, Organization: lookup.OrganizationName(r, w.OrgID), Host: w.Name, Do: w.Do, Step: string(w.Step), Attempts: w.Attempts,
+		Next: model.FormatTime(w.Next), Error: w.Error, Failed: w.Failed, Begun: model.FormatTime(w.Begun),
+	}
+	if p, ok := state.Get[model.PlatformRow](r, w.PlatformID); ok {
+		doc.Platform = p.Name
+	}
+	return doc
+}
+
+// machineWork returns the work on a machine for a change. Error: NotFound.
+func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
+	w, ok := state.Edit[model.MachineWork](tx, id)
+	if !ok || w.OrgID != orgID {
+		return nil, model.Errorf(model.NotFound, "there is no work on a machine %q", id)
+	}
+	return w, nil
+}
+
+// RetryMachine retries failed or waiting work at once. Error: NotFound.
+func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
+	w, err := machineWork(tx, orgID, id)
+	if err != nil {
+		return nil, err
+	}
+	return w, retryWork(tx, w)
+}
+
+// AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a host has it).
+func AbandonMachine(tx *state.Tx, orgID, id string) error {
+	w, err := machineWork(tx, orgID, id)
+	if err != nil {
+		return err
+	}
+	if w.Do != model.ActionDestroy {
+		return model.Errorf(model.Conflict, "the machine is that of %s: delete or forget that host's instance", w.Name)
+	}
+	state.Delete[model.MachineWork](tx, id)
+	return endStage(tx, w, model.StepCancelled, "the machine was left on its platform"+AskedBy(tx))
+}

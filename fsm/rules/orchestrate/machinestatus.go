@@ -1,0 +1,81 @@
+package orchestrate
+
+import (
+	"encoding/hex"
+	"errors"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// AddsProperties reports whether recording the status would change the properties of an instance.
+func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
+	return slices.ContainsFunc(properties(s.Properties), func(p model.Property) bool {
+		value, _ := i.Property(p.Key)
+		return value != p.Value
+	})
+}
+
+// RecordMachineStatus records what happened to a machine without Muster. seen is its instance before the driver was asked.
+// Error: Conflict (the status may be outdated, since the instance has changed or work has begun).
+func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus) error {
+	i, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
+	if !ok || i.ID != seen.ID {
+		return nil
+	}
+	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
+	switch {
+	case i.Version != seen.Version || hasWork && w.Blocks():
+		return model.Errorf(model.Conflict, "the instance has changed")
+	case hasWork && w.Provisions() && i.Provisioning && (!s.Gone || w.Since.IsZero()):
+		return nil // the failure stays, and a machine that was never started was not deleted
+	case hasWork && w.Do == model.ActionStart && s.State == model.InstanceStopped:
+		return nil // the instance keeps saying why it did not start
+	case i.State == s.State && i.Gone == s.Gone:
+		return SetProperties(tx, i.HostID, properties(s.Properties))
+	}
+	i.State, i.Gone, i.Error, i.Reason = s.State, s.Gone, "", ""
+	text, log, notice := "the platform reports that the machine is "+string(s.State), model.OtherLogOf, model.NoticeExecute
+	if s.Gone {
+		i.Error = DeletedOnPlatform
+		text, log, notice = DeletedOnPlatform, model.NotificationLogOf, model.NoticeError
+	} else if s.Reason != "" && s.State != model.InstanceRunning {
+		i.Reason = model.PlainText(s.Reason)
+		text += ": " + i.Reason
+	}
+	return errors.Join(putInstance(tx, i), SetProperties(tx, i.HostID, properties(s.Properties)),
+		notify.MachineNote(tx, i, "platform", text), notify.Host(tx, log, notice, i.HostID, text))
+}
+
+// AdoptMachine makes an orphan the machine of a host. orphan has its ID, PlatformID, Handle and State. The host is
+// PROVISIONING until the machine's agent enrols again. Errors: NotFound, Conflict (host or machine are taken).
+func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
+	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
+		return errHasInstance(h)
+	}
+	if _, p, err := lookup.PlatformOf(tx, orgID, hostID); err != nil || p.ID != orphan.PlatformID {
+		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", h.Name)
+	}
+	// The id comes from a hypervisor that the tenant may control, and keys the work of all organizations.
+	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
+	taken := hasWork || len(state.Keys[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))) > 0
+	if id, err := hex.DecodeString(orphan.ID); err != nil || len(id) != 16 || taken || len(orphan.Handle) > maxHandle {
+		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
+	}
+	i := &orphan
+	i.OrgID, i.HostID, i.Version, i.Created, i.Provisioning = orgID, hostID, 1, tx.Now(), true
+	if err := state.Put(tx, i); err != nil {
+		return err
+	}
+	if _, err := ensureMachineToken(tx, i); err != nil {
+		return err
+	}
+	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+AskedBy(tx))
+}

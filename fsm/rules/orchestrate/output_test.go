@@ -1,0 +1,74 @@
+package orchestrate_test
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Secrets of the host are masked in what its programs print, however they print them.
+func TestSecretsAreMaskedInOutput(t *testing.T) {
+	const key = "-----BEGIN KEY-----\nMIIE9sdkfjh3h4\nkjhsdf87sdf6==\n-----END KEY-----\n"
+	w := newWorld(t)
+	appID := w.app(`{"name": "db", "files": [{"name": "f", "path": "/f"}], "parameters": [{"name": "Users", "key": "users", "value": [{"name": "bob", "pin": 90125}],
+		"schema": {"items": {"properties": {"pin": {"secret": true}}}}}]}`)
+	w.content(appID, "f", "${pw}\n")
+	h := w.host("h1", "db")
+	secret := value(`{"secret": true}`)
+	org := w.owner(model.LevelOrganization, w.org)
+	for name, v := range map[string]any{"pw": `p"a'ss\word&1`, "pwlong": `p"a'ss\word&1-and-more`, "tls": key, "short": "42", "flag": true, "list": []string{"first-one", "second-one"}} {
+		w.set(org, model.Setting{Key: name, Value: model.ToJSON(v), Schema: secret})
+	}
+	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "linked", Link: "organizations/Demo/settings/pw"})
+	w.finish(h)
+	w.do(func(tx *state.Tx) error {
+		return state.Put(tx, &model.Order{ID: "o", AgentID: "a", HostID: h, OrgID: w.org, ChangeID: "c"})
+	})
+	inJSON, err := json.Marshal(map[string]string{"a": `p"a'ss\word&1`, "b": key})
+	if err != nil {
+		t.Fatal(err)
+	}
+	long := strings.Repeat("x", 50) + "second-o\n[1234 bytes left out]\nrst-one" + strings.Repeat("y", 50)
+	for printed, want := range map[string]string{
+		`+ mysql --password=p"a'ss\word&1 -u root`:      `+ mysql --password=******** -u root`,
+		`+ mysql '--password=p"a'\''ss\word&1' -u root`: `+ mysql '--password=********' -u root`,
+		`<p"a'ss\word&1-and-more>`:                      `<********>`,
+		string(inJSON):                                  `{"a":"********","b":"********"}`,
+		"key:\n" + key + "end":                          "key:\n********end",
+		"  MIIE9sdkfjh3h4\n":                            "  ********\n",
+		"pin=42 4242 a42 (42)":                          "pin=******** 4242 a42 (********)",
+		"bob 90125 true":                                "bob ******** true",
+		"GET /?p=p%22a%27ss%5Cword%261&x":               "GET /?p=********&x",
+		"first-onesecond-one":                           "********",
+		long:                                            strings.Repeat("x", 50) + "********\n[1234 bytes left out]\n********" + strings.Repeat("y", 50),
+		"nothing secret":                                "nothing secret",
+	} {
+		w.do(func(tx *state.Tx) error {
+			o, _ := state.Edit[model.Order](tx, "o")
+			o.Done, o.Answered = false, false
+			if err := state.Put(tx, o); err != nil {
+				return err
+			}
+			return agents.CreateChange(tx, &model.Change{ID: "c", OrgID: w.org, HostID: h, OrderNum: 99, Order: "o", Tasks: []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}}})
+		})
+		w.do(func(tx *state.Tx) error {
+			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{OK: true, Output: printed}})
+		})
+		w.do(func(tx *state.Tx) error {
+			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{Step: 1, Error: printed}})
+		})
+		found, _ := state.Get[model.Change](w.db.Local(), "c")
+		c := lookup.WithTasks(w.db.Local(), found)
+		if got := c.Tasks[0].Output; got != want {
+			t.Errorf("output %q\nis stored as %q,\nwant %q", printed, got, want)
+		}
+		if got := c.Tasks[1].Error; got != want {
+			t.Errorf("error %q\nis stored as %q,\nwant %q", printed, got, want)
+		}
+	}
+}

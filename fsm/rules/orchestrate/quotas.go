@@ -1,0 +1,154 @@
+package orchestrate
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// QuotaOf returns the quota of an organization.
+func QuotaOf(r state.Reader, orgID string) model.Quota {
+	if row, ok := state.Get[model.QuotaRow](r, orgID); ok {
+		q := row.Quota
+		if q.Bytes == 0 { // not set
+			q.Bytes = model.DefaultQuota().Bytes
+		}
+		return q
+	}
+	return model.DefaultQuota()
+}
+
+// DescribeQuota returns the quota of an organization and its usage.
+func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
+	_, own := state.Get[model.QuotaRow](r, o.ID)
+	return model.QuotaUse{Organization: o.Name, Quota: QuotaOf(r, o.ID), Default: !own, Used: model.QuotaHas{
+		Hosts:           len(state.Keys[model.HostRow](r, model.HostsOfOrganization(o.ID))),
+		Applications:    len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.ID))),
+		ChangesInFlight: changesInFlight(r, o.ID), Bytes: state.StoredBytes(r, o.ID),
+	}}
+}
+
+// SetQuota changes the quota of an organization. It may be below the current usage. Error: Invalid.
+func SetQuota(tx *state.Tx, orgID string, patch []byte) error {
+	q, err := model.Merge(QuotaOf(tx, orgID), patch)
+	if err != nil {
+		return err
+	}
+	if err := q.Validate(); err != nil {
+		return err
+	}
+	return state.Put(tx, &model.QuotaRow{OrgID: orgID, Quota: q})
+}
+
+// ResetQuota restores the default quota of an organization.
+func ResetQuota(tx *state.Tx, orgID string) {
+	if _, own := state.Get[model.QuotaRow](tx, orgID); own {
+		state.Delete[model.QuotaRow](tx, orgID)
+	}
+}
+
+// changesInFlight counts the open changes of an organization, including those of deferred plans.
+func changesInFlight(r state.Reader, orgID string) int {
+	n := upcomingChanges(r, orgID)
+	for _, host := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
+		n += len(state.Keys[model.Change](r, model.OpenChangesOf(host)))
+	}
+	return n
+}
+
+// upcomingChanges returns how many hosts are still to get changes of deferred plans. A host that got them early is counted until the plan
+// reaches it.
+func upcomingChanges(r state.Reader, orgID string) int {
+	n := 0
+	for _, i := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
+		left := max(i.Hosts, 1)
+		if m, ok := state.Get[model.DeferredProgress](r, i.Key()); ok {
+			left -= m.Given
+		}
+		n += max(left, 0)
+	}
+	return n
+}
+
+// affectedHosts returns how many hosts with an instance a deferred plan may affect. It counts them only if the quota may be
+// exceeded; otherwise the lengths of ranges give an upper bound.
+func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
+	if p.Unsent {
+		return 0
+	}
+	r, past := tx.Untracked(), tx.Before()
+	scope := plan.NewScope(past, r, p)
+	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))
+	if len(state.Keys[model.Change](past, model.OpenChanges))+upcomingChanges(past, p.OrgID)+bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
+		return bound
+	}
+	hosts := map[string]bool{}
+	for _, ctx := range scope.Contexts() {
+		if _, ok := state.Get[model.InstanceRow](r, ctx.HostID); ok {
+			hosts[ctx.HostID] = true
+		}
+	}
+	return len(hosts)
+}
+
+// CheckQuota returns Forbidden if a transaction would exceed the quota of an organization. Its reads are untracked, or all writes in an
+// organization would conflict; so concurrent transactions may together exceed the quota by what they add.
+func CheckQuota(tx *state.Tx) error {
+	by := map[string]*made{}
+	of := func(orgID string) *made {
+		if by[orgID] == nil {
+			by[orgID] = &made{}
+		}
+		return by[orgID]
+	}
+	for _, h := range state.Created[model.HostRow](tx) {
+		of(h.OrgID).hosts++
+	}
+	for _, a := range state.Created[model.ApplicationRow](tx) {
+		of(a.OrgID).apps++
+	}
+	for _, c := range state.Created[model.Change](tx) {
+		if h, ok := state.Get[model.HostRow](tx.Before(), c.HostID); ok && !c.Done {
+			of(h.OrgID).changes++
+		}
+	}
+	for _, i := range state.Created[model.DeferredPlan](tx) {
+		of(i.OrgID).changes += max(i.Hosts, 1)
+	}
+	for orgID, m := range by {
+		if err := m.within(tx.Before(), orgID); err != nil {
+			return err
+		}
+	}
+	return checkByteQuota(tx)
+}
+
+// made counts what a transaction creates in an organization.
+type made struct{ hosts, apps, changes int }
+
+// within compares the counts with the quota.
+func (m *made) within(r state.Reader, orgID string) error {
+	q := QuotaOf(r, orgID)
+	if m.hosts > 0 {
+		if err := errQuota("hosts", q.Hosts, m.hosts, len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))); err != nil {
+			return err
+		}
+	}
+	if m.apps > 0 {
+		if err := errQuota("applications", q.Applications, m.apps, len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(orgID)))); err != nil {
+			return err
+		}
+	}
+	// Counting the changes of all organizations is faster than counting those of one.
+	if m.changes > 0 && len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
+		return errQuota("changesInFlight", q.ChangesInFlight, m.changes, changesInFlight(r, orgID))
+	}
+	return nil
+}
+
+func errQuota(name string, quota, more, has int) error {
+	if has+more <= quota {
+		return nil
+	}
+	return model.Errorf(model.Forbidden, "the organization's quota for %s is %d, it has %d and this would add %d: remove some, or ask an administrator of the site for more", name, quota, has, more)
+}

@@ -1,0 +1,178 @@
+package orchestrate
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// recordEdit stores what RevertEdit needs to undo a transaction. It returns nil unless the transaction edited one application without
+// renaming it, settings of one owner, an application and its settings on one host, or the services of one application on a host.
+func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
+	for _, w := range tx.WritesByKind() {
+		switch table, _, _ := strings.Cut(w.Kind, "."); table {
+		case "organization", "environment", "host", "hostgroup":
+			return nil, nil
+		}
+	}
+	e := &model.Edit{}
+	apps, settings := state.Changed[model.ApplicationRow](tx), state.Changed[model.SettingRow](tx)
+	contexts := state.Changed[model.ContextRow](tx)
+	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
+	switch {
+	case len(contexts) == 1 && len(apps)+len(settings) == 0 && switchesServices(contexts[0]):
+		e.ContextID, e.Owner = contexts[0].New.ID, lookup.OwnerOf(contexts[0].New)
+	case len(contexts) > 0:
+		return nil, nil
+	case len(apps) == 1 && ofOneHost && apps[0].Old != nil && apps[0].New != nil && apps[0].Old.Name == apps[0].New.Name:
+		e.AppID = apps[0].New.ID
+	case len(apps) > 0 || len(settings) == 0:
+		return nil, nil
+	}
+	for i, s := range settings {
+		row := cmp.Or(s.New, s.Old)
+		if i > 0 && row.Owner != e.Owner {
+			return nil, nil
+		}
+		e.Owner, e.Keys = row.Owner, append(e.Keys, row.Name)
+	}
+	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
+	var err error
+	e.After = fingerprint(tx.Untracked(), tx.Before(), e)
+	e.Undo, err = state.PutList(tx, orgID, undo)
+	return e, err
+}
+
+func switchesServices(c state.RowChange[model.ContextRow]) bool {
+	return c.Old != nil && c.New != nil && !bytes.Equal(model.ToJSON(c.Old.Services), model.ToJSON(c.New.Services))
+}
+
+// describeEdit returns what a transaction edited, in words and without values.
+func describeEdit(tx *state.Tx, e *model.Edit) string {
+	const named = 3
+	if e.AppID == "" {
+		text := "Change setting " + strings.Join(e.Keys[:min(len(e.Keys), named)], ", ")
+		if len(e.Keys) > named {
+			text += fmt.Sprintf(" and %d more", len(e.Keys)-named)
+		}
+		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:] // pairs like environments/Prod
+		for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path, 2))) {
+			pair[0] = strings.TrimSuffix(pair[0], "s")
+			text += " of " + strings.Join(pair, " ")
+		}
+		return text
+	}
+	app := state.Changed[model.ApplicationRow](tx)[0]
+	var files []string
+	for _, f := range app.New.Document.Files {
+		if app.Old.Files[f.Name] != app.New.Files[f.Name] {
+			files = append(files, f.Name)
+		}
+	}
+	if len(files) == 1 {
+		return "Edit file " + files[0] + " of application " + app.New.Name
+	}
+	return "Edit application " + app.New.Name
+}
+
+// fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits are reverted.
+// It covers which parts of the values before the edit are secret: if a parameter has stopped hiding them, a revert would reveal them.
+func fingerprint(r, before state.Reader, e *model.Edit) string {
+	var parts []any
+	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
+	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
+		doc, files := a.Document, a.Files
+		if len(a.FileIndexes) > 0 { // they stand for thousands of files
+			doc.Files, files = nil, nil
+		}
+		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
+	}
+	if ctx, ok := state.Get[model.ContextRow](r, e.ContextID); ok {
+		parts = append(parts, append([]model.ServiceSwitch{}, ctx.Services...))
+	}
+	for _, key := range e.Keys {
+		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
+			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema)
+		}
+		if s, ok := state.Get[model.SettingRow](before, model.SettingKey(e.Owner.ID, key)); ok && len(s.Value) > 0 {
+			parts = append(parts, declared()[key].Secrecy.Mask(s.Value))
+		}
+	}
+	return state.Digest(model.ToJSON(parts))
+}
+
+// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors: Conflict (they
+// were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
+func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
+	undo, _ := state.Content(tx, orgID, e.Undo)
+	before, err := state.ViewWithUndo(tx.Before(), undo)
+	if err != nil {
+		return fmt.Errorf("read the description before the rollout: %w", err)
+	}
+	if fingerprint(tx, before, e) != e.After {
+		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
+	}
+	if old, ok := state.Get[model.ContextRow](before, e.ContextID); ok {
+		patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, old.Services...)})
+		_, err := UpdateContext(tx, orgID, old.HostID, lookup.ApplicationName(tx, old.AppID), patch, Trigger{Handlers: true})
+		return err
+	}
+	old, hasApp := state.Get[model.ApplicationRow](before, e.AppID)
+	if err := restoreSettings(tx, before, e, Trigger{Handlers: !hasApp}); err != nil || !hasApp {
+		return err
+	}
+	return ReplaceApplication(tx, *old)
+}
+
+// restoreSettings writes the settings of an edit as they were before it.
+func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger) error {
+	if len(e.Keys) == 0 {
+		return nil
+	}
+	if err := checkOwner(tx, e.Owner); err != nil {
+		return err
+	}
+	return withHandlers(tx, e.Owner, e.Keys, t, func() error {
+		writer := newSettingWriter(tx, e.Owner)
+		var docs []model.Setting
+		for _, name := range e.Keys {
+			key := model.SettingKey(e.Owner.ID, name)
+			old, existed := state.Get[model.SettingRow](before, key)
+			if !existed {
+				state.Delete[model.SettingRow](tx, key)
+				continue
+			}
+			current, _ := state.Get[model.SettingRow](tx, key)
+			docs = append(docs, lookup.SettingDoc(old))
+			if _, err := writer.put(tx, lookup.SettingDoc(old), current); err != nil {
+				return err
+			}
+		}
+		return checkLinkCycles(tx, e.Owner, docs)
+	})
+}
+
+// ReplaceApplication stores an earlier or an edited row of an application as its next version, and queues the differences.
+// Errors: NotFound, Invalid, Conflict (it is locked).
+func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
+	current, err := editApplication(tx, old.OrgID, old.ID)
+	if err != nil {
+		return err
+	}
+	old.Object, old.Lock, old.Thumb, old.LastFile = current.Object, current.Lock, current.Thumb, current.LastFile
+	if bytes.Equal(model.ToJSON(old.Document.Parameters), model.ToJSON(current.Document.Parameters)) {
+		return applyEdit(tx, old.OrgID, old.ID, false, func() error { return putTemplated(tx, &old) })
+	}
+	var keys []string
+	for _, p := range append(current.Document.Parameters, old.Document.Parameters...) {
+		keys = append(keys, p.Key)
+	}
+	return putParameters(tx, &old, keys...)
+}

@@ -1,0 +1,289 @@
+package orchestrate
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonschema"
+)
+
+// createSettings stores the embedded settings of a new owner. No handlers run, since nothing is below it yet.
+func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
+	seen, at := map[string]bool{}, newSettingWriter(tx, o)
+	for _, doc := range docs {
+		if seen[doc.Key] {
+			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
+		}
+		seen[doc.Key] = true
+		if _, err := at.put(tx, doc, nil); err != nil {
+			return err
+		}
+	}
+	return checkLinkCycles(tx, o, docs)
+}
+
+// settingWriter validates and stores settings of one owner. It is valid in a transaction as long as only settings are written.
+type settingWriter struct {
+	owner     model.Owner
+	chain     plan.Chain
+	templated func() []model.TemplatedRow // loaded when the first value is checked
+	checker   jsonschema.Checker
+	above     map[string][]string // sorted setting keys of the owners above, by their ids; nil: look up single settings
+}
+
+// manySettings is the number of settings from which on the keys of each owner above are read at once: that is one read to verify
+// instead of one per setting, but the write is repeated if any setting there is added or deleted at the same time.
+const manySettings = 8
+
+func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
+	return settingWriter{owner: o, chain: plan.ChainOf(r, o), templated: sync.OnceValue(func() []model.TemplatedRow { return lookup.TemplatedFor(r, o) })}
+}
+
+// readAbove loads the setting keys of the owners above.
+func (p *settingWriter) readAbove(r state.Reader) {
+	p.above = map[string][]string{}
+	for _, above := range p.chain.Owners {
+		if above.ID != p.owner.ID {
+			p.above[above.ID] = state.Keys[model.SettingRow](r, model.SettingsOf(above.ID))
+		}
+	}
+}
+
+// put creates a setting, or replaces old, and returns the row.
+func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingRow) (*model.SettingRow, error) {
+	if err := doc.Validate(); err != nil {
+		return nil, err
+	}
+	kept := false
+	if old != nil && len(doc.Value) > 0 {
+		var err error
+		if kept, err = p.keepSecret(tx, &doc, old); err != nil {
+			return nil, err
+		}
+	}
+	if err := p.checkNotFinal(tx, doc.Key); err != nil {
+		return nil, err
+	}
+	if err := p.checkValue(tx, &doc, kept); err != nil {
+		return nil, err
+	}
+	row := &model.SettingRow{
+		Owner: p.owner, Name: doc.Key, Version: 1, Value: doc.Value, Link: doc.Link, Property: doc.Property, Schema: doc.Schema,
+	}
+	if string(row.Schema) == "null" {
+		row.Schema = nil
+	}
+	if old != nil {
+		row.ID, row.Version = old.ID, old.Version+1
+	} else {
+		row.ID = model.NewID()
+	}
+	return row, state.Put(tx, row)
+}
+
+// keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret, since their
+// sender may not be allowed to see them. Error: Invalid.
+func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *model.SettingRow) (bool, error) {
+	if !bytes.Contains(doc.Value, []byte(lookup.MaskText)) {
+		return false, nil
+	}
+	declared := lookup.ParameterSchema(r, p.owner, old.Name).Secrecy
+	was := declared.Or(model.ParseSecrecy(old.Schema))
+	value, kept, err := was.Unmask(doc.Value, old.Value)
+	if err != nil {
+		return false, model.Errorf(model.Invalid, "setting %q: %v", doc.Key, err)
+	}
+	if !kept {
+		return false, nil
+	}
+	if len(doc.Schema) == 0 {
+		doc.Schema = old.Schema
+	}
+	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(was) {
+		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema", doc.Key)
+	}
+	doc.Value = value
+	return true, nil
+}
+
+// replaceSetting stores a setting, runs the handlers, and returns the new document.
+func replaceSetting(tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t Trigger) (model.Setting, error) {
+	var row *model.SettingRow
+	err := withHandlers(tx, o, []string{doc.Key}, t, func() (err error) {
+		at := newSettingWriter(tx, o)
+		if row, err = at.put(tx, doc, old); err != nil {
+			return err
+		}
+		return checkLinkCycle(tx, row)
+	})
+	if err != nil {
+		return model.Setting{}, err
+	}
+	made, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{}) // no masking: the caller sent the value
+	return made, nil
+}
+
+// checkNotFinal returns Conflict if a setting above cannot be overridden (contract section 4.3).
+func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
+	for _, above := range p.chain.Owners {
+		if above.ID == p.owner.ID {
+			continue
+		}
+		at := model.SettingKey(above.ID, key)
+		if p.above != nil {
+			if _, there := slices.BinarySearch(p.above[above.ID], at); !there {
+				continue
+			}
+		}
+		row, ok := state.Get[model.SettingRow](r, at)
+		if !ok {
+			continue
+		}
+		if plan.IsFinal(row, p.chain.Templated) {
+			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below", key, lookup.OwnerPath(r, above))
+		}
+	}
+	return nil
+}
+
+// CreateSetting creates a setting and runs the handlers for its key. Errors: NotFound (the owner), Invalid, Conflict (it exists,
+// one above is final, the owner is locked).
+func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (model.Setting, error) {
+	if err := checkOwner(tx, o); err != nil {
+		return model.Setting{}, err
+	}
+	if _, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key)); ok {
+		return model.Setting{}, model.Errorf(model.Conflict, "there is a setting %q already: update it instead", doc.Key)
+	}
+	return replaceSetting(tx, o, doc, nil, t)
+}
+
+// UpdateSetting changes a setting and runs the handlers for its key, which cannot change. A masked secret keeps its value.
+// Errors: NotFound, Invalid, Conflict (one above is final, the owner is locked).
+func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trigger) (model.Setting, error) {
+	if err := checkOwner(tx, o); err != nil {
+		return model.Setting{}, err
+	}
+	old, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key))
+	if !ok {
+		return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
+	}
+	doc, err := model.Merge(lookup.SettingDoc(old), patch)
+	if err != nil {
+		return model.Setting{}, err
+	}
+	if len(old.Value) > 0 && !model.Sends(patch, "value") { // a secret that is not sent is treated like a masked one
+		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
+	}
+	if doc.Key != key {
+		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q", key, doc.Key)
+	}
+	return replaceSetting(tx, o, doc, old, t)
+}
+
+// DeleteSetting deletes a setting and runs the handlers for its key. Errors: NotFound, Conflict (the owner is locked).
+func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
+	if err := checkOwner(tx, o); err != nil {
+		return err
+	}
+	if _, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key)); !ok {
+		return model.Errorf(model.NotFound, "setting %q not found", key)
+	}
+	return withHandlers(tx, o, []string{key}, t, func() error {
+		state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
+		return nil
+	})
+}
+
+// BulkSettings creates and updates the listed settings, and deletes the others unless noDelete. A handler for several keys runs
+// once. Masked secrets keep their values. Errors: NotFound (the owner), Invalid, Conflict (one above is final, the owner is
+// locked).
+func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bool, t Trigger) error {
+	if err := checkOwner(tx, o); err != nil {
+		return err
+	}
+	keys, listed := make([]string, 0, len(docs)), make(map[string]struct{}, len(docs))
+	for _, doc := range docs {
+		if _, twice := listed[doc.Key]; twice {
+			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
+		}
+		keys, listed[doc.Key] = append(keys, doc.Key), struct{}{}
+	}
+	var deleted []string
+	if !noDelete { // otherwise concurrent writes of other keys do not conflict
+		for _, at := range state.Keys[model.SettingRow](tx, model.SettingsOf(o.ID)) {
+			key := strings.TrimPrefix(at, model.SettingKey(o.ID, ""))
+			if _, stays := listed[key]; !stays {
+				deleted = append(deleted, key)
+			}
+		}
+	}
+	return withHandlers(tx, o, append(slices.Clone(keys), deleted...), t, func() error {
+		for _, key := range deleted {
+			state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
+		}
+		at := newSettingWriter(tx, o)
+		if len(docs) >= manySettings {
+			at.readAbove(tx)
+		}
+		for _, doc := range docs {
+			old, _ := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key))
+			if _, err := at.put(tx, doc, old); err != nil {
+				return err
+			}
+		}
+		return checkLinkCycles(tx, o, docs)
+	})
+}
+
+// moveLinks rewrites the links of an organization, and the inputs of its jobs, that contain a path that changes.
+func moveLinks(tx *state.Tx, orgID, was, is string) error {
+	if err := moveJobInputs(tx, orgID, was, is); err != nil {
+		return err
+	}
+	for _, key := range state.Keys[model.SettingRow](tx, model.LinksOf(orgID)) {
+		row, ok := state.Edit[model.SettingRow](tx, key)
+		if !ok || !strings.HasPrefix(row.Link, was+"/") {
+			continue
+		}
+		row.Link = is + strings.TrimPrefix(row.Link, was)
+		row.Version++
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into its copy.
+func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
+	was, is := lookup.Path(tx, original), lookup.Path(tx, copied)
+	for _, l := range AddedLinks(tx) {
+		if !strings.HasPrefix(l.New.Link, was+"/") {
+			continue
+		}
+		row, _ := state.Edit[model.SettingRow](tx, l.New.Key())
+		row.Link = is + strings.TrimPrefix(row.Link, was)
+		if err := state.Put(tx, row); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkOwner checks that the settings of an owner can be changed. Errors: NotFound, Conflict (a locked distribution).
+func checkOwner(r state.Reader, o model.Owner) error {
+	if err := lookup.OwnerExists(r, o); err != nil {
+		return err
+	}
+	if d, ok := state.Get[model.DistributionRow](r, o.ID); ok && o.Level == model.LevelDistribution {
+		return checkUnlocked(d)
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package orchestrate
+
+import (
+	"fmt"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// editTemplated returns an application, platform or distribution for a change. Errors: NotFound, Conflict (it is locked).
+func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
+	k, err := lookup.TemplatedByID(tx, orgID, id)
+	if err != nil {
+		return nil, err
+	}
+	switch k.(type) {
+	case *model.ApplicationRow:
+		k, _ = state.Edit[model.ApplicationRow](tx, id)
+	case *model.PlatformRow:
+		k, _ = state.Edit[model.PlatformRow](tx, id)
+	case *model.DistributionRow:
+		k, _ = state.Edit[model.DistributionRow](tx, id)
+	}
+	return k, checkUnlocked(k)
+}
+
+// checkUnlocked returns Conflict for a locked object.
+func checkUnlocked(k model.TemplatedRow) error {
+	return k.State().Lock.CheckUnlocked(fmt.Sprintf("%s %q", k.Table(), k.Base().Name))
+}
+
+// putTemplated validates and stores an application, platform or distribution.
+func putTemplated(tx *state.Tx, k model.TemplatedRow) error {
+	if err := k.Check(); err != nil {
+		return err
+	}
+	k.Base().Version++
+	completeParts(k)
+	return storeTemplated(tx, k)
+}
+
+func storeTemplated(tx *state.Tx, k model.TemplatedRow) error {
+	switch row := k.(type) {
+	case *model.ApplicationRow:
+		return state.Put(tx, row)
+	case *model.PlatformRow:
+		return state.Put(tx, row)
+	case *model.DistributionRow:
+		return state.Put(tx, row)
+	}
+	return model.Errorf(model.Internal, "there is no table for %T", k)
+}
+
+// cloneOf returns a deep copy.
+func cloneOf[T any](doc T) (T, error) { return model.Decode[T](model.ToJSON(doc)) }
+
+// checkNew validates a new application, platform or distribution and completes it. Errors: NotFound (the organization), Invalid
+// (one message per mistake).
+func checkNew(tx *state.Tx, k model.TemplatedRow) error {
+	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
+		return err
+	}
+	if err := k.Check(); err != nil {
+		return err
+	}
+	if err := checkParameters(*k.ParameterList()); err != nil {
+		return err
+	}
+	for i := range *k.ParameterList() {
+		(*k.ParameterList())[i].Version = 1
+	}
+	completeParts(k)
+	return nil
+}
+
+// updateTemplated runs merge, which changes the document of a platform or distribution and returns its name. It keeps files and
+// parameters, and updates links if the name changes.
+func updateTemplated(tx *state.Tx, k model.TemplatedRow, merge func() (name string, err error)) error {
+	if err := checkUnlocked(k); err != nil {
+		return err
+	}
+	files, parameters := *k.FileList(), *k.ParameterList()
+	name, err := merge()
+	if err != nil {
+		return err
+	}
+	*k.FileList(), *k.ParameterList() = files, parameters
+	if err := rename(tx, k, name); err != nil {
+		return err
+	}
+	return putTemplated(tx, k)
+}
+
+// checkDetached returns an InUseError if hosts have the platform or distribution. C is the row that connects them.
+func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) error {
+	var hosts []string
+	for _, c := range state.List[C, P](tx, model.AttachmentsOf(k.Key())) {
+		hosts = append(hosts, P(c).Base().HostID)
+	}
+	return errInUse(tx, hosts, "%s %q is that of %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
+}
+
+// completeParts gives new files numbers and new parameters ids, and deletes the state of removed ones.
+func completeParts(k model.TemplatedRow) {
+	base := k.State()
+	files := make(map[string]model.FileState, len(base.Files))
+	for _, f := range *k.FileList() {
+		st, ok := base.Files[f.Name]
+		if !ok {
+			base.LastFile++
+			st = model.FileState{Number: base.LastFile, Version: 1}
+		}
+		files[f.Name] = st
+	}
+	params := map[string]model.FileState{}
+	for _, p := range *k.ParameterList() {
+		st, ok := base.Parameters[p.Name]
+		if !ok {
+			st = model.FileState{ID: model.NewID()}
+		}
+		st.Version = p.Version
+		params[p.Name] = st
+	}
+	base.Files, base.Parameters = files, params
+}
+
+// copyParts copies the contents of files and the picture to a clone.
+func copyParts(from, to *model.Templated) {
+	for file, st := range to.Files {
+		st.Content = from.Files[file].Content
+		to.Files[file] = st
+	}
+	to.Thumb = from.Thumb
+}
+
+// lockTemplated locks an object with its files and parameters against changes, or unlocks it. Error: NotFound.
+func lockTemplated(tx *state.Tx, orgID, id string, locked bool) error {
+	k, err := editTemplated(tx, orgID, id)
+	if k == nil {
+		return err
+	}
+	k.State().Lock = model.NewLock(locked, tx.Actor(), tx.Now())
+	k.Base().Version++
+	return storeTemplated(tx, k)
+}
+
+// Thumb returns the picture of an application or distribution. Error: NotFound.
+func Thumb(r state.Reader, orgID, ofID string) ([]byte, error) {
+	k, err := lookup.TemplatedByID(r, orgID, ofID)
+	if err != nil {
+		return nil, err
+	}
+	if thumb := k.State().Thumb; thumb != "" {
+		if content, ok := state.Content(r, orgID, thumb); ok {
+			return content, nil
+		}
+	}
+	return nil, model.Errorf(model.NotFound, "%s %q has no picture", k.Table(), k.Base().Name)
+}
+
+// PutThumb replaces the picture of an application or distribution. Errors: NotFound, Conflict (locked), TooLarge.
+func PutThumb(tx *state.Tx, orgID, ofID string, content []byte) error {
+	k, err := editTemplated(tx, orgID, ofID)
+	if err != nil {
+		return err
+	}
+	if k.State().Thumb, err = state.PutContent(tx, orgID, content); err != nil {
+		return err
+	}
+	k.Base().Version++
+	return storeTemplated(tx, k)
+}

@@ -1,0 +1,142 @@
+package orchestrate
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/filetree"
+)
+
+// PutTree replaces what a tree of an application contains, and queues the differences on the hosts with the application. It stores only
+// contents that the organization lacks. Errors: NotFound, Invalid (a template, or a path that the application has already), Conflict
+// (locked), TooLarge.
+func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
+	a, err := editApplication(tx, orgID, appID)
+	if err != nil {
+		return err
+	}
+	if err := CheckHasTree(a, name); err != nil {
+		return err
+	}
+	manifest := model.ToJSON(tree.Entries)
+	if a.Manifests[name].Content == state.Digest(manifest) {
+		return nil
+	}
+	state.Admit(tx, orgID)
+	for _, content := range tree.Contents {
+		if _, err := state.PutContent(tx, orgID, content); err != nil {
+			return err
+		}
+	}
+	digest, err := state.PutList(tx, orgID, manifest)
+	if err != nil {
+		return err
+	}
+	if a.Manifests == nil {
+		a.Manifests = map[string]model.FileState{}
+	}
+	a.Manifests[name] = model.FileState{Version: a.Manifests[name].Version + 1, Content: digest}
+	if err := checkTrees(tx, a); err != nil {
+		return err
+	}
+	return withFileChanges(tx, a, putTemplated)
+}
+
+// TreeContent returns what a tree of an application contains; nothing before the first upload. Error: NotFound.
+func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, error) {
+	a, err := lookup.ByID[model.ApplicationRow](r, orgID, appID)
+	if err != nil {
+		return nil, err
+	}
+	if err := CheckHasTree(a, name); err != nil {
+		return nil, err
+	}
+	state.Admit(r, orgID)
+	tree := &filetree.Tree{Contents: map[string][]byte{}}
+	if tree.Entries, err = manifestOf(r, a, name); err != nil {
+		return nil, err
+	}
+	for _, e := range tree.Entries {
+		if e.IsDir() {
+			continue
+		}
+		content, ok := state.Content(r, orgID, e.Digest)
+		if !ok {
+			return nil, model.Errorf(model.Internal, "the content of %q in tree %q is missing", e.Path, name)
+		}
+		tree.Contents[e.Digest] = content
+	}
+	return tree, nil
+}
+
+// CheckHasTree returns NotFound unless an application declares a tree.
+func CheckHasTree(a *model.ApplicationRow, name string) error {
+	if a.Document.Tree(name) == nil {
+		return model.Errorf(model.NotFound, "application %q has no tree %q: add it to \"trees\" of the application, with a name and a path", a.Name, name)
+	}
+	return nil
+}
+
+// manifestOf returns the entries of a tree. Do not change them.
+func manifestOf(r state.Reader, a *model.ApplicationRow, name string) ([]model.TreeEntry, error) {
+	st, uploaded := a.Manifests[name]
+	if !uploaded {
+		return nil, nil
+	}
+	entries, err := state.DecodedContent[[]model.TreeEntry](r, a.OrgID, st.Content)
+	if err != nil {
+		return nil, fmt.Errorf("read the manifest of tree %q: %w", name, err)
+	}
+	return *entries, nil
+}
+
+// expandTrees gives the trees of a row their files and directories.
+func expandTrees(r state.Reader, a *model.ApplicationRow) error {
+	for i := range a.Document.Trees {
+		t := &a.Document.Trees[i]
+		entries, err := manifestOf(r, a, t.Name)
+		if err != nil {
+			return err
+		}
+		a.ExpandTree(t, entries)
+	}
+	return nil
+}
+
+// checkTrees expands the trees of a changed row, and checks the templates in them that differ from those of the stored row.
+func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
+	if err := expandTrees(tx, a); err != nil {
+		return err
+	}
+	stored, _ := state.Get[model.ApplicationRow](tx, a.ID)
+	for _, f := range model.TemplatesOf(a) {
+		if _, inTree := model.TreeOf(f.Name); !inTree || a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name)) {
+			continue
+		}
+		if err := plan.CheckTemplate(tx, a.OrgID, f, contentOf(tx, a.OrgID, a.Files[f.Name])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keptManifests returns the manifests for a new document of an application. A tree keeps its content if its name or its path stays.
+func keptManifests(a *model.ApplicationRow, doc *model.Application) map[string]model.FileState {
+	kept := map[string]model.FileState{}
+	for _, t := range doc.Trees {
+		st, ok := a.Manifests[t.Name]
+		for _, old := range a.Document.Trees {
+			if !ok && old.Path == t.Path && doc.Tree(old.Name) == nil {
+				st, ok = a.Manifests[old.Name]
+			}
+		}
+		if ok {
+			kept[t.Name] = st
+		}
+	}
+	return kept
+}

@@ -1,0 +1,140 @@
+package orchestrate
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonschema"
+)
+
+// checkValue validates a value against its own schema and that of the parameter with its key. If several applications, platforms
+// or distributions have such a parameter, one that accepts the value is enough. Errors do not contain the value. A kept secret is
+// not checked, since the result would reveal something of it. Error: Invalid.
+func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool) error {
+	own, err := jsonschema.Compile(doc.Schema)
+	if err != nil {
+		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
+	}
+	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || kept {
+		return nil
+	}
+	if err := p.checker.Check(own, doc.Value); err != nil {
+		return model.Errorf(model.Invalid, "setting %q: the value does not match its schema: %v", doc.Key, err)
+	}
+	var first, unused error
+	for _, k := range p.templated() {
+		param := model.ParameterFor(k, doc.Key)
+		if param == nil {
+			continue
+		}
+		s, err := jsonschema.Compile(param.Schema)
+		if err == nil {
+			err = p.checker.Check(s, doc.Value)
+		} else {
+			err = nil // an invalid schema is no mistake of the value
+		}
+		if err == nil {
+			return nil
+		}
+		if p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID) {
+			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v", doc.Key, param.Name, k.Table(), err)
+		} else if first == nil {
+			first = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v", doc.Key, param.Name, k.Table(), k.Base().Name, err)
+		}
+	}
+	return cmp.Or(first, unused)
+}
+
+// hostUses reports whether a host has the application, platform or distribution with an id.
+func hostUses(r state.Reader, host model.Owner, id string) bool {
+	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil && p.ID == id {
+		return true
+	}
+	if _, d, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil && d.ID == id {
+		return true
+	}
+	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)), func(c *model.ContextRow) bool { return c.AppID == id })
+}
+
+// checkParameter checks that the schema of a parameter is valid and accepts its default. Error: Invalid.
+func checkParameter(p *model.Parameter, c *jsonschema.Checker) error {
+	s, err := jsonschema.Compile(p.Schema)
+	if err != nil {
+		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
+	}
+	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
+	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
+		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`, p.Name, p.Key)
+	}
+	if err := c.Check(s, p.Value); err != nil {
+		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", p.Name, err)
+	}
+	return nil
+}
+
+// checkParameters checks all parameters of a new object.
+func checkParameters(list []model.Parameter) error {
+	var c jsonschema.Checker
+	for i := range list {
+		if err := checkParameter(&list[i], &c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLinkCycle returns Invalid if a link leads to itself, or over too many links. Call it after all settings are written, since
+// they may link to one another.
+func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
+	var way []*model.SettingRow
+	for at := row; at != nil && at.Kind() == model.SettingLink; {
+		if i := slices.IndexFunc(way, func(o *model.SettingRow) bool { return o.Key() == at.Key() }); i >= 0 {
+			var names []string
+			for _, o := range append(way[i:], at) {
+				names = append(names, lookup.OwnerPath(r, o.Owner)+"/settings/"+o.Name)
+			}
+			return model.Errorf(model.Invalid, "setting %q: its link leads to itself: %s: change one of them", row.Name, strings.Join(names, " -> "))
+		}
+		if way = append(way, at); len(way) > plan.MaxLinks {
+			return model.Errorf(model.Invalid, "setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
+		}
+		t, err := model.ParseLink(at.Link)
+		if err != nil {
+			return nil
+		}
+		o, ok := plan.OwnerAt(r, t)
+		if !ok || o.OrgID != at.Owner.OrgID {
+			return nil
+		}
+		at = plan.ActiveSetting(r, plan.ChainOf(r, o), t.Key)
+	}
+	return nil
+}
+
+// checkLinkCycles checks the given settings of an owner.
+func checkLinkCycles(r state.Reader, o model.Owner, docs []model.Setting) error {
+	for i := range docs {
+		if docs[i].Kind() != model.SettingLink {
+			continue
+		}
+		if row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, docs[i].Key)); ok {
+			if err := checkLinkCycle(r, row); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// schemaError returns the text of an error with the prefix "schema".
+func schemaError(err error) string {
+	if text := err.Error(); strings.HasPrefix(text, "schema") {
+		return text
+	}
+	return "schema: " + err.Error()
+}

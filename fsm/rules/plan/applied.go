@@ -1,0 +1,222 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+func keyOfTask(t *model.Task) resourceKey { return resourceKey{t.Collection, t.Resource} }
+
+// appliedTo returns the last task that applied each resource of a host's machine.
+func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
+	a, ok := state.Get[model.AppliedRow](r, hostID)
+	if !ok {
+		return nil
+	}
+	return lastTasks(r, a)
+}
+
+func lastTasks(r state.Reader, a *model.AppliedRow) map[resourceKey]*model.Task {
+	tasks := lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
+	out := make(map[resourceKey]*model.Task, len(tasks))
+	for i := range tasks {
+		switch t := &tasks[i]; {
+		case t.Monitor == nil || t.Action != "":
+		case *t.Monitor:
+			out[keyOfTask(t)] = t
+		default:
+			delete(out, keyOfTask(t))
+		}
+	}
+	return out
+}
+
+// AppliedTasks returns the tasks of a record that still count, by application and in the order in which they ran.
+func AppliedTasks(r state.Reader, a *model.AppliedRow) []model.Task {
+	var out []model.Task
+	for _, t := range inOrderOfRun(lastTasks(r, a)) {
+		t.Restart = nil
+		out = append(out, *t)
+	}
+	return out
+}
+
+func inOrderOfRun(tasks map[resourceKey]*model.Task) []*model.Task {
+	return slices.SortedFunc(maps.Values(tasks), func(a, b *model.Task) int {
+		return cmp.Or(cmp.Compare(a.Origin.Application, b.Origin.Application), a.OrderNum-b.OrderNum)
+	})
+}
+
+// Unapplied is a resource whose description the machine has not got.
+type Unapplied struct {
+	Origin model.Origin
+	Title  string        // "/etc/motd", "service nginx"
+	Why    string        // without values
+	Secret []model.Owner // if it depends on secrets: owners of those that its application reads
+}
+
+// Sentence returns the text for users: "/etc/motd: not applied: content changed".
+func (u Unapplied) Sentence() string { return u.Title + ": not applied: " + u.Why }
+
+// NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A resource that several
+// applications declare is applied if it is as one of them says.
+func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
+	applied, declared, matches := lastTasks(r, a), map[resourceKey]bool{}, map[resourceKey]bool{}
+	var keys []resourceKey
+	first := map[resourceKey]Unapplied{}
+	for _, ctx := range ContextsByPosition(r, a.HostID) {
+		d := Apply(r, ctx)
+		for i := range d.Tasks {
+			t := &d.Tasks[i]
+			key := keyOfTask(t)
+			why := whyNotApplied(applied[key], t)
+			if why == "" || applied[key] == nil && d.awaitsUpload(t) {
+				matches[key] = true
+			} else if !declared[key] {
+				u := Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why}
+				if t.Secret {
+					u.Secret = d.Secrets
+				}
+				keys, first[key] = append(keys, key), u
+			}
+			declared[key] = true
+		}
+	}
+	var out []Unapplied
+	for _, key := range keys {
+		if !matches[key] {
+			out = append(out, first[key])
+		}
+	}
+	maps.DeleteFunc(applied, func(key resourceKey, _ *model.Task) bool { return declared[key] })
+	for _, t := range inOrderOfRun(applied) {
+		out = append(out, Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: "it was removed from the description"})
+	}
+	return out
+}
+
+// awaitsUpload reports whether a task is that of a file without a content yet, which hosts get with its first upload.
+func (d *Draft) awaitsUpload(t *model.Task) bool {
+	return t.Collection == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
+}
+
+// whyNotApplied says how a planned task differs from the one that was applied, which may be nil. It returns "" if they do the same.
+func whyNotApplied(was, is *model.Task) string {
+	switch {
+	case is.Fail != "":
+		return "it cannot be rendered"
+	case was == nil:
+		return "it is new"
+	case was.Fail != "":
+		return was.Fail
+	}
+	changed := map[string]bool{}
+	if !sameContent(was, is) {
+		changed["content"] = true
+	}
+	want := was.Want
+	if len(was.Watch) > 0 {
+		want = was.Watch
+	}
+	if !bytes.Equal(want, is.Want) {
+		var from, to map[string]json.RawMessage
+		if json.Unmarshal(want, &from) != nil || json.Unmarshal(is.Want, &to) != nil {
+			return "it changed"
+		}
+		for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to)) {
+			if !bytes.Equal(from[key], to[key]) {
+				changed[key] = true
+			}
+		}
+	}
+	delete(changed, collection.SecretsMember)
+	if len(changed) == 0 {
+		return ""
+	}
+	return strings.Join(slices.Sorted(maps.Keys(changed)), ", ") + " changed"
+}
+
+// sameContent reports whether two tasks write the same file, except for the time of its rendering.
+func sameContent(a, b *model.Task) bool {
+	return a.Content == b.Content || a.Inputs != "" && a.Inputs == b.Inputs
+}
+
+// leftover is a resource that a machine has got and that nothing declares any more. Only its Ref and its mark are known.
+type leftover struct {
+	model.Resource
+	ref   model.ResourceRef
+	risky *model.Risky
+}
+
+func (l leftover) Ref() model.ResourceRef { return l.ref }
+
+func (l leftover) Handled() model.Handling { return model.Handling{Risky: l.risky} }
+
+// removeLeftovers plans the removal of the resources that no application declares and no open change removes.
+func (p *planner) removeLeftovers() {
+	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
+	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || !behind && !a.Compare {
+		return
+	}
+	left := lastTasks(p.r, a)
+	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
+		for _, t := range lookup.WithTasks(p.r, c).Tasks {
+			if t.Monitor != nil && !*t.Monitor {
+				delete(left, keyOfTask(&t))
+			}
+		}
+	}
+	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
+		if p.setContext(ctx) {
+			for _, res := range p.app.Document.Resources() {
+				delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
+			}
+		}
+	}
+	byApp := map[string][]model.Resource{}
+	for _, t := range inOrderOfRun(left) {
+		ref := model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name}
+		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftover{ref: ref, risky: t.Risky})
+	}
+	for _, name := range slices.Sorted(maps.Keys(byApp)) {
+		p.ctx, p.app = &model.ContextRow{}, &model.ApplicationRow{} // the application may be deleted
+		p.app.Name = name
+		p.beginRemoval(byApp[name], false).finish()
+	}
+}
+
+// SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would tell the author of a
+// template about the secrets.
+const SecretsNotApplied = "not applied: files that read secrets, and possibly more"
+
+// maxNamed is how many resources a summary names.
+const maxNamed = 3
+
+// Summarize returns one short text about resources that are not applied, which all who may read the host may see.
+func Summarize(all []Unapplied) string {
+	if slices.ContainsFunc(all, func(u Unapplied) bool { return len(u.Secret) > 0 }) {
+		return SecretsNotApplied
+	}
+	if len(all) == 1 {
+		return model.PlainText(all[0].Sentence())
+	}
+	var titles []string
+	for _, u := range all[:min(len(all), maxNamed)] {
+		titles = append(titles, u.Title)
+	}
+	text := "not applied: " + strings.Join(titles, ", ")
+	if len(all) > maxNamed {
+		text += fmt.Sprintf(" and %d more", len(all)-maxNamed)
+	}
+	return model.PlainText(text)
+}

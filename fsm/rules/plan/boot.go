@@ -1,0 +1,342 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Boot holds what templates of platforms and distributions get besides the state. Secrets that are empty are rendered as masks.
+type Boot struct {
+	Node  string            // URL at which machines reach a node, without /api
+	Bus   []string          // URLs of the bus
+	Link  string            // secret part of the addresses of the machine's job
+	Token string            // enrolment token of the machine
+	Vars  map[string]any    // of the driver; they replace other variables, but _distribution is merged
+	Files map[string][]byte // templates of the driver, for files that the platform lacks
+}
+
+// URL returns an address of the machine's job, such as that of "report".
+func (b Boot) URL(path string) string {
+	return b.Node + "/api/boot/" + cmp.Or(b.Link, lookup.MaskText) + "/" + path
+}
+
+// FileURL returns the address of a rendered file of the distribution.
+func (b Boot) FileURL(name string) string { return b.URL("files/" + url.PathEscape(name)) }
+
+const (
+	distributionVariable = "_distribution"
+	maxRenderedSetting   = 64 << 10
+)
+
+// variables are the data of a template by name.
+type variables = map[string]json.RawMessage
+
+// textOf returns a value if it is a text, else "".
+func textOf(value json.RawMessage) (text string) {
+	_ = json.Unmarshal(value, &text)
+	return text
+}
+
+// SoftwareOf returns the packages of a host's applications, and their services that are not disabled.
+func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
+	packages, services = []string{}, []string{}
+	for _, ctx := range lookup.Contexts(r, host.OrgID, host.ID) {
+		app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+		if !ok {
+			continue
+		}
+		for _, p := range app.Document.Packages {
+			if !p.Absent() && len(p.Names) == 0 { // only the agent can choose among several names
+				packages = append(packages, p.Name)
+			}
+		}
+		for _, s := range app.Document.Services {
+			if mayRun(serviceOn(ctx, &s)) {
+				services = append(services, s.Name)
+			}
+		}
+	}
+	slices.Sort(packages)
+	slices.Sort(services)
+	return slices.Compact(packages), slices.Compact(services)
+}
+
+// machineData has the variables of the templates of a host's platform and distribution.
+type machineData struct {
+	r    state.Reader
+	host *model.HostRow
+	boot Boot
+
+	platform, distribution level
+}
+
+// level has the settings of a platform context or distribution context. Its renderer is nil if the host has no such context.
+type level struct {
+	*Renderer
+	vars variables
+}
+
+// newMachineData resolves the settings, and renders those of the distribution. Error: Invalid.
+func newMachineData(ctx context.Context, r state.Reader, host *model.HostRow, see See, boot Boot) (*machineData, error) {
+	m := &machineData{r: r, host: host, boot: boot, distribution: level{vars: variables{}}}
+	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
+		m.platform.Renderer, m.platform.vars = resolveVariables(r, lookup.OwnerOf(c), see)
+	}
+	if c, _, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil {
+		m.distribution.Renderer, m.distribution.vars = resolveVariables(r, lookup.OwnerOf(c), see)
+		m.inheritHardware()
+		if err := m.renderSettings(ctx); err != nil {
+			return nil, err
+		}
+		m.fillSpellings()
+	}
+	return m, nil
+}
+
+// defaultHardware returns the values of the settings that exported templates use without declaring them.
+func defaultHardware() variables {
+	return variables{"vm_arch": []byte(`"x86_64"`), "vm_memory": []byte("1024"), "vm_nvirtcpus": []byte("1"), "vm_capacity": []byte("10240")}
+}
+
+// inheritHardware replaces the distribution's defaults by settings of the platform, so that both mean the same machine.
+func (m *machineData) inheritHardware() {
+	for key := range defaultHardware() {
+		value, ok := m.platform.vars[key]
+		if ok && m.platform.sources[key].Owner.ID != "" && m.distribution.sources[key].Owner.ID == "" {
+			m.distribution.vars[key], m.distribution.sources[key] = value, m.platform.sources[key]
+		}
+	}
+}
+
+// with returns settings together with the variables that describe the machine and its job.
+func (m *machineData) with(settings variables, token string) variables {
+	urls := map[string]string{}
+	if m.distribution.Renderer != nil {
+		for _, f := range *m.distribution.chain.Templated.FileList() {
+			urls[f.Name] = m.boot.FileURL(f.Name)
+		}
+		if name := textOf(m.distribution.vars[model.FlavorConfig]); name != "" { // it may be uploaded later
+			urls[name] = m.boot.FileURL(name)
+		}
+	}
+	id, mode := m.host.ID, "create"
+	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
+	if exists {
+		id = i.ID
+	}
+	if exists && !i.Provisioning || textOf(m.distribution.vars[model.FlavorImage]) != "" {
+		mode = "define"
+	}
+	packages, services := SoftwareOf(m.r, m.host)
+	_, address, _ := strings.Cut(m.boot.Node, "://")
+	script := m.boot.Node + "/agent/install.sh"
+	out := defaultHardware()
+	for key, value := range settings {
+		if string(value) != "null" {
+			out[key] = value
+		}
+	}
+	for name, value := range map[string]any{
+		"_urls":         urls,
+		"_report_url":   m.boot.URL("report"),
+		"_applications": map[string]any{"packages": packages, "services": services},
+		"_agent": map[string]any{
+			"token": cmp.Or(token, lookup.MaskText), "token_url": m.boot.URL("token"), "install_url": script, "bus": append([]string{}, m.boot.Bus...),
+		},
+		// ComodIT's agent logged in with the keys of the organization, which no machine may have.
+		"_org":       map[string]any{"name": lookup.OrganizationName(m.r, m.host.OrgID), "access_key": "unused", "secret_key": "unused"},
+		"_config":    map[string]any{"comodit_host": address},
+		"_setup_url": script,
+		// These are for previews: drivers replace them.
+		"_mode":         mode,
+		"_libvirt_uuid": id,
+		"_path":         "/var/lib/libvirt/images/muster-" + id + ".qcow2",
+	} {
+		out[name] = model.ToJSON(value)
+	}
+	return out
+}
+
+// isTemplate reports whether the value of a key of the distribution is rendered. Secrets are not, nor are settings that the host has for
+// its applications.
+func (m *machineData) isTemplate(key string) bool {
+	text := textOf(m.distribution.vars[key])
+	if m.distribution.sources[key].Secret || !strings.Contains(text, "${") && !strings.Contains(text, "<#") {
+		return false
+	}
+	return m.rank(key) > 0
+}
+
+// rank returns 2 for a key that is set on the host's distribution context, 1 for another one that the distribution has, and else 0.
+func (m *machineData) rank(key string) int {
+	chain := m.distribution.chain
+	switch {
+	case chain.listed[model.SettingKey(chain.Owners[0].ID, key)] != nil:
+		return 2
+	case chain.listed[model.SettingKey(chain.Templated.Base().ID, key)] != nil, model.ParameterFor(chain.Templated, key) != nil:
+		return 1
+	}
+	return 0
+}
+
+// renderSettings renders the values of the distribution. They cannot read secrets, since they appear in command lines and errors.
+func (m *machineData) renderSettings(ctx context.Context) error {
+	d := m.distribution
+	d.derived = map[string][]model.Source{}
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(d.vars)), func(key string) bool { return !m.isTemplate(key) })
+	if len(keys) == 0 {
+		return nil
+	}
+	public := maps.Clone(d.vars)
+	maps.DeleteFunc(public, func(key string, _ json.RawMessage) bool { return d.sources[key].Secret })
+	vars := m.with(public, "")
+	vars[distributionVariable] = model.ToJSON(public)
+	m.prepare(d.Renderer, vars)
+	ctx, cancel := context.WithTimeout(ctx, freemarker.MaxTime)
+	defer cancel()
+	for _, key := range keys {
+		text := ""
+		t, err := freemarker.Parse(key, textOf(d.vars[key]), freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
+		if err == nil {
+			text, d.derived[key], err = d.render(ctx, t)
+		}
+		if err != nil {
+			return model.Errorf(model.Invalid, "setting %q of the distribution: %v; its value is a template that can use all settings except secret ones", key, err)
+		}
+		d.vars[key] = model.ToJSON(text)
+	}
+	return nil
+}
+
+// fillSpellings gives all spellings of a key the value of the one with the highest rank.
+func (m *machineData) fillSpellings() {
+	d := m.distribution
+	for _, key := range []string{model.FlavorKernel, model.FlavorInitrd, model.FlavorArgs} {
+		set := slices.DeleteFunc(model.Spellings(key), func(name string) bool {
+			return d.vars[name] == nil || name != key && m.rank(name) == 0 // an application may have a setting "kernel"
+		})
+		if answers := textOf(d.vars[model.FlavorConfig]); len(set) == 0 && key == model.FlavorArgs && answers != "" {
+			d.vars[key], d.derived[key] = model.ToJSON("text ks="+m.boot.FileURL(answers)+" inst.ks="+m.boot.FileURL(answers)), machineSources(m.r, m.host)
+			set = []string{key}
+		}
+		if len(set) == 0 {
+			continue
+		}
+		best := slices.MaxFunc(set, func(a, b string) int { return m.rank(a) - m.rank(b) })
+		for _, name := range model.Spellings(key) {
+			d.vars[name], d.sources[name], d.derived[name] = d.vars[best], d.sources[best], d.derived[best]
+		}
+	}
+}
+
+// machineSources returns the sources of the token and the addresses of the job: their holder gets all secrets of the machine.
+func machineSources(r state.Reader, host *model.HostRow) []model.Source {
+	out := []model.Source{{Owner: lookup.OwnerOf(host), Secret: true}}
+	for _, o := range HostSecrets(r, host.ID) {
+		out = append(out, model.Source{Owner: o, Secret: true})
+	}
+	return out
+}
+
+// prepare gives a renderer its variables.
+func (m *machineData) prepare(re *Renderer, vars variables) {
+	if re.derived == nil {
+		re.derived = map[string][]model.Source{}
+	}
+	job := machineSources(m.r, m.host)
+	for _, name := range []string{"_urls", "_report_url", "_agent"} {
+		re.derived[name] = job
+	}
+	if m.distribution.Renderer != nil {
+		re.derived[distributionVariable] = slices.AppendSeq(slices.Clone(job), maps.Values(m.distribution.sources))
+	}
+	re.data, re.err = dataOf(m.r, m.host, vars)
+}
+
+// newMachineRenderer returns the Renderer for files of a host's platform context or distribution context.
+func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+	m, err := newMachineData(ctx, r, host, see, boot)
+	if err != nil {
+		return nil, err
+	}
+	own := m.distribution
+	if owner.Level == model.LevelPlatformContext {
+		own = m.platform
+	}
+	if own.Renderer == nil {
+		return nil, model.Errorf(model.NotFound, "context not found")
+	}
+	vars := m.with(own.vars, boot.Token)
+	for name, value := range boot.Vars {
+		vars[name] = model.ToJSON(value)
+	}
+	var replaced variables
+	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // what is no object replaces nothing
+	for key, value := range replaced {
+		for _, name := range model.Spellings(key) {
+			m.distribution.vars[name] = value
+		}
+	}
+	vars[distributionVariable] = model.ToJSON(m.distribution.vars)
+	m.prepare(own.Renderer, vars)
+	return own.Renderer, nil
+}
+
+// withPublicError renders with all secrets. Its errors are shown to all who may read the host, so they come from a rendering without any.
+func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, error)) (T, error) {
+	out, err := render(SeeAll, boot)
+	if err == nil {
+		return out, nil
+	}
+	boot.Link, boot.Token = "", ""
+	if _, err := render(func(_ model.Owner, secret bool) bool { return !secret }, boot); err != nil {
+		return out, err
+	}
+	return out, model.Errorf(model.Invalid, "%s cannot be rendered; the reason is hidden because it may depend on secrets: render it as a member of the group users", what)
+}
+
+// RenderForMachine renders a file for a driver or an installer with RenderPlatformFile or RenderDistributionFile.
+func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string, boot Boot) ([]byte, error) {
+	return withPublicError(`file "`+file+`"`, boot, func(see See, boot Boot) ([]byte, error) { return of(r, orgID, hostID, file, see, boot) })
+}
+
+// DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings. Error: Invalid.
+func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
+	return withPublicError("a setting of the distribution", boot, func(see See, boot Boot) (variables, error) {
+		m, err := newMachineData(context.Background(), r, host, see, boot)
+		if err != nil {
+			return nil, err
+		}
+		return m.distribution.vars, nil
+	})
+}
+
+// OldAgentLines returns the numbers of the template's lines that name ComodIT's agent, if a file of a host's distribution runs it.
+func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string) (lines []string) {
+	for i, line := range bytes.Split(storedContent(r, d, file), []byte("\n")) {
+		if bytes.Contains(line, []byte("comodit-agent")) {
+			lines = append(lines, strconv.Itoa(i+1))
+		}
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	public := func(_ model.Owner, secret bool) bool { return !secret }
+	text, _ := RenderDistributionFile(r, d.OrgID, hostID, file, public, Boot{}) // an error is reported when the file is used
+	if !bytes.Contains(text, []byte("/usr/bin/comodit-agent")) {
+		return nil
+	}
+	return lines
+}

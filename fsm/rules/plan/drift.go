@@ -1,0 +1,184 @@
+package plan
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// maxDriftValue is the length in characters of a value in the text of a difference.
+const maxDriftValue = 120
+
+// Differences describes how a resource differs from its description, as its agent reported: "mode 0600 instead of 0644".
+func Differences(c *model.ComplianceRow) []string {
+	var want, found map[string]any
+	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
+		return []string{"it differs"}
+	}
+	if reason := Ineffective(c); reason != "" {
+		return []string{reason}
+	}
+	out := []string{}
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		words := inWords(key, want[key], found[key])
+		if c.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
+			words = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(found[key])), words)
+		}
+		added, counted := found["linesAdded"].(float64)
+		if removed, ok := found["linesRemoved"].(float64); ok && counted && key == "content" {
+			words += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
+		}
+		out = append(out, words)
+	}
+	return out
+}
+
+// Ineffective returns why an entry that is reported as not present does not work as described. It returns "" if it is simply missing.
+func Ineffective(c *model.ComplianceRow) string {
+	found := struct {
+		Present bool
+		Reason  string
+	}{Present: true}
+	if json.Unmarshal(c.Observed, &found) != nil || found.Present {
+		return ""
+	}
+	return model.PlainText(found.Reason)
+}
+
+// Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead of 0644". key is
+// the path or name of the resource on the machine.
+func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
+	kind, words := model.SyncDrifted, cmp.Or(strings.Join(Differences(c), ", "), "it differs")
+	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
+		kind, words = model.SyncUnchecked, cannotBeChecked+strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
+	}
+	return kind, model.PlainText(title(c.Type, key) + ": " + words)
+}
+
+const cannotBeChecked = "cannot be checked: "
+
+// title names a resource in a sentence: "/etc/motd", "service nginx".
+func title(kind, key string) string {
+	if strings.HasPrefix(key, "/") && !model.IsEntryType(kind) || key == kind {
+		return key
+	}
+	return collection.Noun(kind) + " " + key
+}
+
+func inWords(key string, want, found any) string {
+	words := map[string][2]string{ // by the found value: false, true
+		"present": {"missing", "it exists, but should not"}, "installed": {"not installed", "installed, but should not be"},
+		"running": {"stopped instead of running", "running instead of stopped"}, "enabled": {"disabled instead of enabled", "enabled instead of disabled"},
+		"restarted": {"its restart failed after its files were corrected", "restarted"},
+		"purged":    {"its configuration files remain", "it was purged"}, "hold": {"not on hold", "on hold, but should not be"},
+	}
+	if is, ok := found.(bool); ok && words[key][0] != "" {
+		if is {
+			return words[key][1]
+		}
+		return words[key][0]
+	}
+	switch key {
+	case "error":
+		return cannotBeChecked + fmt.Sprint(found)
+	case "content":
+		return ContentDiffers
+	case "passwordHash":
+		return "the password differs"
+	}
+	wantList, _ := want.([]any)
+	foundList, _ := found.([]any)
+	changes := listChanges(key, wantList, foundList)
+	switch {
+	case want == collection.Mask:
+		return key + " differs"
+	case key == "type":
+		return fmt.Sprintf("a %v instead of a %v", found, want)
+	case key == "edits" && len(foundList) > 0:
+		return "edited: " + driftValue(found)
+	case changes != "" && (strings.HasSuffix(driftValue(found), "…") || strings.HasSuffix(driftValue(want), "…")):
+		return changes // the part that is cut may be the one that differs
+	}
+	return key + " " + driftValue(found) + " instead of " + driftValue(want)
+}
+
+// listChanges names the elements that only one of two lists has: "keys: added a, removed b". It returns "" if there are none.
+func listChanges(key string, want, found []any) string {
+	var parts []string
+	describe := func(verb string, list, other []any) {
+		known := map[string]bool{}
+		for _, e := range other {
+			known[fmt.Sprint(e)] = true
+		}
+		if only := slices.DeleteFunc(slices.Clone(list), func(e any) bool { return known[fmt.Sprint(e)] }); len(only) > 0 {
+			parts = append(parts, verb+" "+driftValue(only))
+		}
+	}
+	describe("added", found, want)
+	describe("removed", want, found)
+	if len(parts) == 0 {
+		return ""
+	}
+	return key + ": " + strings.Join(parts, ", ")
+}
+
+func linesOf(text any) (lines []any) {
+	for line := range strings.Lines(fmt.Sprint(text)) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// ContentDiffers is the text in Differences for the content of a file.
+const ContentDiffers = "content differs"
+
+// driftValue returns a value as a short text, without the password in an address.
+func driftValue(v any) string {
+	text := fmt.Sprint(v)
+	if n, ok := v.(float64); ok { // without an exponent
+		text = strconv.FormatFloat(n, 'f', -1, 64)
+	}
+	if object, ok := v.(map[string]any); ok {
+		text = string(model.ToJSON(object))
+	}
+	if list, ok := v.([]any); ok {
+		texts := make([]string, len(list))
+		for i, e := range list {
+			texts[i] = driftValue(e)
+		}
+		text = strings.Join(texts, ",")
+	}
+	text = regexp.MustCompile(`://[^/\s@]*@`).ReplaceAllString(text, "://***@")
+	if runes := []rune(text); len(runes) > maxDriftValue {
+		text = string(runes[:maxDriftValue-1]) + "…"
+	}
+	if text == "" || v == nil {
+		return "none"
+	}
+	return text
+}
+
+// drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported nothing.
+func (o *HostPlan) drift(t *model.Task) string {
+	app, err := lookup.ByName[model.ApplicationRow](o.Before, o.Host.OrgID, t.Origin.Application)
+	if err != nil {
+		return ""
+	}
+	row := model.ComplianceRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
+	if c, ok := state.Get[model.ComplianceRow](o.Before, row.Key()); ok {
+		return strings.Join(Differences(c), ", ")
+	}
+	return ""
+}

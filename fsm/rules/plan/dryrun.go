@@ -1,0 +1,197 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Machine describes the files that are rendered for a new machine: those of its platform and distribution.
+func (o *HostPlan) Machine() []model.PlanTask {
+	var out []model.PlanTask
+	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}} // the leader fills these in when it creates the machine
+	add := func(k model.TemplatedRow, owner model.Owner) {
+		re, failure := rendererFor(context.Background(), o.After, o.Host, owner, o.masked, boot)
+		for i := range *k.FileList() {
+			f := &(*k.FileList())[i]
+			t := model.PlanTask{
+				OrderNum: len(out), Description: "Render file " + f.Name + " of " + k.Table() + " " + k.Base().Name,
+				Collection: model.TypeFiles, Resource: f.Name, Action: "render",
+			}
+			if failure != nil {
+				t.Error = failure.Error()
+			} else if is, _, err := re.file(k, f); err != nil {
+				t.Error = "file " + f.Name + ": " + err.Error()
+				t.Note = o.unknownProperties()
+			} else {
+				t.Diff, t.Note = o.differ(f.Name, nil, is, false, true)
+			}
+			out = append(out, t)
+		}
+	}
+	if ctx, p, err := lookup.PlatformOf(o.After, o.Host.OrgID, o.Host.ID); err == nil {
+		add(p, lookup.OwnerOf(ctx))
+	}
+	if ctx, d, err := lookup.DistributionOf(o.After, o.Host.OrgID, o.Host.ID); err == nil {
+		add(d, lookup.OwnerOf(ctx))
+	}
+	return out
+}
+
+// unknownProperties returns a note if a file may fail because the properties of its machine are unknown, or "".
+func (o *HostPlan) unknownProperties() string {
+	if len(state.Keys[model.SettingRow](o.After, model.PropertiesOf(o.Host.OrgID))) == 0 {
+		return ""
+	}
+	return "the properties of the machine are not known yet, so settings that take their value from them are empty"
+}
+
+// maxFileDiff is the maximum size of a diff in bytes.
+const maxFileDiff = 64 << 10
+
+// HostPlan describes the changes of one host for a dry run.
+type HostPlan struct {
+	Before     state.Reader // state before the write
+	After      state.Reader // state after the write
+	Host       *model.HostRow
+	See        See                  // what the caller may see; files never show secrets
+	Budget     *int                 // remaining bytes for diffs
+	Renderers  map[string]*Renderer // cache by state and context
+	NewMachine bool                 // the machine does not exist yet
+}
+
+// masked is the See of the files in a plan.
+func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && o.See(of, false) }
+
+// Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on secrets that the caller may
+// not see, it describes the file with masks instead.
+func (o *HostPlan) Change(c *model.Change) model.PlanChange {
+	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}, Warnings: c.Warnings, Risk: describeRisk(c.Tasks)}
+	if !o.NewMachine {
+		out.Planned = c.Tasks
+	}
+	for i := range c.Tasks {
+		t := &c.Tasks[i]
+		doc := model.PlanTask{
+			OrderNum: t.OrderNum, Description: t.Description, Application: t.Origin.Application,
+			Collection: t.Collection, Resource: t.Resource, Action: cmp.Or(t.Action, t.Verb),
+		}
+		if !t.Secret || o.See.Secrets(c.Secrets) {
+			doc.Error = t.Fail
+		}
+		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
+			doc.Diff, doc.Note = o.diff(t)
+			doc.File = t.Origin.Name
+		} else if t.Place != "" && doc.Error == "" {
+			doc.Diff, doc.Note = o.diff(t)
+		}
+		doc.Drift = o.drift(t)
+		if doc.Error != "" && o.NewMachine {
+			doc.Note = o.unknownProperties()
+		}
+		out.Tasks = append(out.Tasks, doc)
+	}
+	return out
+}
+
+// diff returns the difference between a file before the write and after the task.
+func (o *HostPlan) diff(t *model.Task) (diff, note string) {
+	var was []byte
+	var had bool
+	if !o.NewMachine {
+		var err error
+		if was, had, err = o.text(o.Before, "before", t); err != nil {
+			return "", "the current file cannot be rendered: " + err.Error()
+		}
+	}
+	is, has, err := o.text(o.After, "after", t)
+	if err != nil {
+		return "", "not shown: " + err.Error()
+	}
+	name := t.Resource
+	if t.Place != "" {
+		name = t.Collection + "/" + t.Origin.Name
+	}
+	diff, note = o.differ(name, was, is, had, has)
+	if diff == "" && had && has && !t.Secret && bytes.Equal(was, is) {
+		note = "" // the description is unchanged
+	}
+	return diff, note
+}
+
+// differ returns the diff between two contents. had and has report whether the file exists before and after.
+func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, note string) {
+	if !isText(was) || !isText(is) {
+		return "", "binary file"
+	}
+	from, to := "a/"+strings.TrimPrefix(path, "/"), "b/"+strings.TrimPrefix(path, "/")
+	if !had {
+		from = "/dev/null"
+	}
+	if !has {
+		to = "/dev/null"
+	}
+	// Unlike ToUnified, Unified panics on an error.
+	diff, err := udiff.ToUnified(from, to, string(was), udiff.Lines(string(was), string(is)), udiff.DefaultContextLines)
+	switch {
+	case err != nil:
+		return "", "not shown: " + err.Error()
+	case diff == "" && had && has:
+		return "", "its description stays the same, except perhaps for masked secrets"
+	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
+		return "", "the diff is too long"
+	}
+	*o.Budget -= len(diff)
+	return diff, ""
+}
+
+// text renders the file or the attributes of a task as r describes it, with masked secrets; false if r has no such file.
+func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, bool, error) {
+	ctx, app := o.context(r, t.Origin.Application)
+	if ctx == nil {
+		return nil, false, nil
+	}
+	re := o.Renderers[when+ctx.ID]
+	if re == nil {
+		re = newRenderer(r, o.Host, lookup.OwnerOf(ctx), o.masked)
+		o.Renderers[when+ctx.ID] = re
+	}
+	if t.Place != "" {
+		return entryText(re, app, t)
+	}
+	f := app.Document.File(t.Origin.Name)
+	if f == nil || f.Path != t.Resource { // it may have another name in this state
+		all := app.Document.AllFiles()
+		i := slices.IndexFunc(all, func(f *model.File) bool { return f.Path == t.Resource })
+		if i < 0 {
+			return nil, false, nil
+		}
+		f = all[i]
+	}
+	content, _, err := re.file(app, f)
+	return content, true, err
+}
+
+// context returns an application on the host by its name before or after the write.
+func (o *HostPlan) context(r state.Reader, name string) (*model.ContextRow, *model.ApplicationRow) {
+	for _, named := range []state.Reader{o.After, o.Before} {
+		a, err := lookup.ByName[model.ApplicationRow](named, o.Host.OrgID, name)
+		if err != nil {
+			continue
+		}
+		app, ok := state.Get[model.ApplicationRow](r, a.ID)
+		ctx, ok2 := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
+		if ok && ok2 {
+			return ctx, app
+		}
+	}
+	return nil, nil
+}

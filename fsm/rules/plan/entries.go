@@ -1,0 +1,246 @@
+package plan
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// maxRenderedEntries is how many bytes the templates in the entries of one application may give for one host.
+const maxRenderedEntries = 2 << 20
+
+// attributeKey is the cache key of a template in an attribute.
+type attributeKey struct{ text string }
+
+func parseAttribute(r state.Reader, text string) (*freemarker.Template, error) {
+	p := state.Cached(r, attributeKey{text}, func() (p parsed) {
+		limits := freemarker.Limits{Output: model.MaxAttributeBytes, Steps: 100_000, Work: 4 << 20}
+		p.template, p.err = freemarker.Parse("attribute", text, freemarker.Options{Limits: limits})
+		return p
+	})
+	return p.template, p.err
+}
+
+// attributeError names the attribute of a template's error. The mistakes that a shell's ${NAME} causes get a hint.
+func attributeError(attribute string, err error) error {
+	var fault *freemarker.Error
+	if errors.As(err, &fault) && (fault.Phase == freemarker.ParsePhase || fault.Kind == freemarker.Missing) {
+		return fmt.Errorf(`attribute %q: %w (if the text is no template, as with a shell's ${NAME}, add "verbatim": true to the resource)`, attribute, err)
+	}
+	return fmt.Errorf("attribute %q: %w", attribute, err)
+}
+
+// CheckEntryTemplates returns Invalid if a text in the attributes of an application's entries is no valid template.
+func CheckEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
+	for i := range app.Document.Entries {
+		e := &app.Document.Entries[i]
+		for _, t := range e.Templates() {
+			state.Admit(r, app.OrgID)
+			if _, err := parseAttribute(r, t.Text); err != nil {
+				return model.Errorf(model.Invalid, "%s: %v", e.Label(), attributeError(t.Attribute, err))
+			}
+		}
+	}
+	return nil
+}
+
+// entryUses returns the variables that entries may read.
+func entryUses(r state.Reader, entries ...model.Entry) freemarker.Uses {
+	all := freemarker.Uses{Names: map[string]bool{}}
+	for i := range entries {
+		for _, text := range entries[i].Templates() {
+			if t, err := parseAttribute(r, text.Text); err == nil {
+				uses := state.Cached(r, usesKey{t}, t.Uses)
+				maps.Copy(all.Names, uses.Names)
+				all.Any = all.Any || uses.Any
+			}
+		}
+	}
+	return all
+}
+
+// entry renders the attributes of an entry in want. It returns what is secret of them and the owners of these secrets, up to an error.
+func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collection.Secrets, owners []model.Owner, err error) {
+	if e.Verbatim {
+		return secrets, nil, nil
+	}
+	d, _ := collection.Get(e.Collection)
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		secret := d.IsSecret(name)
+		want[name], err = d.Render(name, want[name], func(template string) (string, error) {
+			t, err := parseAttribute(re.r, template)
+			if err != nil {
+				return "", err
+			}
+			text, read, err := re.render(context.Background(), t)
+			if of := SecretOwners(read); len(of) > 0 {
+				secret, owners = true, model.AddOwners(owners, of)
+				secrets.Texts = append(secrets.Texts, re.secretsIn(text, t.Uses())...)
+			}
+			if re.entryBytes += len(text); re.entryBytes > maxRenderedEntries {
+				return "", fmt.Errorf("the templates of the application's resources give more than %d bytes together", maxRenderedEntries)
+			}
+			return text, err
+		})
+		if err != nil {
+			return secrets, owners, attributeError(name, err)
+		}
+		if secret {
+			secrets.Attributes = append(secrets.Attributes, name)
+		}
+	}
+	return secrets, owners, nil
+}
+
+// secretsIn returns the values of secret settings that a template has copied into a text.
+func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string) {
+	for _, key := range slices.Sorted(maps.Keys(uses.Names)) {
+		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
+			found = append(found, re.marks.of(re.chain, key, nil).Texts(e.Value)...)
+		}
+	}
+	return slices.DeleteFunc(found, func(secret string) bool { return !strings.Contains(text, secret) })
+}
+
+// attributes renders and validates an entry for the host, in want.
+func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any) error {
+	t.Place = e.Placed()
+	if len(e.Templates()) == 0 {
+		return nil
+	}
+	if p.data == nil {
+		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
+	}
+	p.draft.noteTemplate(t, string(model.ToJSON(want)))
+	secrets, owners, err := p.data.entry(e, want)
+	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
+	if len(secrets.Attributes) > 0 {
+		want[collection.SecretsMember] = secrets
+	}
+	if err == nil {
+		err = checkRendered(t, want)
+	}
+	if err != nil {
+		clear(want)
+	}
+	return err
+}
+
+// checkRendered returns the error with which the agent would refuse the attributes of a task.
+func checkRendered(t *model.Task, want map[string]any) error {
+	rendered, secrets := collection.CutSecrets(model.ToJSON(want))
+	if len(rendered) > model.MaxAttributeBytes {
+		return fmt.Errorf("the rendered attributes have more than %d bytes", model.MaxAttributeBytes)
+	}
+	if d, builtIn := collection.Get(t.Collection); builtIn {
+		return secrets.MaskError(collection.Decode(t.Resource, rendered, d.New()))
+	}
+	return nil
+}
+
+// writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets it uses the
+// attributes as they are described, since the answer must not depend on a secret.
+func (p *planner) writesInput(t *model.Task) bool {
+	if t.Secret && t.Place != "" {
+		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
+	}
+	return p.writes(collection.InputFile(t.Collection, t.Want))
+}
+
+// writesInputOf is writesInput for a resource that is not rendered.
+func (p *planner) writesInputOf(res model.Resource) bool {
+	e, ok := res.(*model.Entry)
+	return ok && p.writes(collection.InputFile(e.Collection, e.Attributes))
+}
+
+func (p *planner) writes(file string) bool {
+	_, ok := p.done[doneKey(&model.Task{Collection: model.TypeFiles, Resource: file, Verb: VerbApply})]
+	return ok
+}
+
+// RestartsServices reports whether the services of an application restart when one of its resources changes.
+func RestartsServices(r model.Resource) bool {
+	if e, ok := r.(*model.Entry); ok {
+		return e.Restarts()
+	}
+	return r.Ref().Type == model.TypeFiles
+}
+
+// entryText returns the attributes of a task's entry as an application describes them, one on each line; false if it has no such entry.
+func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, bool, error) {
+	e := app.Document.Entry(t.Collection + "/" + t.Origin.Name)
+	if e == nil || e.Ref().Key != t.Resource {
+		return nil, false, nil
+	}
+	_, want := e.Apply()
+	if _, _, err := re.entry(e, want); err != nil {
+		return nil, true, err
+	}
+	d, _ := collection.Get(e.Collection)
+	var out []byte
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if d.IsSecret(name) {
+			want[name] = lookup.MaskText
+		}
+		out = appendAttribute(out, name+":", want[name])
+	}
+	return out, true, nil
+}
+
+// appendAttribute appends a value after its label. The elements of a list get lines of their own, so that a diff shows which has changed.
+func appendAttribute(out []byte, label string, value any) []byte {
+	switch v := value.(type) {
+	case string:
+		return fmt.Appendf(out, "%s %s\n", label, strings.ReplaceAll(strings.TrimSuffix(v, "\n"), "\n", "\n    "))
+	case []any:
+		out = fmt.Appendln(out, label)
+		for _, element := range v {
+			out = appendAttribute(out, "  -", element)
+		}
+		return out
+	}
+	return fmt.Appendf(out, "%s %s\n", label, model.ToJSON(value))
+}
+
+// EntryID returns the id of a host's first entry with a name or an id, or false.
+func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
+	all, _ := declarations(r, hostID, "")
+	for _, d := range all {
+		if ref := d.Ref(); ref.Type == kind && (ref.Name == nameOrID || ref.Key == nameOrID) {
+			return ref.Key, true
+		}
+	}
+	return "", false
+}
+
+// MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the resource itself,
+// but it may find others, for example in a line of a file or in a user's full name.
+func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
+	h, ok := state.Get[model.HostRow](r, hostID)
+	found, err := collection.ParseObject(observed)
+	if !ok || err != nil {
+		return observed
+	}
+	forms, changed := formsOf(knownSecrets(r, h)), false
+	masked := collection.MapTexts(found, func(text string) any {
+		if len(forms) == 0 || len(text) <= MaxMasked && maskForms(text, forms) == text {
+			return text
+		}
+		changed = true
+		return collection.Mask
+	})
+	if !changed {
+		return observed
+	}
+	return model.ToJSON(masked)
+}

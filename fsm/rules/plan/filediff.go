@@ -1,0 +1,194 @@
+package plan
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// FileVersions has the contents with which a file of a machine is compared.
+type FileVersions struct {
+	Path               string
+	described, applied version
+	mask               lineMask
+}
+
+// version is one side of a diff.
+type version struct {
+	name    string
+	content []byte
+	exists  bool
+}
+
+// VersionsOf returns a file of an application on a host, as described and as last applied. Errors: NotFound, Invalid (the template's
+// error, if the file was never applied), Forbidden (it reads settings that see hides).
+func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
+	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
+	if err != nil {
+		return nil, err
+	}
+	f, err := lookup.FindAnyFile(app, file)
+	if err != nil {
+		return nil, err
+	}
+	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	content, sources, err := newRenderer(r, host, lookup.OwnerOf(ctx), nil).file(app, f)
+	if !see.All(sources) {
+		return nil, model.Errorf(model.Forbidden, "file %q reads settings that you may not see: ask a member of the organization's group users", file)
+	}
+	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}}
+	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
+	if err != nil && !applied {
+		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
+	}
+	if applied {
+		was, ok := state.Content(r, orgID, last.Content)
+		v.applied = version{"as applied", was, ok || last.Content == ""}
+	}
+	v.mask.forms = formsOf(knownSecrets(r, host))
+	if len(SecretOwners(sources)) > 0 || applied && last.Secret {
+		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx), func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
+		if err != nil { // the template cannot compute with masks, so no line is known to be public
+			public = nil
+		}
+		v.mask.locateSecrets(string(content), string(public))
+	}
+	return v, nil
+}
+
+// Diff returns a unified diff with masked secrets, and the number of lines that differ. note says why there is none. If the machine's
+// file has drifted, the diff leads from what was applied to what was found. Otherwise, and with repair, it leads from what was found to
+// the description. missing says that the machine has no such file.
+func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
+	from, to := version{"on the machine", found, !missing}, v.described
+	switch {
+	case !repair && v.applied.exists && (missing || !bytes.Equal(found, v.applied.content)):
+		from, to = v.applied, from
+	case !to.exists:
+		return "", 0, "the template cannot be rendered: muster host render says why"
+	}
+	if !isText(from.content) || !isText(to.content) {
+		return "", 0, "binary file"
+	}
+	edits := udiff.Lines(string(from.content), string(to.content))
+	u, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path), string(from.content), edits, udiff.DefaultContextLines)
+	if err != nil {
+		return "", 0, "not shown: " + err.Error()
+	}
+	for _, e := range edits {
+		lines += max(countLines(string(from.content[e.Start:e.End])), countLines(e.New))
+	}
+	if len(u.String()) > maxFileDiff {
+		return "", lines, "the diff is too long"
+	}
+	for _, h := range u.Hunks { // after the comparison, so that a line whose secret changed is shown
+		for i := range h.Lines {
+			h.Lines[i].Content = v.mask.apply(h.Lines[i].Content)
+		}
+	}
+	return u.String(), lines, ""
+}
+
+// MaskUnknownLines makes Diff mask each line as a whole that the description lacks, apart from the values of secrets. Use it if the
+// machine's file may contain secrets of which there is no record.
+func (v *FileVersions) MaskUnknownLines() {
+	known := map[string]bool{}
+	for line := range strings.SplitSeq(string(v.described.content), "\n") {
+		known[v.mask.apply(line)] = true
+	}
+	v.mask.known = known
+}
+
+func (v version) label(path string) string {
+	if !v.exists {
+		return "/dev/null"
+	}
+	return path + " (" + v.name + ")"
+}
+
+func countLines(text string) int { return len(slices.Collect(strings.Lines(text))) }
+
+// lineMask masks secrets in the lines of a file. It knows their present and former values. It also knows their places, since a template
+// may transform a secret, and somebody may have typed another one on the machine.
+type lineMask struct {
+	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
+	forms  []string        // of the known values
+	public map[string]bool // the lines that depend on no secret
+	leads  []string        // texts after which a line has a secret
+	all    bool            // the place of a secret is unknown, so only public lines are shown
+}
+
+// maxSecretLines is the number of lines with secrets up to which their places are determined.
+const maxSecretLines = 200
+
+// locateSecrets finds the places of secrets by comparing a rendering with one that got masks instead of secrets.
+func (m *lineMask) locateSecrets(clear, masked string) {
+	m.public = map[string]bool{}
+	secret := map[string]bool{}
+	for line := range strings.SplitSeq(clear, "\n") {
+		secret[line] = true
+	}
+	var withMasks []string
+	for line := range strings.SplitSeq(masked, "\n") {
+		if secret[line] || m.public[line] {
+			m.public[line] = true
+			delete(secret, line)
+		} else {
+			withMasks = append(withMasks, line)
+		}
+	}
+	if m.all = len(secret) == 0 || len(secret) > maxSecretLines; m.all {
+		return
+	}
+	for line := range secret {
+		same := 0
+		for _, other := range withMasks {
+			same = max(same, commonPrefix(line, other))
+		}
+		// The secret may begin like its mask, and an edit may change the punctuation before it.
+		lead := strings.TrimFunc(strings.TrimRightFunc(line[:same], isWordRune), func(r rune) bool { return !isWordRune(r) })
+		m.leads, m.all = append(m.leads, lead), m.all || lead == ""
+	}
+}
+
+func commonPrefix(a, b string) (n int) {
+	for n < len(a) && n < len(b) && a[n] == b[n] {
+		n++
+	}
+	return n
+}
+
+func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
+
+// apply returns a line with masks.
+func (m *lineMask) apply(line string) string {
+	text := strings.TrimSuffix(line, "\n")
+	end, public := line[len(text):], m.public[text] || strings.TrimSpace(text) == ""
+	if m.all && !public {
+		return lookup.MaskText + end
+	}
+	text = maskForms(text, m.forms)
+	shown := len(text)
+	for _, lead := range m.leads {
+		if _, rest, ok := strings.Cut(text, lead); ok && !public {
+			shown = min(shown, len(text)-len(strings.TrimLeft(rest, " \t=:\"',")))
+		}
+	}
+	if shown < len(text) {
+		text = text[:shown] + lookup.MaskText
+	}
+	if m.known != nil && !m.known[text] && !public {
+		text = lookup.MaskText
+	}
+	return text + end
+}

@@ -1,0 +1,264 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Visibility reports whether a caller may read an owner, and how its settings are shown.
+type Visibility func(model.Owner) (lookup.Show, bool)
+
+// Impact returns what a change of a setting would affect, directly or through links: handlers on hosts with a machine, files of
+// applications that no handler writes, and files of platforms and distributions on all hosts, since they are rendered on request.
+// The templates are analysed, not rendered. Hidden objects are left out, with a note. Error: NotFound (the setting).
+func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.SettingImpact, error) {
+	if _, err := lookup.GetSetting(r, o, key, lookup.Show{}); err != nil {
+		return model.SettingImpact{}, err
+	}
+	state.Admit(r, o.OrgID)
+	x := &impact{r: r, org: lookup.OwnerOfOrganizationID(o.OrgID), target: model.SettingKey(o.ID, key), see: see, uses: map[string]freemarker.Uses{}, at: map[string]int{}, run: map[string][]bool{}, hidden: map[string]bool{}}
+	x.out = model.SettingImpact{
+		SettingHandlerContexts: []model.SettingHandlerContext{}, OtherResources: []string{},
+		OrchestrationHandlerExecutions: []struct{}{}, PackageResources: []string{}, ModuleResources: []string{},
+	}
+	places := placesOf(o, []string{key}, r)
+	for _, p := range places {
+		if !slices.Contains(x.keys, p.key) {
+			x.keys = append(x.keys, p.key)
+		}
+	}
+	x.links(places[1:])
+	for _, h := range hostsFor(r, o, len(places) > 1) {
+		x.host(h)
+	}
+	for app, i := range x.at {
+		x.out.SettingHandlerContexts[i].NoAccessToAllResources = x.hidden[app]
+	}
+	return x.out, nil
+}
+
+// impact collects what a change of one setting would affect.
+type impact struct {
+	r      state.Reader
+	org    model.Owner
+	target string   // key of the changed row
+	keys   []string // keys that may have its value
+	see    Visibility
+	uses   map[string]freemarker.Uses // by templated object and file
+	at     map[string]int             // index in out by application
+	run    map[string][]bool          // handlers of an application that run somewhere
+	hidden map[string]bool            // applications with handlers on hidden hosts
+	out    model.SettingImpact
+}
+
+// hostsFor returns the hosts that a setting of an owner may affect, by environment and name. If other settings link to it, that
+// is all hosts.
+func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
+	var out []*model.HostRow
+	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
+		if linked || o.Level != model.LevelEnvironment || o.ID == e.ID {
+			out = append(out, lookup.Hosts(r, o.OrgID, e.ID)...)
+		}
+	}
+	if !linked && o.Level == model.LevelHost {
+		out = slices.DeleteFunc(out, func(h *model.HostRow) bool { return h.ID != o.ID })
+	}
+	return out
+}
+
+// hasTargetValue reports whether a setting is the changed one, or links to it.
+func (x *impact) hasTargetValue(row *model.SettingRow) bool {
+	for seen := map[string]bool{}; row != nil && !seen[row.Key()] && len(seen) <= MaxLinks; {
+		if row.Key() == x.target {
+			return true
+		}
+		if row.Kind() != model.SettingLink {
+			return false
+		}
+		seen[row.Key()] = true
+		t, err := model.ParseLink(row.Link)
+		if err != nil {
+			return false
+		}
+		o, ok := OwnerAt(x.r, t)
+		if !ok || o.OrgID != row.Owner.OrgID {
+			return false
+		}
+		row = ActiveSetting(x.r, ChainOf(x.r, o), t.Key)
+	}
+	return false
+}
+
+// affectedKeys returns the keys that have the changed value at an owner.
+func (x *impact) affectedKeys(o model.Owner) []string {
+	c := ChainOf(x.r, o)
+	var out []string
+	for _, key := range x.keys {
+		if x.hasTargetValue(ActiveSetting(x.r, c, key)) {
+			out = append(out, key)
+		}
+	}
+	return out
+}
+
+// links adds the settings that link to the changed one. Secret settings are omitted for callers who may not see them.
+func (x *impact) links(places []place) {
+	for _, p := range places {
+		row, ok := state.Get[model.SettingRow](x.r, model.SettingKey(p.owner.ID, p.key))
+		if !ok || !x.hasTargetValue(row) {
+			continue
+		}
+		show, ok := x.see(x.hostOf(p.owner))
+		if !ok {
+			x.out.NoAccessToAllResources = true
+			continue
+		}
+		if _, err := lookup.GetSetting(x.r, p.owner, p.key, show); err == nil {
+			x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, p.owner)+"/settings/"+p.key)
+		}
+	}
+}
+
+// hostOf returns the host of a context, or the owner itself.
+func (x *impact) hostOf(o model.Owner) model.Owner {
+	hostID, ok := "", false
+	switch o.Level {
+	case model.LevelContext:
+		var ctx *model.ContextRow
+		if ctx, ok = state.Get[model.ContextRow](x.r, o.ID); ok {
+			hostID = ctx.HostID
+		}
+	case model.LevelPlatformContext, model.LevelDistributionContext:
+		hostID, ok = lookup.AttachedHost(x.r, o)
+	}
+	if !ok {
+		return o
+	}
+	return model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
+}
+
+func (x *impact) host(h *model.HostRow) {
+	if _, ok := state.Get[model.InstanceRow](x.r, h.ID); ok {
+		for _, ctx := range ContextsByPosition(x.r, h.ID) {
+			x.context(h, ctx)
+		}
+	}
+	if c, p, err := lookup.PlatformOf(x.r, h.OrgID, h.ID); err == nil {
+		o := lookup.OwnerOf(c)
+		x.files(h, o, p, x.affectedKeys(o), nil)
+	}
+	if c, d, err := lookup.DistributionOf(x.r, h.OrgID, h.ID); err == nil {
+		o := lookup.OwnerOf(c)
+		x.files(h, o, d, x.affectedKeys(o), nil)
+	}
+}
+
+// context adds the handlers of an application on a host that would run, and the files that none of them writes.
+func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
+	app, ok := state.Get[model.ApplicationRow](x.r, ctx.AppID)
+	o := lookup.OwnerOf(ctx)
+	keys := x.affectedKeys(o)
+	if !ok || len(keys) == 0 {
+		return
+	}
+	run, written := make([]bool, len(app.Document.Handlers)), map[string]bool{}
+	for i, hd := range app.Document.Handlers {
+		run[i] = slices.ContainsFunc(keys, hd.Triggers)
+		for _, do := range hd.Do {
+			if run[i] && do.Action == "update" {
+				written[do.Resource] = true
+			}
+		}
+	}
+	if slices.Contains(run, true) {
+		x.handlers(h, app, run)
+	}
+	x.files(h, o, app, keys, written)
+	for _, e := range app.Document.Entries {
+		name := e.Collection + "/" + e.Name
+		uses, ok := x.uses[app.ID+"#"+name]
+		if !ok {
+			uses = entryUses(x.r, e)
+			x.uses[app.ID+"#"+name] = uses
+		}
+		if !written["resource://"+name] && slices.ContainsFunc(keys, uses.Reads) {
+			x.other(h, o, name)
+		}
+	}
+}
+
+func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []bool) {
+	_, seen := x.see(lookup.OwnerOf(h))
+	if !seen {
+		x.out.NoAccessToAllResources, x.hidden[app.ID] = true, true
+		if _, ok := x.see(x.org); !ok {
+			return // the application is hidden, too
+		}
+	}
+	i, known := x.at[app.ID]
+	if !known {
+		i = len(x.out.SettingHandlerContexts)
+		x.at[app.ID] = i
+		x.out.SettingHandlerContexts = append(x.out.SettingHandlerContexts,
+			model.SettingHandlerContext{Application: app.Name, Hosts: []model.ImpactedHost{}})
+		x.run[app.ID] = make([]bool, len(run))
+	}
+	c := &x.out.SettingHandlerContexts[i]
+	c.Handlers = []model.ImpactedHandler{}
+	for j, hd := range app.Document.Handlers {
+		if x.run[app.ID][j] = x.run[app.ID][j] || run[j]; x.run[app.ID][j] {
+			c.Handlers = append(c.Handlers, model.ImpactedHandler{Do: hd.Do})
+		}
+	}
+	if !seen {
+		return
+	}
+	host := model.ImpactedHost{Name: h.Name}
+	if e, ok := state.Get[model.EnvironmentRow](x.r, h.EnvID()); ok {
+		host.Environment = e.Name
+	}
+	c.Hosts = append(c.Hosts, host)
+}
+
+// files adds the files of a context that may read one of the keys, except those that handlers write.
+func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, keys []string, written map[string]bool) {
+	if len(keys) == 0 {
+		return
+	}
+	for _, f := range model.TemplatesOf(k) {
+		tree, inTree := model.TreeOf(f.Name)
+		if written["file://"+f.Name] || inTree && written["tree://"+tree] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
+			continue
+		}
+		x.other(h, o, "files/"+f.Name)
+	}
+}
+
+// other adds a resource of a context, named COLLECTION/NAME, unless its host is hidden.
+func (x *impact) other(h *model.HostRow, o model.Owner, name string) {
+	if _, ok := x.see(lookup.OwnerOf(h)); !ok {
+		x.out.NoAccessToAllResources = true
+		return
+	}
+	x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, o)+"/"+name)
+}
+
+// usesOf returns which of the keys a file may read.
+func (x *impact) usesOf(k model.TemplatedRow, f *model.File) freemarker.Uses {
+	at := k.Base().ID + "/" + f.Name
+	if u, ok := x.uses[at]; ok {
+		return u
+	}
+	var u freemarker.Uses
+	if content := storedContent(x.r, k, f.Name); isText(content) && freemarker.MayUse(string(content), x.keys...) {
+		if t, err := parseTemplate(f, content); err == nil {
+			u = t.Uses()
+		}
+	}
+	x.uses[at] = u
+	return u
+}

@@ -1,0 +1,177 @@
+package plan
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// shortSecret is the length up to which a secret is masked only where it stands alone: it is a part of many other words.
+const shortSecret = 3
+
+// MaxMasked is the length of the longest text that MaskTexts can mask. The work grows with the length and with the number of secrets.
+const MaxMasked = 64 << 10
+
+// maxCuts is the number of places in a text beside which parts of secrets are masked. The agent and the server make one each.
+const maxCuts = 4
+
+// MaskTexts masks the present and former secrets of a host in texts that its machine reported, of at most MaxMasked bytes.
+func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
+	h, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return texts
+	}
+	forms := formsOf(knownSecrets(r, h))
+	out := make([]string, len(texts))
+	for i, text := range texts {
+		out[i] = maskForms(text, forms)
+	}
+	return out
+}
+
+// MaskMachineOutput returns the output of a console or an installer as plain text without known secrets.
+func MaskMachineOutput(r state.Reader, hostID, text string) string {
+	return MaskTexts(r, hostID, MaskJobSecrets(StripEscapes(text)))[0]
+}
+
+// MaskJobSecrets masks enrolment tokens, and the secret part of the addresses for installers.
+func MaskJobSecrets(text string) string {
+	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enrol-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
+}
+
+// StripEscapes returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.
+func StripEscapes(text string) string {
+	text = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\a\x1b\n]*|[ -/]*[0-~])`).ReplaceAllString(strings.ToValidUTF8(text, "?"), "")
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return -1
+		}
+		return r
+	}, text)
+}
+
+// maxFormerSecrets is how many values stay masked for a host after it no longer has them.
+const maxFormerSecrets = 64
+
+// knownSecrets returns the former secret values of a host, the oldest first, and then the present ones.
+func knownSecrets(r state.Reader, h *model.HostRow) []string {
+	present := slices.Compact(slices.Sorted(slices.Values(secretTexts(r, h))))
+	var former []string
+	if a, ok := state.Get[model.AppliedRow](r, h.ID); ok && a.Secrets != "" {
+		if data, _ := state.Content(r, h.OrgID, a.Secrets); json.Unmarshal(data, &former) != nil {
+			return present // its organization is being deleted
+		}
+	}
+	former = slices.DeleteFunc(former, func(s string) bool { _, has := slices.BinarySearch(present, s); return has })
+	return append(former[max(0, len(former)-maxFormerSecrets):], present...)
+}
+
+// SecretHistory returns the content for AppliedRow.Secrets, with the present secrets of a host added.
+func SecretHistory(r state.Reader, h *model.HostRow) []byte { return model.ToJSON(knownSecrets(r, h)) }
+
+// formsOf returns the ways in which programs print secrets: as they are, line by line, and quoted for JSON, a shell or a URL.
+func formsOf(secrets []string) []string {
+	var out []string
+	for _, s := range ends(secrets) {
+		quoted, _ := json.Marshal(s) // cannot fail
+		plain := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(s)
+		out = append(out, s, string(quoted[1:len(quoted)-1]), plain, strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`),
+			url.QueryEscape(s), url.PathEscape(s), base64.StdEncoding.EncodeToString([]byte(s)))
+	}
+	for _, s := range secrets {
+		for line := range strings.Lines(s) {
+			if line = strings.TrimSpace(line); len(line) > shortSecret {
+				out = append(out, ends([]string{line})...)
+			}
+		}
+	}
+	slices.Sort(out)
+	return slices.DeleteFunc(slices.Compact(out), func(s string) bool { return strings.TrimSpace(s) == "" })
+}
+
+// ends replaces secrets that are longer than a text can be by their beginnings and ends.
+func ends(secrets []string) []string {
+	var out []string
+	for _, s := range secrets {
+		if len(s) > MaxMasked {
+			out = append(out, s[:MaxMasked], s[len(s)-MaxMasked:])
+		} else {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// span is a part of a text.
+type span struct{ from, to int }
+
+// maskForms replaces each stretch of a text that forms cover by one mask.
+func maskForms(text string, forms []string) string {
+	var found []span
+	for _, f := range forms {
+		for at := 0; ; {
+			i := strings.Index(text[at:], f)
+			if i < 0 {
+				break
+			}
+			from, to := at+i, at+i+len(f)
+			if len(f) > shortSecret || alone(text, from, to) {
+				found = append(found, span{from, to})
+			}
+			at = from + 1
+		}
+	}
+	found = append(found, atCuts(text, forms)...)
+	if len(found) == 0 {
+		return text
+	}
+	slices.SortFunc(found, func(a, b span) int { return a.from - b.from })
+	var out strings.Builder
+	end := 0
+	for i, s := range found {
+		if i == 0 || s.from > end {
+			out.WriteString(text[end:s.from])
+			out.WriteString(lookup.MaskText)
+		}
+		end = max(end, s.to)
+	}
+	out.WriteString(text[end:])
+	return out.String()
+}
+
+// atCuts returns the parts of forms beside the places where the agent or the server left out the middle of a long text.
+func atCuts(text string, forms []string) (found []span) {
+	if !strings.Contains(text, " bytes left out") {
+		return nil
+	}
+	for _, cut := range regexp.MustCompile(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`).FindAllStringIndex(text, maxCuts) {
+		head, tail := text[:cut[0]], text[cut[1]:]
+		for _, f := range forms {
+			for n := min(len(f)-1, max(len(head), len(tail))); n > shortSecret; n-- {
+				if strings.HasSuffix(head, f[:n]) {
+					found = append(found, span{cut[0] - n, cut[0]})
+				}
+				if strings.HasPrefix(tail, f[len(f)-n:]) {
+					found = append(found, span{cut[1], cut[1] + n})
+				}
+			}
+		}
+	}
+	return found
+}
+
+// alone reports whether a part of a text is not a part of a longer word.
+func alone(text string, from, to int) bool {
+	before, _ := utf8.DecodeLastRuneInString(text[:from])
+	after, _ := utf8.DecodeRuneInString(text[to:])
+	return !isWordRune(before) && !isWordRune(after)
+}

@@ -1,0 +1,340 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Collections and verbs of tasks, as in dispatch/wire.
+const (
+	collectionExecutables = "executables"
+	collectionMounts      = "mounts"
+
+	VerbApply   = "apply"
+	verbAct     = "act"
+	verbForget  = "forget"
+	VerbRelease = "release"
+
+	actionStop = "stop"
+)
+
+// Draft is a change before it is queued: its tasks, and the rendered contents of files by task.
+type Draft struct {
+	Description string
+	Tasks       []model.Task
+	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
+
+	Compare   bool              // the tasks may leave the description ahead of the machine
+	Retries   string            // id of the change that it retries
+	Secrets   []model.Owner     // owners of the secrets that the renderings read
+	Warnings  []string          // about resources that other applications describe differently
+	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
+}
+
+// noteTemplate records what a task is rendered from.
+func (d *Draft) noteTemplate(t *model.Task, template string) {
+	if d.templates == nil {
+		d.templates = map[string]string{}
+	}
+	d.templates[doneKey(t)] = template
+}
+
+// Size estimates the size of the draft in a commit.
+func (d *Draft) Size() int {
+	n := 512
+	for i := range d.Tasks {
+		n += 256 + len(d.Tasks[i].Want) + len(d.Tasks[i].Args)
+	}
+	for _, c := range d.Contents {
+		n += len(c) / 3 // compressed
+	}
+	return n
+}
+
+// planner collects the tasks of one draft.
+type planner struct {
+	r     state.Reader
+	host  *model.HostRow
+	ctx   *model.ContextRow
+	app   *model.ApplicationRow
+	draft Draft
+	files []int          // orderNums of the context's tasks that restart its services: those of files and of some entries
+	done  map[string]int // orderNum of the draft's tasks by doneKey
+	data  *Renderer
+}
+
+// newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
+func newPlanner(r state.Reader, ctx *model.ContextRow) *planner {
+	p := &planner{r: r, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	var ok bool
+	if p.host, ok = state.Get[model.HostRow](r, ctx.HostID); !ok {
+		return nil
+	}
+	if !p.setContext(ctx) {
+		return nil
+	}
+	return p
+}
+
+// setContext continues with another application of the same host.
+func (p *planner) setContext(ctx *model.ContextRow) bool {
+	app, ok := state.Get[model.ApplicationRow](p.r, ctx.AppID)
+	if !ok {
+		return false
+	}
+	p.ctx, p.app, p.files, p.data = ctx, app, nil, nil
+	return true
+}
+
+// Install plans the installation of an application on a host: its resources, then its _install handlers.
+func Install(r state.Reader, ctx *model.ContextRow) Draft {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	p.draft.Description = "Install application " + p.app.Name
+	p.applyAll()
+	p.handlers("_install")
+	p.draft.Warnings = p.conflicts()
+	return p.draft
+}
+
+// Apply plans to apply all resources of an application, without handlers.
+func Apply(r state.Reader, ctx *model.ContextRow) Draft { return applyExcept(r, ctx, nil) }
+
+func applyExcept(r state.Reader, ctx *model.ContextRow, except map[model.ResourceRef]bool) Draft {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	p.draft.Description = "Apply application " + p.app.Name
+	for _, res := range inOrder(&p.app.Document) {
+		if !except[res.Ref()] {
+			p.apply(res)
+		}
+	}
+	return p.draft
+}
+
+// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It first removes the resources
+// whose removal never reached the machine.
+func Rebuild(r state.Reader, hostID string) Draft {
+	host, ok := state.Get[model.HostRow](r, hostID)
+	if !ok {
+		return Draft{}
+	}
+	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
+	p.removeLeftovers()
+	services := map[string]*model.Service{}
+	for _, ctx := range ContextsByPosition(r, hostID) {
+		if p.setContext(ctx) {
+			p.applyAll()
+			p.restartShared(services)
+		}
+	}
+	p.draft.Description = "Apply the whole expected state"
+	return p.draft
+}
+
+// restartShared repeats the tasks of the services that an earlier application declares too, so that they also restart for the files of
+// this one. first has the services as they were first declared, and gets the new ones.
+func (p *planner) restartShared(first map[string]*model.Service) {
+	for i := range p.app.Document.Services {
+		own := serviceOn(p.ctx, &p.app.Document.Services[i])
+		s, shared := first[own.Name]
+		if !shared {
+			first[own.Name] = own
+		} else if len(p.files) > 0 && mayRun(s) {
+			title, want := s.Apply()
+			t := p.taskFor(s, VerbApply, title)
+			t.Restart = slices.Clone(p.files)
+			delete(p.done, doneKey(&t))
+			p.want(t, want)
+		}
+	}
+}
+
+// ContextsByPosition lists the applications of a host in order of installation.
+func ContextsByPosition(r state.Reader, hostID string) []*model.ContextRow {
+	return sortContexts(state.List[model.ContextRow](r, model.ContextsOf(hostID)))
+}
+
+// resourceKey identifies a resource of a machine.
+type resourceKey struct{ collection, resource string }
+
+// task returns a new task for the current application.
+func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {
+	return model.Task{
+		Description: description, Status: model.TaskPending, Collection: r.Type, Resource: r.Key, Verb: verb,
+		Origin: model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name},
+	}
+}
+
+// add numbers a task and appends it.
+func (p *planner) add(t model.Task) int {
+	t.OrderNum = len(p.draft.Tasks)
+	p.draft.Tasks = append(p.draft.Tasks, t)
+	p.done[doneKey(&t)] = t.OrderNum
+	return t.OrderNum
+}
+
+func doneKey(t *model.Task) string {
+	return t.Collection + "\x00" + t.Resource + "\x00" + t.Verb + "\x00" + t.Action
+}
+
+// want adds a task that applies and then watches a resource, unless the draft has it already.
+func (p *planner) want(t model.Task, want map[string]any) int {
+	if n, ok := p.done[doneKey(&t)]; ok {
+		return n
+	}
+	watch := true
+	t.Monitor, t.Want = &watch, model.ToJSON(want)
+	return p.add(t)
+}
+
+// applyAll adds all resources of the application.
+func (p *planner) applyAll() {
+	all := inOrder(&p.app.Document)
+	p.draft.Tasks = slices.Grow(p.draft.Tasks, len(all))
+	for _, r := range all {
+		p.apply(r)
+	}
+}
+
+// aptSettings is the folder of apt's keys, logins and preferences.
+const aptSettings = "/etc/apt/"
+
+// inOrder sorts resources for application. Files that repositories need come before these: the keys that they name, and apt's
+// settings. Other files follow the packages, which may create their directories and owners.
+func inOrder(doc *model.Application) []model.Resource {
+	all := doc.Resources()
+	if len(doc.Repositories) == 0 {
+		return all
+	}
+	var keys []string
+	for i := range doc.Repositories {
+		if s, err := doc.Repositories[i].Source(); err == nil {
+			keys = append(keys, s.KeyFiles()...)
+		}
+	}
+	var early, rest []model.Resource
+	for _, r := range all {
+		if f, ok := r.(*model.File); ok && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
+			early = append(early, r)
+		} else {
+			rest = append(rest, r)
+		}
+	}
+	first := slices.IndexFunc(rest, func(r model.Resource) bool { return r.Ref().Type == model.TypeRepositories })
+	return slices.Insert(rest, first, early...)
+}
+
+// apply adds the task that applies and then watches a resource, unless the draft has it already. An error, for instance of a
+// template, becomes the task's.
+func (p *planner) apply(r model.Resource) {
+	r, err := p.onHost(r)
+	title, want := r.Apply()
+	t := p.taskFor(r, VerbApply, title)
+	num, had := p.done[doneKey(&t)]
+	if !had {
+		num = len(p.draft.Tasks)
+		switch r := r.(type) {
+		case *model.File:
+			err = p.content(r, &t, want)
+		case *model.Entry:
+			err = p.attributes(r, &t, want)
+		}
+		if err != nil {
+			t.Fail = collection.Noun(t.Collection) + " " + t.Origin.Name + ": " + err.Error()
+		}
+		// A service restarts when a file of its application changed: its package may have started it before the file was there.
+		if s, ok := r.(*model.Service); ok && mayRun(s) {
+			t.Restart = slices.Clone(p.files)
+		}
+		p.want(t, want)
+	}
+	if RestartsServices(r) && (!had || !slices.Contains(p.files, num)) {
+		p.files = append(p.files, num)
+	}
+}
+
+// plan is apply, and returns the resource's task.
+func (p *planner) plan(r model.Resource) model.Task {
+	p.apply(r)
+	t := p.task(r.Ref(), VerbApply, "")
+	return p.draft.Tasks[p.done[doneKey(&t)]]
+}
+
+// onHost returns a resource as needed on the host: a service with the host's override, a user with the hash of the password.
+func (p *planner) onHost(r model.Resource) (model.Resource, error) {
+	switch r := r.(type) {
+	case *model.Service:
+		return serviceOn(p.ctx, r), nil
+	case *model.UserResource:
+		if r.Password == "" || strings.ContainsAny(r.Password[:1], "$!*") {
+			return r, nil
+		}
+		u, err := *r, error(nil)
+		u.Password, err = passwordHash(p.r, p.app.OrgID, r.Name, r.Password)
+		return &u, err
+	}
+	return r, nil
+}
+
+// content renders a file for the host into its task.
+func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
+	if digest := p.app.Files[f.Name].Content; digest != "" {
+		start, end := f.Marks()
+		p.draft.noteTemplate(t, digest+start+end)
+	}
+	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) { // it is stored as the host needs it
+		t.Content = digest
+		return nil
+	}
+	if p.data == nil {
+		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
+	}
+	content, read, err := p.data.file(p.app, f)
+	owners := SecretOwners(read)
+	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
+	switch {
+	case err != nil:
+		return err
+	case len(content) == 0:
+		want["content"] = ""
+	default:
+		t.Content, t.Inputs = state.Digest(content), p.inputs(f)
+		p.draft.Contents[len(p.draft.Tasks)] = content
+	}
+	return nil
+}
+
+// Enabled returns whether a service should run: as in the context's override, or else in the application. It returns nil if neither
+// states it.
+func Enabled(ctx *model.ContextRow, s *model.Service) *bool {
+	for _, o := range ctx.Services {
+		if o.Name == s.Name && o.Enabled != nil {
+			return o.Enabled
+		}
+	}
+	return s.Enabled
+}
+
+// serviceOn returns a service with the override of a context.
+func serviceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
+	on := *s
+	on.Enabled = Enabled(ctx, s)
+	return &on
+}
+
+// mayRun returns false for a service that should be stopped.
+func mayRun(s *model.Service) bool { return s.Enabled == nil || *s.Enabled }
+
+// isText reports whether a content is text, and so a template. Other contents are not rendered.
+func isText(content []byte) bool { return utf8.Valid(content) && !slices.Contains(content, 0) }

@@ -1,0 +1,75 @@
+package plan
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Preview renders a template for a host, with the settings of an application on it, of its "platform" or "distribution", or else its own.
+// What see hides is masked. It stops when ctx ends. Errors: NotFound; Invalid, the template's error with line and column, without values.
+func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, of, text string, o freemarker.Options, see See, boot Boot) ([]byte, error) {
+	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	owner := lookup.OwnerOf(host)
+	if app != "" {
+		row, _, err := lookup.ContextByName(r, orgID, hostID, app)
+		if err != nil {
+			return nil, err
+		}
+		owner = lookup.OwnerOf(row)
+	}
+	if of != "" {
+		owners := machineOwners(r, host)
+		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
+		if i < 0 || app != "" {
+			return nil, model.Errorf(model.Invalid, "context %q: give platform or distribution, if the host has one, and no application", of)
+		}
+		owner = owners[i]
+	}
+	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
+	var fault *freemarker.Error
+	if errors.As(err, &fault) {
+		return nil, model.Errorf(model.Invalid, "template: %v", fault)
+	}
+	return []byte(out), err
+}
+
+func renderPreview(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, text string, o freemarker.Options, see See, boot Boot) (string, error) {
+	t, err := freemarker.Parse("template", text, o)
+	if err != nil {
+		return "", err
+	}
+	if owner.Level == model.LevelHost {
+		owner = previewOwner(r, host, t.Uses())
+	}
+	re, err := rendererFor(ctx, r, host, owner, see, boot)
+	if err != nil {
+		return "", err
+	}
+	out, _, err := re.render(ctx, t)
+	return out, err
+}
+
+// previewOwner returns the host's platform context or distribution context for a template that names their variables, and else the host.
+func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) model.Owner {
+	names := func(all ...string) bool {
+		return slices.ContainsFunc(all, func(name string) bool { _, ok := uses.Names[name]; return ok })
+	}
+	owners := machineOwners(r, host)
+	switch {
+	case len(owners) == 0:
+	case names("_mode", "_path", "_libvirt_uuid", "vm_capacity", distributionVariable):
+		return owners[0]
+	case names("_urls", "_agent", "_report_url", "_applications", "_org", "_config", "_setup_url"):
+		return owners[len(owners)-1]
+	}
+	return lookup.OwnerOf(host)
+}

@@ -1,0 +1,304 @@
+package plan
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Renderer renders the files of one application, platform or distribution for one host. It resolves the settings once.
+type Renderer struct {
+	r       state.Reader
+	chain   Chain
+	marks   marks
+	data    *freemarker.Value
+	err     error
+	timed   bool                      // a file so far may contain the time of its rendering
+	sources map[string]model.Source   // by key, of the settings that renderings have read
+	derived map[string][]model.Source // by name, of variables that are computed from others
+
+	entryBytes int // that templates in entries have given so far
+}
+
+// newRenderer returns a Renderer that masks what see hides.
+func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See) *Renderer {
+	out, vars := resolveVariables(r, owner, see)
+	out.data, out.err = dataOf(r, host, vars)
+	return out
+}
+
+// resolveVariables returns the settings of an owner, and a Renderer that knows their sources but has no data yet.
+func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, variables) {
+	state.Admit(r, owner.OrgID)
+	out := &Renderer{r: r, chain: listedChain(r, owner), marks: newMarks(r, owner.OrgID), sources: map[string]model.Source{}}
+	vars := map[string]json.RawMessage{}
+	for _, e := range out.chain.resolve(r) {
+		if see != nil {
+			secrecy := out.marks.of(out.chain, e.Key, nil)
+			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)
+			e = see.shown(e, secrecy, out.sources[e.Key])
+		}
+		vars[e.Key] = e.Value
+	}
+	return out, vars
+}
+
+// rendererFor returns the Renderer for any owner on a host. Error: Invalid (a setting of the distribution).
+func rendererFor(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
+		return newMachineRenderer(ctx, r, host, owner, see, boot)
+	}
+	return newRenderer(r, host, owner, see), nil
+}
+
+// source returns where the value of a key stands.
+func (re *Renderer) source(key string) model.Source {
+	s, ok := re.sources[key]
+	if !ok {
+		if e, has := resolveKey(re.r, re.chain, key, nil); has {
+			s = re.chain.sourceOf(e, re.marks.of(re.chain, key, nil))
+		}
+		re.sources[key] = s
+	}
+	return s
+}
+
+// sourcesOf returns the sources of the variables that a rendering read.
+func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
+	keys := slices.Collect(maps.Keys(read.Names))
+	if read.Any {
+		keys = slices.AppendSeq(re.chain.keys(re.r), maps.Keys(re.derived))
+	}
+	var out []model.Source
+	for _, key := range keys {
+		for _, s := range append([]model.Source{re.source(key)}, re.derived[key]...) {
+			if s.Owner.ID != "" && !slices.Contains(out, s) {
+				out = append(out, s)
+			}
+		}
+	}
+	return out
+}
+
+// render renders a template, and returns the sources of the settings that it read, up to an error.
+func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string, []model.Source, error) {
+	if re.err != nil { // that depends on all settings
+		return "", re.sourcesOf(freemarker.Uses{Any: true}), re.err
+	}
+	text, read, err := t.RenderWithUses(ctx, re.data)
+	return text, re.sourcesOf(read), err
+}
+
+// HostVariable is the template variable that describes the host.
+const HostVariable = "_host"
+
+// dataOf returns the data of a host's templates: the settings and _host. Errors are *freemarker.Error.
+func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage) (*freemarker.Value, error) {
+	about := freemarker.NewObject()
+	about.Set("description", freemarker.Text(host.Description))
+	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		about.Set("environment", freemarker.Text(env.Name))
+	}
+	about.Set("name", freemarker.Text(host.Name))
+	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
+	about.Set("uuid", freemarker.Text(host.ID))
+	vars[HostVariable] = nil
+	data, size := freemarker.NewObject(), 0
+	for _, key := range slices.Sorted(maps.Keys(vars)) {
+		if size += freemarker.JSONMemory(vars[key]); size > freemarker.MaxDataMemory {
+			return nil, &freemarker.Error{Template: "data", Phase: freemarker.DataPhase, Kind: freemarker.Limit,
+				Message: fmt.Sprintf("the settings take more than %d bytes together", freemarker.MaxDataMemory)}
+		}
+		var v *freemarker.Value
+		var err error
+		switch {
+		case key == HostVariable:
+			v = about.Value()
+		case len(vars[key]) > 0:
+			if v, err = freemarker.DecodeJSON(vars[key]); err != nil {
+				return nil, err
+			}
+		}
+		data.Set(key, v)
+	}
+	return data.Value(), nil
+}
+
+// file renders a file, and returns the sources of the settings that it read. A binary content is returned unchanged. Errors contain no
+// values, but may depend on some.
+func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
+	if f.Verbatim() {
+		return storedContent(re.r, k, f.Name), nil, nil
+	}
+	p := parsedFile(re.r, k, f)
+	switch {
+	case p.err != nil:
+		return nil, nil, p.err
+	case p.template == nil:
+		return bytes.Clone(p.content), nil, nil
+	}
+	re.timed = re.timed || p.timed()
+	text, read, err := re.render(context.Background(), p.template)
+	return []byte(text), read, err
+}
+
+// text is file for a template that is not stored.
+func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, error) {
+	t, err := freemarker.Parse(name, string(template), freemarker.Options{})
+	if err != nil {
+		return nil, nil, err
+	}
+	text, read, err := re.render(context.Background(), t)
+	return []byte(text), read, err
+}
+
+// parsedFile returns the content of a file with its template.
+func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
+	start, end := f.Marks()
+	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, f.Name, start, end}, func() (p parsed) {
+		if p.content = storedContent(r, k, f.Name); isText(p.content) {
+			p.template, p.err = parseTemplate(f, p.content)
+		}
+		return p
+	})
+}
+
+// parsed is a file's content with its template, if it is text. It is cached, since many hosts have the same file.
+type parsed struct {
+	content  []byte
+	template *freemarker.Template
+	err      error
+}
+
+// timed reports whether the template may read the clock.
+func (p parsed) timed() bool { return p.template != nil && bytes.Contains(p.content, []byte(".now")) }
+
+// parsedKey is the cache key of parsed.
+type parsedKey struct{ orgID, digest, name, start, end string }
+
+func parseTemplate(f *model.File, content []byte) (*freemarker.Template, error) {
+	start, end := f.Marks()
+	return freemarker.Parse(f.Name, string(content), freemarker.Options{Start: start, End: end})
+}
+
+// CheckTemplate returns Invalid, with line and column, for a content of an organization that is no valid template, or that would not be
+// rendered because of its encoding.
+func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) error {
+	if !isText(content) {
+		return checkEncoding(f, content)
+	}
+	state.Admit(r, orgID)
+	if _, err := parseTemplate(f, content); err != nil {
+		return model.Errorf(model.Invalid, "file %q: template: %v", f.Name, err)
+	}
+	return nil
+}
+
+// checkEncoding returns Invalid for a text with template syntax that is not UTF-8. A content with a zero byte is binary, except for UTF-16.
+func checkEncoding(f *model.File, content []byte) error {
+	text := content
+	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
+		text = bytes.ReplaceAll(content, []byte{0}, nil)
+	}
+	start, _ := f.Marks()
+	isTemplate := slices.ContainsFunc([]string{start, "<#", "<@"}, func(mark string) bool { return bytes.Contains(text, []byte(mark)) })
+	if slices.Contains(text, 0) || !isTemplate {
+		return nil
+	}
+	at := 0
+	for {
+		r, size := utf8.DecodeRune(content[at:])
+		if r == utf8.RuneError && size <= 1 {
+			break
+		}
+		at += size
+	}
+	line := bytes.Count(content[:at], []byte("\n")) + 1
+	column := utf8.RuneCount(content[bytes.LastIndexByte(content[:at], '\n')+1:at]) + 1
+	return model.Errorf(model.Invalid, "file %q: line %d, column %d (byte %d): 0x%02X is not UTF-8, so the template cannot be rendered: convert the file, such as with iconv -f ISO-8859-1 -t UTF-8",
+		f.Name, line, column, at+1, content[at])
+}
+
+// storedContent returns the uploaded content of a file, or nil.
+func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
+	digest := k.State().Files[name].Content
+	if digest == "" {
+		return nil
+	}
+	content, _ := state.Content(r, k.Base().OrgID, digest)
+	return content
+}
+
+// RenderHostFile renders a file of an application for a host, with masks for what see hides. Errors: NotFound, Invalid (the template's
+// error, with line and column).
+func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
+	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
+	if err != nil {
+		return nil, err
+	}
+	content, _, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, see, Boot{})
+	return content, err
+}
+
+// RenderFunc is RenderPlatformFile or RenderDistributionFile.
+type RenderFunc func(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error)
+
+// RenderPlatformFile renders a file of a host's platform as RenderHostFile does.
+func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
+	ctx, p, err := lookup.PlatformOf(r, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	content, _, err := RenderFor(r, p, lookup.OwnerOf(ctx), hostID, file, see, boot)
+	return content, err
+}
+
+// RenderDistributionFile renders a file of a host's distribution as RenderHostFile does.
+func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See, boot Boot) ([]byte, error) {
+	ctx, d, err := lookup.DistributionOf(r, orgID, hostID)
+	if err != nil {
+		return nil, err
+	}
+	content, _, err := RenderFor(r, d, lookup.OwnerOf(ctx), hostID, file, see, boot)
+	return content, err
+}
+
+// RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns the sources of the
+// settings that it read, up to an error.
+func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot) ([]byte, []model.Source, error) {
+	f, err := lookup.FindAnyFile(k, file)
+	useDefault := owner.Level == model.LevelPlatformContext && boot.Files[file] != nil && k.State().Files[file].Content == ""
+	if err != nil && !useDefault {
+		return nil, nil, err
+	}
+	host, err := lookup.ByID[model.HostRow](r, owner.OrgID, hostID)
+	if err != nil {
+		return nil, nil, err
+	}
+	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
+	if err != nil {
+		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err // it may depend on all these
+	}
+	var content []byte
+	var read []model.Source
+	if useDefault {
+		content, read, err = re.text(file, boot.Files[file])
+	} else {
+		content, read, err = re.file(k, f)
+	}
+	var fault *freemarker.Error
+	if errors.As(err, &fault) {
+		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, fault)
+	}
+	return content, read, err
+}

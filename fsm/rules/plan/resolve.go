@@ -1,0 +1,356 @@
+package plan
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Effective is an effective setting and its origin.
+type Effective struct {
+	Key    string
+	Value  json.RawMessage
+	From   string      // path of the owner, or of the parameter for a default
+	Owner  model.Owner // where the value stands, also through links; zero for a default
+	Schema json.RawMessage
+}
+
+// Chain lists the owners whose settings apply, nearest first (contract section 4.3).
+type Chain struct {
+	Owners    []model.Owner
+	host      string                       // id; "" above hosts
+	Templated model.TemplatedRow           // its parameters apply; may be nil
+	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
+}
+
+// listedChain is ChainOf for resolving many keys. A transaction then records one read for each owner instead of one for each owner and
+// key, which would not fit into a commit for many hosts.
+func listedChain(r state.Reader, o model.Owner) Chain {
+	c := ChainOf(r, o)
+	c.listed = map[string]*model.SettingRow{}
+	for _, owner := range c.Owners {
+		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
+			c.listed[s.Key()] = s
+		}
+	}
+	return c
+}
+
+// ChainOf returns the chain of an owner.
+func ChainOf(r state.Reader, o model.Owner) Chain {
+	c := Chain{Templated: lookup.TemplatedOfOwner(r, o)}
+	at, grouped := o, true
+	switch o.Level {
+	case model.LevelPlatform, model.LevelDistribution:
+		c.Owners = append(c.Owners, o)
+		return c
+	case model.LevelContext:
+		row, ok := state.Get[model.ContextRow](r, at.ID)
+		if !ok {
+			return c
+		}
+		c.Owners = append(c.Owners, at)
+		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: row.HostID}
+	case model.LevelPlatformContext, model.LevelDistributionContext:
+		hostID, ok := lookup.AttachedHost(r, o)
+		if !ok {
+			return c
+		}
+		c.Owners, grouped = append(c.Owners, at), false
+		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
+	case model.LevelHostgroup:
+		c.Owners = append(c.Owners, at)
+	}
+	if at.Level == model.LevelHost {
+		row, ok := state.Get[model.HostRow](r, at.ID)
+		if !ok {
+			return c
+		}
+		c.Owners = append(c.Owners, at)
+		c.host = at.ID
+		if grouped {
+			c.Owners = append(c.Owners, groupOwners(r, row)...)
+		}
+		at = model.Owner{Level: model.LevelEnvironment, OrgID: o.OrgID, ID: row.EnvID()}
+	}
+	if at.Level == model.LevelEnvironment {
+		c.Owners = append(c.Owners, at)
+	}
+	c.Owners = append(c.Owners, lookup.OwnerOfOrganizationID(o.OrgID))
+	if !grouped && c.Templated != nil {
+		c.Owners = append(c.Owners, lookup.OwnerOf(c.Templated))
+	}
+	return c
+}
+
+// groupOwners returns the host groups of a host by name.
+func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
+	var out []model.Owner
+	for _, g := range lookup.HostgroupsOf(r, h.ID) {
+		out = append(out, lookup.OwnerOf(g))
+	}
+	return out
+}
+
+// Resolve returns the effective settings of an application on a host, by key. Settings without a value, such as an unknown
+// property, are left out. Error: NotFound.
+func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
+	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
+		return nil, err
+	}
+	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID))
+	if !ok || ctx.OrgID != orgID {
+		return nil, model.Errorf(model.NotFound, "the application is not installed on this host")
+	}
+	return resolveOwner(r, lookup.OwnerOf(ctx)), nil
+}
+
+// ResolveAt returns the effective settings at an owner, by key. For a platform or distribution context these are the settings for
+// its driver. Error: NotFound.
+func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
+	if err := lookup.OwnerExists(r, o); err != nil {
+		return nil, err
+	}
+	return resolveOwner(r, o), nil
+}
+
+func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChain(r, o).resolve(r) }
+
+// resolve returns the effective settings, by key.
+func (c Chain) resolve(r state.Reader) []Effective {
+	var out []Effective
+	for _, key := range c.keys(r) {
+		if e, ok := resolveKey(r, c, key, nil); ok {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// keys returns all keys with a setting or parameter in the chain, sorted.
+func (c Chain) keys(r state.Reader) []string {
+	var keys []string
+	for _, o := range c.Owners {
+		for _, s := range lookup.SettingRows(r, o.ID) {
+			keys = append(keys, s.Name)
+		}
+	}
+	if c.Templated != nil {
+		for _, p := range *c.Templated.ParameterList() {
+			keys = append(keys, p.Key)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+// MaxLinks is how many links are followed for a value. Without a limit, long chains of one tenant would slow down rendering on every node.
+const MaxLinks = 32
+
+// resolveKey returns the effective value of a key. seen lists the followed links: a cycle ends with the default of the link that
+// closes it, and a long chain with that of the last link.
+func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, bool) {
+	var param *model.Parameter
+	if c.Templated != nil {
+		param = model.ParameterFor(c.Templated, key)
+	}
+	row := ActiveSetting(r, c, key)
+	e := Effective{Key: key}
+	if param != nil {
+		e.Schema = param.Schema
+	}
+	if row == nil {
+		if param == nil || len(param.Value) == 0 {
+			return e, false
+		}
+		e.Value = asTyped(param.Value, param.Schema)
+		e.From = "organizations/" + lookup.OrganizationName(r, c.Templated.Base().OrgID) + "/" + c.Templated.Table() + "s/" + c.Templated.Base().Name + "/parameters/" + param.Name
+		return e, true
+	}
+	if len(row.Schema) > 0 {
+		e.Schema = row.Schema
+	}
+	e.From = lookup.OwnerPath(r, row.Owner)
+	e.Value, e.Owner = row.Value, row.Owner
+	switch row.Kind() {
+	case model.SettingLink:
+		if at, ok := followLink(r, row, seen); ok {
+			e.Value, e.Owner = at.Value, at.Owner
+		}
+	case model.SettingProperty:
+		e.Value, e.Owner = nil, model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}
+		if inst, ok := state.Get[model.InstanceRow](r, c.host); ok {
+			if v, ok := inst.Property(row.Property); ok {
+				e.Value, _ = json.Marshal(v)
+			}
+		}
+	}
+	if param != nil {
+		e.Value = asTyped(e.Value, param.Schema)
+	}
+	e.Value = asTyped(e.Value, row.Schema)
+	return e, len(e.Value) > 0
+}
+
+// asTyped returns a number or boolean as the text that was written, if the schema wants text: the number 3.10 would be rendered as 3.1.
+func asTyped(value, schema json.RawMessage) json.RawMessage {
+	if len(value) == 0 || strings.IndexByte(`"[{n`, value[0]) >= 0 {
+		return value
+	}
+	if s, err := model.ParseSchema(schema); err != nil || s.Type != "string" {
+		return value
+	}
+	return slices.Concat(json.RawMessage(`"`), value, json.RawMessage(`"`))
+}
+
+// ActiveSetting returns the setting that applies: the nearest one, unless one farther away is final.
+func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
+	var found *model.SettingRow
+	for _, o := range slices.Backward(c.Owners) {
+		at := model.SettingKey(o.ID, key)
+		row, ok := c.listed[at]
+		if c.listed == nil {
+			row, ok = state.Get[model.SettingRow](r, at)
+		}
+		if !ok {
+			continue
+		}
+		found = row
+		if IsFinal(row, c.Templated) {
+			break
+		}
+	}
+	return found
+}
+
+// followLink resolves the target of a link within the organization.
+func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective, bool) {
+	if len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
+		return Effective{}, false
+	}
+	to, key, ok := linkTarget(r, row)
+	if !ok {
+		return Effective{}, false
+	}
+	return resolveKey(r, to, key, append(slices.Clone(seen), row.Key()))
+}
+
+// linkTarget returns the chain and the key that a link leads to, within the organization.
+func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
+	t, err := model.ParseLink(row.Link)
+	if err != nil {
+		return Chain{}, "", false
+	}
+	o, ok := OwnerAt(r, t)
+	if !ok || o.OrgID != row.Owner.OrgID {
+		return Chain{}, "", false
+	}
+	return ChainOf(r, o), t.Key, true
+}
+
+// OwnerAt returns the owner that a link names.
+func OwnerAt(r state.Reader, t model.LinkTarget) (model.Owner, bool) {
+	none := model.Owner{}
+	org, err := lookup.OrganizationByName(r, t.Organization)
+	if err != nil {
+		return none, false
+	}
+	if t.Environment == "" {
+		return ownerInOrganization(r, org, t)
+	}
+	env, err := lookup.ByName[model.EnvironmentRow](r, org.ID, t.Environment)
+	if err != nil {
+		return none, false
+	}
+	if t.Host == "" {
+		return lookup.OwnerOf(env), t.Application == ""
+	}
+	host, err := lookup.HostByName(r, org.ID, env.ID, t.Host)
+	if err != nil {
+		return none, false
+	}
+	switch {
+	case t.Context == model.LinkPlatform:
+		c, _, err := lookup.PlatformOf(r, org.ID, host.ID)
+		if err != nil {
+			return none, false
+		}
+		return lookup.OwnerOf(c), true
+	case t.Context == model.LinkDistribution:
+		c, _, err := lookup.DistributionOf(r, org.ID, host.ID)
+		if err != nil {
+			return none, false
+		}
+		return lookup.OwnerOf(c), true
+	case t.Application == "":
+		return lookup.OwnerOf(host), true
+	}
+	ctx, _, err := lookup.ContextByName(r, org.ID, host.ID, t.Application)
+	if err != nil {
+		return none, false
+	}
+	return lookup.OwnerOf(ctx), true
+}
+
+// ownerInOrganization returns the owner that a link without an environment names.
+func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.LinkTarget) (model.Owner, bool) {
+	none := model.Owner{}
+	switch {
+	case t.Platform != "":
+		p, err := lookup.ByName[model.PlatformRow](r, org.ID, t.Platform)
+		if err != nil {
+			return none, false
+		}
+		return lookup.OwnerOf(p), true
+	case t.Distribution != "":
+		d, err := lookup.ByName[model.DistributionRow](r, org.ID, t.Distribution)
+		if err != nil {
+			return none, false
+		}
+		return lookup.OwnerOf(d), true
+	case t.Hostgroup != "":
+		g, err := lookup.ByName[model.HostgroupRow](r, org.ID, t.Hostgroup)
+		if err != nil {
+			return none, false
+		}
+		return lookup.OwnerOf(g), true
+	}
+	return lookup.OwnerOf(org), t.Host == "" && t.Application == ""
+}
+
+// Origin returns the effective value of a key for an application on a host, and its origin. Error: NotFound.
+func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
+	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
+	if err != nil {
+		return model.OriginSetting{}, err
+	}
+	c := ChainOf(r, lookup.OwnerOf(ctx))
+	e, ok := resolveKey(r, c, key, nil)
+	if !ok {
+		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host", key, appName)
+	}
+	secrecy := newMarks(r, orgID).of(c, key, nil)
+	return model.OriginSetting{Key: key, Value: e.Value, Schema: e.Schema, From: e.From, Secrecy: secrecy, Source: c.sourceOf(e, secrecy)}, nil
+}
+
+// schemaIsFinal reports whether a schema forbids overriding the setting.
+func schemaIsFinal(raw json.RawMessage) bool {
+	s, err := model.ParseSchema(raw)
+	return err == nil && s.Final
+}
+
+// IsFinal reports whether a setting cannot be overridden, by its own schema or that of its parameter.
+func IsFinal(row *model.SettingRow, of model.TemplatedRow) bool {
+	if len(row.Schema) > 0 {
+		return schemaIsFinal(row.Schema)
+	}
+	if of == nil {
+		return false
+	}
+	p := model.ParameterFor(of, row.Name)
+	return p != nil && schemaIsFinal(p.Schema)
+}

@@ -1,0 +1,349 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Scope determines what a write changes on hosts, by comparing the states before and after it. It serves small writes, deferred
+// plans and dry runs.
+type Scope struct {
+	Write         *model.DeferredPlan
+	before, after state.Reader
+	places        []place // the written settings, and those that link to them
+}
+
+// place is a setting key of an owner.
+type place struct {
+	owner model.Owner
+	key   string
+}
+
+// NewScope compares two states. To determine only which hosts a write may affect, both may be the current state.
+func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
+	s := &Scope{Write: write, before: before, after: after}
+	if write.Kind == model.DeferredSettings {
+		s.places = placesOf(write.Owner, write.Keys, before, after)
+	}
+	return s
+}
+
+// DeferredScope returns the Scope of a deferred plan. Its undo restores the state before the write from base. after is base, or
+// the transaction that created the plan.
+func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) (*Scope, error) {
+	undo := p.Undo
+	if p.Content != "" {
+		undo, _ = state.Content(after, p.OrgID, p.Content)
+	}
+	before, err := state.ViewWithUndo(base, undo)
+	if err != nil {
+		return nil, err
+	}
+	return NewScope(before, after, p), nil
+}
+
+// placesOf returns the keys of an owner and all settings that link to them, directly or indirectly, in any of the states.
+func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
+	var out []place
+	for _, k := range keys {
+		out = append(out, place{o, k})
+	}
+	links := map[string][]place{} // by target key
+	for _, r := range states {
+		for _, l := range state.List[model.SettingRow](r, model.LinksOf(o.OrgID)) {
+			if t, err := model.ParseLink(l.Link); err == nil {
+				links[t.Key] = append(links[t.Key], place{l.Owner, l.Name})
+			}
+		}
+	}
+	if len(links) == 0 {
+		return out
+	}
+	seen := map[place]bool{}
+	for i := 0; i < len(out); i++ {
+		seen[out[i]] = true
+		for _, next := range links[out[i].key] {
+			if !seen[next] {
+				seen[next] = true
+				out = append(out, next)
+			}
+		}
+	}
+	return out
+}
+
+// OwnerIDs returns the ids of the owners of the written settings, and of those that link to them.
+func (s *Scope) OwnerIDs() map[string]bool {
+	ids := map[string]bool{}
+	for _, p := range s.places {
+		ids[p.owner.ID] = true
+	}
+	return ids
+}
+
+// eachUser calls f for each owner of a place, with each application that may use one of its keys.
+func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
+	if len(s.places) == 0 {
+		return
+	}
+	keys := map[model.Owner][]string{}
+	var owners []model.Owner
+	for _, p := range s.places {
+		if keys[p.owner] == nil {
+			owners = append(owners, p.owner)
+		}
+		keys[p.owner] = append(keys[p.owner], p.key)
+	}
+	apps := state.List[model.ApplicationRow](s.after, model.ObjectsOf(s.Write.OrgID))
+	for _, o := range owners {
+		for _, app := range apps {
+			if slices.ContainsFunc(keys[o], func(key string) bool { return s.mayUse(app, key) }) {
+				f(o, app)
+			}
+		}
+	}
+}
+
+// mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs.
+func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
+	return slices.Contains(s.Write.Readers, app.ID) || !s.Write.Unsent && hasHandler(app, key)
+}
+
+// Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
+func (s *Scope) Size() (n int) {
+	if s.Write.Kind == model.DeferredApplication {
+		return len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
+	}
+	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
+		below, bounded := hostsBelow(s.after, o)
+		if was, _ := hostsBelow(s.before, o); bounded {
+			below = max(below, was)
+		}
+		if !bounded || below > 1 {
+			has := len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(app.ID)))
+			if !bounded || has < below {
+				below = has
+			}
+		}
+		n += below
+	})
+	return n
+}
+
+// hostsBelow returns how many hosts an owner's settings may affect; false for an organization, whose settings affect all.
+func hostsBelow(r state.Reader, o model.Owner) (int, bool) {
+	switch o.Level {
+	case model.LevelOrganization:
+		return 0, false
+	case model.LevelEnvironment:
+		return len(state.Keys[model.HostRow](r, model.ObjectsOf(o.ID))), true
+	case model.LevelHostgroup:
+		if g, ok := state.Get[model.HostgroupRow](r, o.ID); ok {
+			return len(g.Hosts), true
+		}
+	}
+	return 1, true
+}
+
+// Contexts returns the contexts that the write may affect, by host and order of installation.
+func (s *Scope) Contexts() []*model.ContextRow {
+	if s.Write.Kind == model.DeferredApplication {
+		return sortContexts(state.List[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
+	}
+	var out []*model.ContextRow
+	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
+		for _, ctx := range contextsFor(s.after, o, app.ID) {
+			if s.within(o, ctx) {
+				out = append(out, ctx)
+			}
+		}
+	})
+	return slices.CompactFunc(sortContexts(out), func(a, b *model.ContextRow) bool { return a.ID == b.ID })
+}
+
+// sortContexts returns the contexts sorted by host and order of installation.
+func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
+	return slices.SortedFunc(slices.Values(cs), func(a, b *model.ContextRow) int {
+		return cmp.Or(cmp.Compare(a.HostID, b.HostID), cmp.Compare(a.Position, b.Position), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// contextsFor returns the contexts of an application that may be within an owner.
+func contextsFor(r state.Reader, o model.Owner, appID string) []*model.ContextRow {
+	switch o.Level {
+	case model.LevelHost:
+		if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.ID, appID)); ok {
+			return []*model.ContextRow{ctx}
+		}
+	case model.LevelContext:
+		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok && ctx.AppID == appID {
+			return []*model.ContextRow{ctx}
+		}
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+		return state.List[model.ContextRow](r, model.ContextsOfApplication(appID))
+	}
+	return nil
+}
+
+// within reports whether a context is within an owner, before or after the write.
+func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
+	in := func(r state.Reader) bool {
+		switch o.Level {
+		case model.LevelOrganization:
+			return ctx.OrgID == o.ID
+		case model.LevelEnvironment:
+			h, ok := state.Get[model.HostRow](r, ctx.HostID)
+			return ok && h.EnvID() == o.ID
+		case model.LevelHost:
+			return ctx.HostID == o.ID
+		case model.LevelHostgroup:
+			g, ok := state.Get[model.HostgroupRow](r, o.ID)
+			return ok && slices.Contains(g.Hosts, ctx.HostID)
+		}
+		return ctx.ID == o.ID
+	}
+	return in(s.after) || in(s.before)
+}
+
+// manyKeys is the number of written keys up to which they are read one by one, so that writes of other keys do not conflict.
+const manyKeys = 8
+
+// keys returns the keys that a context may use and whose values may change; with differ, only those whose values do change.
+func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
+	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
+	if !ok {
+		return nil
+	}
+	var was, is Chain
+	if o := lookup.OwnerOf(ctx); differ && len(s.places) > manyKeys {
+		was, is = listedChain(s.before, o), listedChain(s.after, o)
+	} else if differ {
+		was, is = ChainOf(s.before, o), ChainOf(s.after, o)
+	}
+	var keys []string
+	for _, p := range s.places {
+		if slices.Contains(keys, p.key) || !s.mayUse(app, p.key) || !s.within(p.owner, ctx) {
+			continue
+		}
+		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
+		if !differ || forced || valueAt(s.before, was, p.key) != valueAt(s.after, is, p.key) {
+			keys = append(keys, p.key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// valueAt returns the effective value as JSON, or "".
+func valueAt(r state.Reader, c Chain, key string) string {
+	e, _ := resolveKey(r, c, key, nil)
+	return string(e.Value)
+}
+
+// Affects reports whether a host with a machine may get changes, without planning them. With differ, settings count only if a
+// value changes.
+func (s *Scope) Affects(hostID string, differ bool) bool {
+	return !s.Write.Unsent && s.Concerns(hostID, differ)
+}
+
+// Concerns is Affects, but also for a write that sends nothing.
+func (s *Scope) Concerns(hostID string, differ bool) bool {
+	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
+		return false
+	}
+	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)), func(ctx *model.ContextRow) bool {
+		return s.Write.Kind == model.DeferredApplication && ctx.AppID == s.Write.AppID || len(s.keys(ctx, differ)) > 0
+	})
+}
+
+// Draft plans the effect of the write for a context; the draft is empty if nothing changes. The plan is made from r, which may
+// include later writes. Contexts and machines that are newer than the write are not affected: they get the current state when
+// they are installed.
+func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
+	_, had := state.Get[model.ContextRow](s.before, ctx.ID)
+	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
+		return Draft{}
+	}
+	if s.Write.Unsent {
+		return Draft{Compare: len(s.keys(ctx, false)) > 0}
+	}
+	if s.Write.Kind == model.DeferredSettings {
+		return s.settingsDraft(r, ctx)
+	}
+	was, ok := state.Get[model.ApplicationRow](s.before, ctx.AppID)
+	if !ok || ctx.AppID != s.Write.AppID {
+		return Draft{}
+	}
+	if s.Write.Force {
+		return difference(r, ctx, &was.Document, Draft{}, Apply(r, ctx))
+	}
+	same := unchangedFiles(r, was) // so that the upload of one file does not render thousands
+	return difference(r, ctx, &was.Document, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
+}
+
+// unchangedFiles returns the files of an application that have the same description and template in r.
+func unchangedFiles(r state.Reader, was *model.ApplicationRow) map[model.ResourceRef]bool {
+	is, ok := state.Get[model.ApplicationRow](r, was.ID)
+	if !ok {
+		return nil
+	}
+	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
+	for _, f := range was.Document.AllFiles() {
+		old[f.Name] = f
+	}
+	for _, f := range is.Document.AllFiles() {
+		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && reflect.DeepEqual(old[f.Name], f)
+	}
+	return same
+}
+
+// difference returns the tasks of is that differ from before, with the services that restart because of changed files. It adds
+// the removal of resources that the application no longer declares. A file that reads secrets differs with its template: whether its
+// content does would tell the author of the template something about them.
+func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, before, is Draft) Draft {
+	was := map[string]*model.Task{}
+	for i := range before.Tasks {
+		was[doneKey(&before.Tasks[i])] = &before.Tasks[i]
+	}
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	out := &p.draft
+	out.Description, out.Secrets = is.Description, is.Secrets
+	removal := p.beginRemoval(p.dropped(doc), false)
+	now := map[int]int{}
+	for i, t := range is.Tasks {
+		key := doneKey(&t)
+		old, ok := was[key]
+		t.Restart = slices.Clone(t.Restart)
+		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
+		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
+		same = same && (!t.Secret && !old.Secret || before.templates[key] == is.templates[key])
+		for j, from := range t.Restart {
+			t.Restart[j] = now[from]
+		}
+		if t.Collection == model.TypeServices && mayRun(serviceOn(ctx, p.app.Document.Service(t.Origin.Name))) {
+			t.Restart = append(t.Restart, removal.files...)
+		}
+		if same && len(t.Restart) == 0 && !p.writesInput(&t) {
+			continue
+		}
+		now[i] = p.add(t)
+		if c, ok := is.Contents[i]; ok {
+			out.Contents[now[i]] = c
+		}
+	}
+	removal.finish()
+	if len(out.Tasks) > 0 {
+		out.templates = is.templates
+		out.Warnings = p.conflicts()
+	}
+	return p.draft
+}

@@ -1,0 +1,151 @@
+package plan
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that shows values, or texts
+// that may contain some, asks it.
+type See func(o model.Owner, secret bool) bool
+
+// SeeAll is the See of the server itself: files for machines contain all values.
+func SeeAll(model.Owner, bool) bool { return true }
+
+// All reports whether all sources are visible.
+func (see See) All(sources []model.Source) bool {
+	return !slices.ContainsFunc(sources, func(s model.Source) bool { return !see.source(s) })
+}
+
+// Secrets reports whether the secrets of all owners are visible.
+func (see See) Secrets(owners []model.Owner) bool {
+	return !slices.ContainsFunc(owners, func(o model.Owner) bool { return !see(o, true) })
+}
+
+// source reports whether a value is visible. A default that is not secret has no owner, and everybody may see it.
+func (see See) source(s model.Source) bool { return s.Owner.ID == "" || see(s.Owner, s.Secret) }
+
+// shown returns a value with masks for what is not visible.
+func (see See) shown(e Effective, secrecy *model.Secrecy, s model.Source) Effective {
+	switch {
+	case len(e.Value) == 0 || see.source(s):
+	case s.Secret && see(s.Owner, false):
+		e.Value = secrecy.Mask(e.Value)
+	default:
+		e.Value = []byte(lookup.Mask)
+	}
+	return e
+}
+
+// SecretOwners returns the owners of secrets among sources.
+func SecretOwners(sources []model.Source) []model.Owner {
+	var out []model.Owner
+	for _, s := range sources {
+		if s.Secret && !slices.Contains(out, s.Owner) {
+			out = append(out, s.Owner)
+		}
+	}
+	return out
+}
+
+// marks finds what is marked as secret.
+type marks struct {
+	r          state.Reader
+	parameters func() map[string]*model.Secrecy // of the organization, by key
+}
+
+// newMarks returns the marks of an organization. Its reads of parameters are untracked.
+func newMarks(r state.Reader, orgID string) marks {
+	return marks{r, sync.OnceValue(func() map[string]*model.Secrecy {
+		untracked := r
+		if tx, ok := r.(*state.Tx); ok {
+			untracked = tx.Untracked()
+		}
+		return lookup.SecretParameters(untracked, orgID)
+	})}
+}
+
+// of returns what is secret of the value of a key: according to the setting that applies, to any parameter of the organization with the key,
+// and to those of the settings that a link leads to.
+func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
+	out, row := m.parameters()[key], ActiveSetting(m.r, c, key)
+	if row == nil {
+		return out
+	}
+	out = out.Or(model.ParseSecrecy(row.Schema))
+	if row.Kind() != model.SettingLink || len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
+		return out
+	}
+	if to, target, ok := linkTarget(m.r, row); ok {
+		out = out.Or(m.of(to, target, append(slices.Clone(seen), row.Key())))
+	}
+	return out
+}
+
+// sourceOf returns where an effective value stands.
+func (c Chain) sourceOf(e Effective, secrecy *model.Secrecy) model.Source {
+	s := model.Source{Owner: e.Owner, Secret: secrecy != nil && len(e.Value) > 0}
+	if s.Secret && s.Owner.ID == "" { // the default of a parameter
+		s.Owner = lookup.OwnerOfOrganizationID(c.Owners[0].OrgID)
+	}
+	return s
+}
+
+// HostSecrets returns the owners of the secrets that files of a host's machine may contain, and that its programs may print: those that its
+// rendered files have read so far, and all that its platform and distribution get.
+func HostSecrets(r state.Reader, hostID string) []model.Owner {
+	var out []model.Owner
+	if c, ok := state.Get[model.ChangeCounter](r, hostID); ok {
+		out = c.Secrets
+	}
+	if h, ok := state.Get[model.HostRow](r, hostID); ok {
+		out = model.AddOwners(out, machineSecrets(r, h))
+	}
+	return out
+}
+
+// machineSecrets returns the owners of the secrets that a host's platform and distribution get.
+func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
+	var out []model.Source
+	marked := newMarks(r, h.OrgID)
+	for _, o := range machineOwners(r, h) {
+		c := ChainOf(r, o)
+		for _, e := range resolveOwner(r, o) {
+			out = append(out, c.sourceOf(e, marked.of(c, e.Key, nil)))
+		}
+	}
+	return SecretOwners(out)
+}
+
+// secretTexts returns the texts of all secret settings that apply to anything on a host.
+func secretTexts(r state.Reader, h *model.HostRow) []string {
+	owners := machineOwners(r, h)
+	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
+		owners = append(owners, lookup.OwnerOf(ctx))
+	}
+	var out []string
+	marked := newMarks(r, h.OrgID)
+	for _, o := range owners {
+		c := ChainOf(r, o)
+		for _, e := range resolveOwner(r, o) {
+			out = append(out, marked.of(c, e.Key, nil).Texts(e.Value)...)
+		}
+	}
+	return out
+}
+
+// machineOwners returns the contexts of a host's platform and distribution.
+func machineOwners(r state.Reader, h *model.HostRow) []model.Owner {
+	var out []model.Owner
+	if c, _, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
+		out = append(out, lookup.OwnerOf(c))
+	}
+	if c, _, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
+		out = append(out, lookup.OwnerOf(c))
+	}
+	return out
+}

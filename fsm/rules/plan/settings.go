@@ -1,0 +1,173 @@
+package plan
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Readers returns the ids of the installed applications whose templates may read a written setting, or one that links to it. The write
+// keeps them, so that no template is parsed to tell whether it concerns a host.
+func (s *Scope) Readers() []string {
+	var keys, apps []string
+	owners := map[model.Owner]bool{}
+	for _, p := range s.places {
+		if keys = append(keys, p.key); !owners[p.owner] {
+			owners[p.owner] = true
+			apps = append(apps, installedBelow(s.after, p.owner)...)
+		}
+	}
+	slices.Sort(keys)
+	slices.Sort(apps)
+	keys = slices.Compact(keys)
+	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
+		app, ok := state.Get[model.ApplicationRow](s.after, id)
+		if ok && slices.ContainsFunc(keys, entryUses(s.after, app.Document.Entries...).Reads) {
+			return false
+		}
+		return !ok || !slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+			return freemarker.MayUse(string(storedContent(s.after, app, f.Name)), keys...) && mayRead(s.after, app, f, keys)
+		})
+	})
+}
+
+// installedBelow returns the ids of the applications that may get the settings of an owner.
+func installedBelow(r state.Reader, o model.Owner) (apps []string) {
+	switch o.Level {
+	case model.LevelContext:
+		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelHost:
+		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
+			apps = append(apps, ctx.AppID)
+		}
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
+			if len(state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))) > 0 {
+				apps = append(apps, id)
+			}
+		}
+	}
+	return apps
+}
+
+// usesKey is the cache key of the variables that a template may read.
+type usesKey struct{ template *freemarker.Template }
+
+// usesOf returns the variables that a file may read.
+func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses {
+	state.Admit(r, k.Base().OrgID)
+	t := parsedFile(r, k, f).template
+	if t == nil {
+		return freemarker.Uses{}
+	}
+	return state.Cached(r, usesKey{t}, t.Uses)
+}
+
+func mayRead(r state.Reader, app *model.ApplicationRow, f *model.File, keys []string) bool {
+	return slices.ContainsFunc(keys, usesOf(r, app, f).Reads)
+}
+
+func hasHandler(app *model.ApplicationRow, key string) bool {
+	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
+}
+
+// settingsDraft plans what changed settings mean for a context: first the resources whose rendering changes, then the handlers. A file that
+// reads secrets is written if it may read a changed key: whether its content differs would tell the writer something about them.
+func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
+	keys := s.keys(ctx, true)
+	if len(keys) == 0 {
+		return Draft{}
+	}
+	p, was := newPlanner(r, ctx), newPlanner(s.before, ctx)
+	if p == nil || was == nil {
+		return Draft{}
+	}
+	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
+	named := slices.Clone(handled)
+	var candidates []model.Resource
+	if slices.Contains(s.Write.Readers, ctx.AppID) {
+		candidates = p.app.Document.Resources()
+	}
+	for _, res := range candidates {
+		if p.writesInputOf(res) {
+			p.apply(res)
+			continue
+		}
+		uses := p.uses(res)
+		if !slices.ContainsFunc(keys, uses.Reads) {
+			continue
+		}
+		if is := p.plan(res); !s.Write.Force && !is.Secret && was.plansSame(res, &is) {
+			p.dropLastTask()
+			// The state before a deferred plan includes later writes, so the machine may have yet another content.
+			p.draft.Compare = s.Write.Sequence > 0
+			continue
+		}
+		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
+	}
+	p.handlers(handled...)
+	what := "Update files"
+	if len(handled) > 0 {
+		what = "Run handlers"
+	} else if slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool { return t.Place != "" }) {
+		what = "Update resources"
+	}
+	slices.Sort(named)
+	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
+	return p.draft
+}
+
+// uses returns the variables that a resource of the application may read.
+func (p *planner) uses(res model.Resource) freemarker.Uses {
+	if f, ok := res.(*model.File); ok && !f.Verbatim() {
+		return usesOf(p.r, p.app, f)
+	}
+	if e, ok := res.(*model.Entry); ok {
+		return entryUses(p.r, *e)
+	}
+	return freemarker.Uses{}
+}
+
+// plansSame reports whether the planner renders a resource like a task does, without reading secrets.
+func (p *planner) plansSame(res model.Resource, t *model.Task) bool {
+	own := p.plan(res)
+	return !own.Secret && own.Fail == t.Fail && sameContent(&own, t) && bytes.Equal(own.Want, t.Want)
+}
+
+// dropLastTask removes the task that was just added.
+func (p *planner) dropLastTask() {
+	last := len(p.draft.Tasks) - 1
+	delete(p.done, doneKey(&p.draft.Tasks[last]))
+	delete(p.draft.Contents, last)
+	p.draft.Tasks = p.draft.Tasks[:last]
+	p.files = slices.DeleteFunc(p.files, func(num int) bool { return num == last })
+}
+
+// inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as applied.
+func (p *planner) inputs(f *model.File) string {
+	if !p.data.timed {
+		return ""
+	}
+	file := parsedFile(p.r, p.app, f)
+	if !file.timed() {
+		return ""
+	}
+	start, end := f.Marks()
+	all, uses := []string{string(file.content), start, end}, usesOf(p.r, p.app, f)
+	if uses.Reads(HostVariable) {
+		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
+	}
+	for _, e := range p.data.chain.resolve(p.r) {
+		if uses.Reads(e.Key) {
+			all = append(all, e.Key, string(e.Value))
+		}
+	}
+	return state.Digest(model.ToJSON(all))
+}

@@ -1,0 +1,72 @@
+package plan
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// Trial renders templates that are not stored, for an application on a host.
+type Trial struct {
+	// Public has the settings that are visible and not secret.
+	Public map[string]json.RawMessage
+
+	r       state.Reader
+	host    *model.HostRow
+	vars    variables
+	options freemarker.Options
+}
+
+// NewTrial returns a Trial that masks what see hides.
+func NewTrial(r state.Reader, host *model.HostRow, ctx *model.ContextRow, o freemarker.Options, see See) Trial {
+	re, vars := resolveVariables(r, lookup.OwnerOf(ctx), see)
+	t := Trial{Public: map[string]json.RawMessage{}, r: r, host: host, vars: vars, options: o}
+	for key, value := range vars {
+		if s := re.source(key); !s.Secret && see.source(s) {
+			t.Public[key] = value
+		}
+	}
+	return t
+}
+
+// Render renders a template with some settings replaced.
+func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string, error) {
+	template, err := freemarker.Parse("template", text, t.options)
+	if err != nil {
+		return "", err
+	}
+	vars := maps.Clone(t.vars)
+	maps.Copy(vars, replaced)
+	data, err := dataOf(t.r, t.host, vars)
+	if err != nil {
+		return "", err
+	}
+	out, _, err := template.RenderWithUses(context.Background(), data)
+	return out, err
+}
+
+// IsText reports whether a content is rendered and compared by lines.
+func IsText(content []byte) bool { return isText(content) }
+
+// ChangesSecret reports whether a line that found adds to the described file, repeats or lacks may contain a secret.
+func (v *FileVersions) ChangesSecret(found []byte) bool {
+	surplus := map[string]int{}
+	for line := range strings.SplitSeq(string(found), "\n") {
+		surplus[line]++
+	}
+	for line := range strings.SplitSeq(string(v.described.content), "\n") {
+		surplus[line]--
+	}
+	for line, n := range surplus {
+		if n != 0 && v.mask.apply(line) != line {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,224 @@
+package rollout
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// What can be done with a rollout.
+const (
+	VerbPause  = "pause"
+	VerbResume = "resume"
+	VerbCancel = "cancel"
+	VerbRetry  = "retry"
+	VerbRevert = "revert"
+)
+
+// status is a rollout with its hosts.
+type status struct {
+	*model.RolloutRow
+	rows     []*model.RolloutHostRow
+	planning bool
+	kind     kind
+}
+
+func load(r state.Reader, ro *model.RolloutRow) status {
+	return status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), kind: kindOf(ro)}
+}
+
+// planning reports whether hosts are still being added to a rollout.
+func planning(r state.Reader, ro *model.RolloutRow) bool {
+	if ro.LastPlan == "" {
+		return ro.Unlisted > 0
+	}
+	_, deferred := state.Get[model.DeferredPlan](r, ro.LastPlan)
+	return deferred
+}
+
+// stateOf returns the state of a host. A failed one that is to be retried is pending.
+func (s status) stateOf(row *model.RolloutHostRow) model.RolloutState {
+	if s.retries(row) {
+		return model.RolloutPending
+	}
+	return row.State
+}
+
+func (s status) retries(row *model.RolloutHostRow) bool {
+	return row.State == model.RolloutFailed && row.Attempt < s.Attempt
+}
+
+// where returns the rows that satisfy a condition.
+func (s status) where(cond func(*model.RolloutHostRow) bool) (rows []*model.RolloutHostRow) {
+	for _, row := range s.rows {
+		if cond(row) {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+func (s status) in(want model.RolloutState) []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool { return s.stateOf(row) == want })
+}
+
+func (s status) has(want model.RolloutState) bool {
+	return slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return s.stateOf(row) == want })
+}
+
+// state returns the state of the rollout.
+func (s status) state() model.RolloutState {
+	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries)
+	open := s.planning || running || s.has(model.RolloutPending)
+	switch {
+	case open && (s.Halt == model.RolloutPaused || s.Halt == model.RolloutStopped && !running):
+		return s.Halt
+	case open:
+		return model.RolloutRunning
+	case s.Outcome != "":
+		return s.Outcome
+	case s.has(model.RolloutFailed):
+		return model.RolloutFailed
+	case s.has(model.RolloutCancelled):
+		return model.RolloutCancelled
+	}
+	return model.RolloutSucceeded
+}
+
+// verbs returns what can be done with the rollout now.
+func (s status) verbs(r state.Reader) []string {
+	now, verbs := s.state(), []string{}
+	cancelling := s.Halt == model.RolloutCancelled
+	add := func(verb string, possible bool) {
+		if possible {
+			verbs = append(verbs, verb)
+		}
+	}
+	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
+	add(VerbResume, now.Open() && !cancelling && (s.Halt != "" || s.stalled(r)))
+	add(VerbCancel, now.Open() && !cancelling)
+	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling)
+	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.kind.reversible))
+	return verbs
+}
+
+// check returns Conflict if a verb is not possible now.
+func (s status) check(r state.Reader, verb string) error {
+	verbs := s.verbs(r)
+	if slices.Contains(verbs, verb) {
+		return nil
+	}
+	why := "its state is " + string(s.state())
+	switch {
+	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
+		why = "no earlier description is kept for it; write the opposite instead"
+	case s.Halt == model.RolloutCancelled:
+		why = "it is being cancelled"
+	case s.ReplacedBy != "":
+		why = "it was " + string(s.Outcome) + " by rollout " + s.ReplacedBy
+	case verb == VerbRetry && !s.has(model.RolloutFailed):
+		why = "no host has failed"
+	}
+	if len(verbs) > 0 {
+		why += "; you can " + strings.Join(verbs, " or ") + " it"
+	}
+	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
+}
+
+// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the new row. With a hostID, only that host is
+// retried. The Runner does the work on the hosts, whose progress does not conflict with the transaction. Error: Conflict.
+func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.RolloutRow, error) {
+	if err := load(tx.Before(), old).check(tx.Before(), verb); err != nil {
+		return nil, err
+	}
+	ro := *old
+	ro.Active = true
+	switch {
+	case verb == VerbPause:
+		ro.Halt = model.RolloutPaused
+	case verb == VerbResume:
+		if ro.Halt != model.RolloutPaused {
+			ro.Accepted = ro.Wave
+		}
+		ro.Halt, ro.Reason = "", ""
+	case verb == VerbCancel:
+		ro.Halt, ro.Outcome, ro.Reason = model.RolloutCancelled, model.RolloutCancelled, ""
+	case hostID == "":
+		ro.Attempt++
+	default:
+		row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), hostID))
+		if !ok || row.State != model.RolloutFailed {
+			return nil, model.Errorf(model.Conflict, "that host has not failed in rollout %s", ro.ID)
+		}
+		row.Attempt = ro.Attempt - 1
+		if err := state.Put(tx, row); err != nil {
+			return nil, err
+		}
+	}
+	return &ro, state.Put(tx, &ro)
+}
+
+// Preview returns the hosts on which Control would resume or retry a rollout. The plan is empty for other verbs.
+func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
+	s, _ := v.visible(v.load(ro))
+	var out model.Plan
+	var rows []*model.RolloutHostRow
+	switch verb {
+	case VerbResume:
+		out.Description, rows = "Resume: "+v.title(s), s.in(model.RolloutPending)
+	case VerbRetry:
+		out.Description = "Retry: " + v.title(s)
+		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool { return hostID != "" && row.HostID != hostID })
+	}
+	for _, h := range v.hosts(s, rows) {
+		out.Selected = append(out.Selected, h.Environment+"/"+h.Host)
+	}
+	out.Count = len(rows)
+	return out
+}
+
+// Revert cancels the rest of a rollout, and begins one that restores the description before it on the hosts that it has reached. may
+// checks the caller's right to an action on a host. Results are as for Start. Errors: Conflict, Unavailable, and those of may.
+func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may func(*model.HostRow, *model.HostAction) error) (ro *model.RolloutRow, found model.Plan, err error) {
+	s := load(tx.Before(), of)
+	if err := s.check(tx.Before(), VerbRevert); err != nil {
+		return nil, found, err
+	}
+	if s.planning || of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0 {
+		return nil, found, model.Errorf(model.Unavailable, "a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
+	}
+	ro = orchestrate.NewRollout(tx, of.OrgID)
+	ro.Replaces, ro.Reverts, ro.Title = of.ID, true, "Revert: "+strings.TrimPrefix(of.Title, "Revert: ")
+	old := *of
+	old.Active, old.Halt, old.Reason = true, model.RolloutCancelled, ""
+	old.Outcome, old.ReplacedBy = model.RolloutReverted, ro.ID
+	if err := state.Put(tx, &old); err != nil {
+		return nil, found, err
+	}
+	if of.Edit != nil {
+		for _, row := range s.rows {
+			if err := orchestrate.CheckNothingHeld(tx.Before(), row); err != nil {
+				return nil, found, err
+			}
+		}
+		if err = orchestrate.RevertEdit(tx, of.OrgID, of.Edit); err == nil {
+			_, err = orchestrate.BeginRollout(tx, ro, waves)
+		}
+		return ro, found, err
+	}
+	var hosts []*model.HostRow
+	for _, row := range s.rows {
+		if h, ok := state.Get[model.HostRow](tx.Before(), row.HostID); ok && row.Undo != nil {
+			if err := may(h, row.Undo); err != nil {
+				return nil, found, err
+			}
+			hosts = append(hosts, h)
+		}
+	}
+	ro.Action = &model.HostAction{Action: actionRevert}
+	found, err = w.start(tx, ro, hosts, waves)
+	return ro, found, err
+}

@@ -1,0 +1,328 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Viewer shows the rollouts of an organization to one caller.
+type Viewer struct {
+	State state.Reader
+	OrgID string
+	// MayRead and MayOperate report the caller's rights at a host, an environment (without hostID) or the organization (without both).
+	MayRead, MayOperate func(envID, hostID string) bool
+	Uniform             bool                   // the rights are the same everywhere in the organization
+	MayEdit             func(*model.Edit) bool // whether the caller may write what an edit wrote
+	See                 plan.See
+}
+
+// Get returns a rollout. Error: NotFound, also if the caller may see none of its hosts.
+func (v Viewer) Get(id string) (*model.RolloutRow, error) {
+	if ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(v.OrgID, id)); ok {
+		if _, visible := v.visible(v.load(ro)); visible {
+			return ro, nil
+		}
+	}
+	return nil, model.Errorf(model.NotFound, "there is no such rollout: use an id from muster rollout list, or the header X-Muster-Plan of a write")
+}
+
+// load returns a rollout with its hosts, including the selected ones that have no row yet.
+func (v Viewer) load(ro *model.RolloutRow) status {
+	s := load(v.State, ro)
+	if ro.Unlisted == 0 {
+		return s
+	}
+	ids, err := state.DecodedContent[[]string](v.State, ro.OrgID, ro.Selected)
+	if err != nil {
+		return s // the Runner reports it
+	}
+	for _, id := range (*ids)[:ro.Unlisted] {
+		if h, ok := state.Get[model.HostRow](v.State, id); ok {
+			s.rows = append(s.rows, orchestrate.NewRolloutHost(ro, h))
+		}
+	}
+	return s
+}
+
+// placeOf returns the environment's id and the name of a host: the present ones, unless it was deleted.
+func (v Viewer) placeOf(row *model.RolloutHostRow) (envID, name string) {
+	if h, ok := state.Get[model.HostRow](v.State, row.HostID); ok {
+		return h.EnvID(), h.Name
+	}
+	return row.EnvID, row.Name
+}
+
+// permitted returns the hosts at which the caller has a right.
+func (v Viewer) permitted(s status, may func(envID, hostID string) bool) []*model.RolloutHostRow {
+	if v.Uniform && may("", "") {
+		return s.rows
+	}
+	return s.where(func(row *model.RolloutHostRow) bool {
+		envID, _ := v.placeOf(row)
+		return may(envID, row.HostID)
+	})
+}
+
+// visible returns a rollout with only the hosts that the caller may read, and whether the caller may know of it.
+func (v Viewer) visible(s status) (status, bool) {
+	unknown := len(s.rows) == 0 || s.planning && s.Action == nil
+	s.rows = v.permitted(s, v.MayRead)
+	return s, len(s.rows) > 0 || unknown && v.MayRead(s.Cause.EnvID, s.Cause.HostID)
+}
+
+// May reports whether the caller has the right to a verb: it may make the same edit, or change all the hosts. Only the first allows
+// reverting an edit.
+func (v Viewer) May(ro *model.RolloutRow, verb string) bool { return v.may(v.load(ro), verb) }
+
+func (v Viewer) may(s status, verb string) bool {
+	switch {
+	case s.Edit != nil && (v.MayEdit(s.Edit) || verb == VerbRevert):
+		return v.MayEdit(s.Edit)
+	case len(s.rows) == 0 || s.planning && s.Action == nil:
+		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
+	}
+	return len(v.permitted(s, v.MayOperate)) == len(s.rows)
+}
+
+// Describe returns the document of a rollout.
+func (v Viewer) Describe(ro *model.RolloutRow) model.Rollout {
+	all := v.load(ro)
+	s, _ := v.visible(all)
+	return v.describe(all, s)
+}
+
+// describe returns the document of a rollout. s has the hosts of all that the caller may read.
+func (v Viewer) describe(all, s status) model.Rollout {
+	doc := model.Rollout{
+		ID: s.ID, Description: v.title(s), Actor: s.Actor, Created: model.FormatTime(s.Created), State: s.state(), Planning: s.planning,
+		Hosts: len(s.rows), Waves: s.Waves, Wave: s.Wave, ReplacedBy: s.ReplacedBy,
+		Actions: slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
+	}
+	if v.MayRead(s.Cause.EnvID, s.Cause.HostID) {
+		doc.Request, doc.Environment = s.Cause.Request, environmentName(v.State, s.Cause.EnvID)
+	}
+	if len(s.rows) == len(all.rows) {
+		doc.Query = s.Query
+	}
+	if s.Reverts {
+		doc.Reverts = s.Replaces
+	}
+	doc.Waves.Canary = ""
+	ended, count := s.Created, map[model.RolloutState]int{}
+	for _, row := range s.rows {
+		count[v.shownState(s, row)]++
+		if row.Ended.After(ended) {
+			ended = row.Ended
+		}
+		if row.HostID == s.Waves.Canary {
+			envID, name := v.placeOf(row)
+			doc.Waves.Canary = environmentName(v.State, envID) + "/" + name
+		}
+	}
+	doc.Counts = model.RolloutCounts{
+		Pending: count[model.RolloutPending], Running: count[model.RolloutRunning], Succeeded: count[model.RolloutSucceeded],
+		Failed: count[model.RolloutFailed], Cancelled: count[model.RolloutCancelled], Skipped: count[model.RolloutSkipped],
+	}
+	switch {
+	case !doc.State.Open():
+		doc.Ended = model.FormatTime(ended)
+	case s.Halt == model.RolloutCancelled || s.Outcome == model.RolloutCancelled:
+		doc.Reason = "cancelled: hosts that have begun finish first"
+	case doc.State == model.RolloutStopped && !all.has(model.RolloutFailed):
+		doc.Reason = "its failed hosts are repaired: resume it"
+	case doc.State == model.RolloutStopped:
+		doc.Reason = s.Reason
+	case all.stalled(v.State):
+		doc.Reason = "hosts became unreachable during their wave: wait for them, or resume without them"
+	}
+	return doc
+}
+
+// title returns what was written, as far as the caller may know.
+func (v Viewer) title(s status) string {
+	switch {
+	case s.Action != nil:
+		return s.Title
+	case s.Edit != nil && s.Edit.ContextID != "" && len(s.rows) == 1:
+		return s.Title + " on " + s.rows[0].Name
+	case s.Edit != nil && (s.Edit.AppID != "" || v.See(s.Edit.Owner, false)):
+		return s.Title
+	case s.Edit != nil || !v.MayRead(s.Cause.EnvID, s.Cause.HostID):
+		return "Change settings that you may not see"
+	case len(s.rows) == 1 && s.rows[0].HostID == s.Cause.HostID:
+		return s.Title + " on " + s.rows[0].Name
+	}
+	return cmp.Or(s.Cause.Message, s.Title)
+}
+
+// shownState is like stateOf, but a host is pending until its agent is sent a change.
+func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutState {
+	if row.State == model.RolloutRunning {
+		if changes := agents.ChangesOf(v.State, row); len(changes) > 0 && unsent(changes[0]) {
+			return model.RolloutPending
+		}
+	}
+	return s.stateOf(row)
+}
+
+// StateOpen selects the rollouts that are running, paused or stopped.
+const StateOpen model.RolloutState = "open"
+
+// Filter selects rollouts. Empty fields select all.
+type Filter struct {
+	State        model.RolloutState
+	Actor        string
+	Since, Until time.Time
+}
+
+// List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there are more.
+func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
+	rollouts := newestFirst(state.List[model.RolloutRow](v.State, model.ObjectsOf(v.OrgID)))
+	for _, ro := range rollouts {
+		inTime := !ro.Created.Before(f.Since) && (f.Until.IsZero() || ro.Created.Before(f.Until))
+		if !inTime || f.Actor != "" && ro.Actor != f.Actor || after != "" && position(ro) >= after {
+			continue
+		}
+		all := v.load(ro)
+		s, visible := v.visible(all)
+		if !visible || len(s.rows) == 0 && !s.planning && !s.Reverts {
+			continue
+		}
+		if now := s.state(); f.State != "" && f.State != now && (f.State != StateOpen || !now.Open()) {
+			continue
+		}
+		if len(docs) == limit {
+			return docs, last
+		}
+		docs, last = append(docs, v.describe(all, s)), position(ro)
+	}
+	return docs, ""
+}
+
+func position(ro *model.RolloutRow) string {
+	return fmt.Sprintf("%020d%s", ro.Created.UnixNano(), ro.ID)
+}
+
+func newestFirst(rollouts []*model.RolloutRow) []*model.RolloutRow {
+	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int { return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID)) })
+	return rollouts
+}
+
+// Hosts returns the hosts of a rollout that are in a state, or all for "", by environment and name.
+func (v Viewer) Hosts(ro *model.RolloutRow, want model.RolloutState) []model.RolloutHost {
+	s, _ := v.visible(v.load(ro))
+	return v.hosts(s, s.where(func(row *model.RolloutHostRow) bool { return want == "" || v.shownState(s, row) == want }))
+}
+
+func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.RolloutHost) {
+	for _, row := range rows {
+		docs = append(docs, v.host(s, row))
+	}
+	slices.SortFunc(docs, func(a, b model.RolloutHost) int {
+		return cmp.Or(cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
+	})
+	return docs
+}
+
+func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
+	envID, name := v.placeOf(row)
+	doc := model.RolloutHost{
+		UUID: row.HostID, Environment: environmentName(v.State, envID), Host: name, State: v.shownState(s, row), Wave: row.Wave,
+		Started: model.FormatTime(row.Started), Ended: model.FormatTime(row.Ended), Changes: append([]int{}, row.Changes...),
+	}
+	switch {
+	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
+		doc.Reason = "the rollout is " + string(s.Halt)
+	case s.stateOf(row) == model.RolloutPending:
+		doc.Reason = cmp.Or(s.waitsFor(v.State, row), "its turn has not come")
+	case row.State == model.RolloutRunning:
+		if c, _ := v.findStep(&doc, row, model.TaskPending); c != nil {
+			doc.Reason = agents.ChangeWaits(v.State, agents.FirstOpen(v.State, row.HostID), c)
+		}
+	case row.State == model.RolloutFailed:
+		_, t := v.findStep(&doc, row, model.TaskError)
+		doc.Error = cmp.Or(row.Reason, t.Error, "its change failed, and was deleted since")
+	default:
+		doc.Reason = row.Reason
+	}
+	return doc
+}
+
+// findStep sets the step of a host to its first task with a status, and returns it with its change, or nil.
+func (v Viewer) findStep(doc *model.RolloutHost, row *model.RolloutHostRow, want model.TaskStatus) (*model.Change, model.Task) {
+	for _, c := range agents.ChangesOf(v.State, row) {
+		tasks := agents.VisibleTasks(lookup.WithTasks(v.State, c), v.See)
+		if i := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Status == want }); i >= 0 {
+			doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Description)
+			return c, tasks[i]
+		}
+	}
+	return nil, model.Task{}
+}
+
+// Limits of the hosts that Progress describes.
+const (
+	maxFailures = 50
+	maxWaits    = 10
+)
+
+// Progress returns the document of a rollout with its first failed and waiting hosts.
+func (v Viewer) Progress(ro *model.RolloutRow) model.PlanProgress {
+	all := v.load(ro)
+	s, _ := v.visible(all)
+	p := model.PlanProgress{Rollout: v.describe(all, s), Failures: []model.PlanFailure{}}
+	p.Failed, p.Pending = p.Counts.Failed, p.Counts.Pending+p.Counts.Running
+	p.Processed = p.Hosts - p.Pending
+	if s.planning && s.Action == nil {
+		p.Pending++
+	}
+	shared := map[string]int{}
+	for _, h := range v.hosts(s, s.in(model.RolloutFailed)) {
+		shared[h.Error]++
+		if len(p.Failures) < maxFailures {
+			p.Failures = append(p.Failures, model.PlanFailure{
+				Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Description: cmp.Or(h.Step, p.Description), Error: h.Error,
+			})
+		}
+	}
+	for text, n := range shared {
+		p.Errors = append(p.Errors, model.RolloutError{Error: text, Hosts: n})
+	}
+	slices.SortFunc(p.Errors, func(a, b model.RolloutError) int { return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error)) })
+	p.Errors = p.Errors[:min(len(p.Errors), maxFailures)]
+	waiting := s.in(model.RolloutRunning)
+	if len(waiting) == 0 {
+		waiting = s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
+	}
+	if len(waiting) == 0 {
+		waiting = s.in(model.RolloutPending)
+	}
+	for _, h := range v.hosts(s, waiting[:min(len(waiting), maxWaits)]) {
+		p.Waiting = append(p.Waiting, model.PlanWait{Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Waiting: cmp.Or(h.Reason, "its driver is at work")})
+	}
+	return p
+}
+
+// firstChange returns the number of a host's first change, or -1.
+func firstChange(h model.RolloutHost) int {
+	if len(h.Changes) == 0 {
+		return -1
+	}
+	return h.Changes[0]
+}
+
+func environmentName(r state.Reader, id string) string {
+	if e, ok := state.Get[model.EnvironmentRow](r, id); ok {
+		return e.Name
+	}
+	return ""
+}

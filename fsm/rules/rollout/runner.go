@@ -1,0 +1,218 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of one commit.
+const (
+	commitHosts = 32
+	commitRows  = 200 // that are only created or deleted
+	commitBytes = 96 << 10
+	commitTime  = time.Second // after which it takes no further host, since other organizations wait
+)
+
+// Times between two steps.
+const (
+	maxRest    = time.Second // a step is followed by a rest of its own length, which lets requests through
+	afterError = time.Second
+	maxIdle    = time.Hour
+)
+
+// Runner is the leader's duty for rollouts and maintenance windows. All its progress is in rows, so the next leader continues.
+type Runner struct {
+	Store orchestrate.Store
+	World World
+	Log   *slog.Logger
+}
+
+// Run works until ctx ends.
+func (u Runner) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		ws, began := state.NewWatchSet(), time.Now()
+		idle, err := u.Step(ctx, ws)
+		if err != nil && ctx.Err() == nil {
+			u.Log.Warn("a rollout cannot continue yet", "error", err)
+			idle = min(idle, afterError)
+		}
+		select {
+		case <-time.After(min(time.Since(began), maxRest)):
+		case <-ctx.Done():
+		}
+		wait, cancel := context.WithTimeout(ctx, idle)
+		_ = ws.Wait(wait) // the next step follows in any case
+		cancel()
+	}
+	return nil
+}
+
+// Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is nothing to do
+// unless something in ws changes. An error of one rollout does not delay the others.
+func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
+	view, err := u.Store.View(ctx)
+	if err != nil {
+		return afterError, err
+	}
+	view = view.Watched(ws)
+	idle, err = u.endPauses(ctx, view)
+	served := map[string]bool{}
+	for _, ro := range slices.Backward(newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))) {
+		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) {
+			continue
+		}
+		wait, failed := u.advance(ctx, view, ro)
+		if failed != nil {
+			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
+			continue
+		}
+		idle, served[ro.OrgID] = min(idle, wait), wait == 0
+	}
+	return idle, err
+}
+
+// endPauses ends the maintenance windows that have expired, and returns the time until the next one does.
+func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration, error) {
+	idle := maxIdle
+	var due []string
+	for _, h := range state.List[model.HostRow](view, model.PausedHosts) {
+		if left := h.Pause.Until.Sub(view.Now()); left > 0 {
+			idle = min(idle, left)
+		} else if len(due) < commitHosts {
+			due = append(due, h.ID)
+		}
+	}
+	if len(due) == 0 {
+		return idle, nil
+	}
+	return min(idle, afterError), u.Store.Update(ctx, func(tx *state.Tx) error {
+		tx.SetActor("")
+		for _, id := range due {
+			if h, ok := state.Get[model.HostRow](tx, id); ok && h.Pause != nil && !h.Pause.Until.After(view.Now()) {
+				if err := orchestrate.ResumeHost(tx, h.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// advance commits the next step of a rollout and returns 0, or returns how long the rollout waits at most.
+func (u Runner) advance(ctx context.Context, view *state.View, ro *model.RolloutRow) (time.Duration, error) {
+	if ro.Unlisted > 0 {
+		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return listHosts(tx, ro.Key()) })
+	}
+	if planning(view, ro) {
+		return maxIdle, nil
+	}
+	next := u.World.next(view, load(view, ro))
+	switch {
+	case !next.at.IsZero():
+		return next.at.Sub(view.Now()), nil
+	case next.rollout == nil:
+		return maxIdle, nil
+	}
+	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
+	next.rows = next.rows[:min(len(next.rows), commitHosts)]
+	err := u.Store.Update(ctx, commit)
+	for overLimit(err) && len(next.rows) > 1 {
+		next.rows = next.rows[:len(next.rows)/2]
+		err = u.Store.Update(ctx, commit)
+	}
+	if !overLimit(err) {
+		return 0, err
+	}
+	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+		row.Wave = ro.Wave
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+	}
+	return 0, u.Store.Update(ctx, commit)
+}
+
+// overLimit reports whether a commit was too large, or would have exceeded a quota.
+func overLimit(err error) bool {
+	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
+}
+
+// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice.
+func (s step) apply(tx *state.Tx, decided *state.View) error {
+	ro, began := s.rollout, time.Now()
+	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
+	if !ok {
+		return nil
+	}
+	tx.SetActor(ro.Actor)
+	for _, found := range s.rows {
+		if row, ok := unchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
+			if err := s.each(tx, ro, row); err != nil {
+				return err
+			}
+		}
+		if tx.Size() > commitBytes || time.Since(began) > commitTime {
+			break
+		}
+	}
+	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
+		if err := orchestrate.CheckQuota(tx); err != nil {
+			return err
+		}
+	}
+	if ro.Halt == model.RolloutStopped && old.Halt == "" {
+		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason); err != nil {
+			return err
+		}
+	}
+	if !kindOf(ro).reversible && reflect.DeepEqual(old, ro) { // a revert must conflict with each further host that it would miss
+		return nil
+	}
+	return state.Put(tx, ro)
+}
+
+// unchanged returns a copy of a row that is as in an earlier view.
+func unchanged[T any, P interface {
+	*T
+	state.Row
+}](tx *state.Tx, earlier *state.View, key string) (*T, bool) {
+	was, _ := state.VersionOf[T, P](earlier, key)
+	if is, ok := state.VersionOf[T, P](tx, key); !ok || is != was {
+		return nil, false
+	}
+	return state.Edit[T, P](tx, key)
+}
+
+// listHosts creates rows for some of the selected hosts.
+func listHosts(tx *state.Tx, key string) error {
+	ro, ok := state.Edit[model.RolloutRow](tx, key)
+	if !ok || ro.Unlisted == 0 {
+		return nil
+	}
+	ids, err := state.DecodedContent[[]string](tx, ro.OrgID, ro.Selected)
+	if err != nil {
+		return fmt.Errorf("read the selected hosts: %w", err)
+	}
+	from := max(ro.Unlisted-commitRows, 0)
+	for _, id := range (*ids)[from:ro.Unlisted] {
+		if h, ok := state.Get[model.HostRow](tx.Before(), id); ok {
+			if err := state.Put(tx, orchestrate.NewRolloutHost(ro, h)); err != nil {
+				return err
+			}
+		}
+	}
+	if ro.Unlisted = from; from == 0 {
+		ro.Selected = ""
+	}
+	return state.Put(tx, ro)
+}

@@ -1,0 +1,213 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// canaryWatch is how long a canary is watched after its change, since a service may start and then exit.
+const canaryWatch = 5 * time.Second
+
+// step is what a rollout needs next. With the zero value it waits.
+type step struct {
+	rollout *model.RolloutRow // to store
+	rows    []*model.RolloutHostRow
+	each    func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error // gets a copy of the row
+	at      time.Time                                                                 // when to decide again, even if nothing changes
+}
+
+// next decides the next step of a rollout whose hosts are all known.
+func (w World) next(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: endDriverWork}
+	}
+	switch {
+	case ro.Halt == model.RolloutCancelled:
+		return s.cancellation(r)
+	case !s.state().Open():
+		ro.Active, ro.Halt, ro.Reason = false, "", ""
+		return step{rollout: &ro}
+	case ro.Halt == model.RolloutPaused:
+		return step{}
+	case ro.InWaves():
+		return w.nextWave(r, s)
+	}
+	if rows := s.in(model.RolloutPending); len(rows) > 0 && ro.Halt == "" {
+		return step{rollout: &ro, rows: rows, each: w.release}
+	}
+	return step{}
+}
+
+// cancellation withdraws what was not sent yet.
+func (s status) cancellation(r state.Reader) step {
+	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok && planning(r, successor) {
+		return step{} // it takes over changes that would be withdrawn
+	}
+	ro := *s.RolloutRow
+	rows := s.where(func(row *model.RolloutHostRow) bool {
+		return s.stateOf(row) == model.RolloutPending || row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent)
+	})
+	if len(rows) == 0 {
+		ro.Halt = ""
+	}
+	return step{rollout: &ro, rows: rows, each: withdraw}
+}
+
+func unsent(c *model.Change) bool { return !c.Done && c.Order == "" }
+
+// nextWave fills the current wave, or begins the next once it has ended, or stops the rollout.
+func (w World) nextWave(r state.Reader, s status) step {
+	ro := *s.RolloutRow
+	wave := s.where(func(row *model.RolloutHostRow) bool { return row.Wave == ro.Wave && ro.Wave > 0 })
+	limit := s.limitReached(r)
+	retriesNow := func(row *model.RolloutHostRow) bool { return s.retriesNow(r, row) }
+	onlyRetries := limit != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
+	busy := len(s.awaited(r)) > 0
+	if free := ro.WaveSize - len(wave); free > 0 && busy {
+		if rows := s.candidates(r, onlyRetries, free); len(rows) > 0 {
+			return step{rollout: &ro, rows: rows, each: w.release}
+		}
+	}
+	if busy {
+		return step{}
+	}
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenService(r, row) != "" }); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: failForService}
+	}
+	if limit != "" && ro.Halt == "" {
+		ro.Halt, ro.Reason = model.RolloutStopped, limit
+		return step{rollout: &ro}
+	}
+	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
+		if until := wave[0].Ended.Add(canaryWatch); r.Now().Before(until) {
+			return step{at: until}
+		}
+	}
+	rows := s.candidates(r, onlyRetries, ro.Waves.Size(len(s.rows)))
+	if len(rows) > 0 && s.needsCanary() {
+		rows, ro.Waves.Canary = rows[:1], rows[0].HostID
+	}
+	if len(rows) == 0 || s.siblingAtWork(r) {
+		return step{}
+	}
+	ro.Wave, ro.WaveSize = ro.Wave+1, len(rows)
+	return step{rollout: &ro, rows: rows, each: w.release}
+}
+
+// siblingAtWork reports whether hosts are working on a wave of another edit of the same application or setting. Such rollouts take
+// turns, so that their batches do not add up.
+func (s status) siblingAtWork(r state.Reader) bool {
+	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)), func(ro *model.RolloutRow) bool {
+		if ro.ID == s.ID || ro.Wave == 0 || ro.Halt != "" || !s.Edit.Overlaps(ro.Edit) {
+			return false
+		}
+		other := load(r, ro)
+		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool { return other.waitsFor(r, row) == "" })
+	})
+}
+
+// retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays no other host.
+func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
+	return s.retries(row) && s.waitsFor(r, row) == ""
+}
+
+// needsCanary reports whether the next host must go alone. Another host stands in for a canary that had nothing to do.
+func (s status) needsCanary() bool {
+	return s.Waves.Canary != "" && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.Wave > 0 && row.State != model.RolloutCancelled
+	})
+}
+
+// watches reports whether a host that has succeeded can still fail because of its services.
+func (s status) watches(row *model.RolloutHostRow) bool {
+	recent := row.Wave >= s.Wave-1 || row.HostID == s.Waves.Canary
+	return row.State == model.RolloutSucceeded && row.Wave > s.Accepted && len(row.Changes) > 0 && recent
+}
+
+// brokenService returns what is wrong with a service that has drifted since a host's turn began, or "".
+func brokenService(r state.Reader, row *model.RolloutHostRow) string {
+	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(row.HostID)) {
+		if c.Type == model.TypeServices && c.Sync == model.SyncDrifted && !c.Since.Before(row.Started) {
+			return "after the change, " + c.Message
+		}
+	}
+	return ""
+}
+
+// limitReached returns why no further wave may begin, or "".
+func (s status) limitReached(r state.Reader) string {
+	failed := s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutFailed && row.Wave > s.Accepted && !s.retriesNow(r, row)
+	})
+	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
+		return "the canary failed"
+	}
+	if len(failed) >= s.Waves.MaxFailures {
+		return fmt.Sprintf("the limit of failed hosts (%d) was reached", s.Waves.MaxFailures)
+	}
+	return ""
+}
+
+// awaited returns the running hosts that the next wave waits for: all but the unreachable ones that a resume has accepted.
+func (s status) awaited(r state.Reader) []*model.RolloutHostRow {
+	return s.where(func(row *model.RolloutHostRow) bool {
+		return row.State == model.RolloutRunning && (row.Wave > s.Accepted || s.waitsFor(r, row) == "")
+	})
+}
+
+// stalled reports whether the next wave waits only for hosts that have become unreachable. The change may be the cause.
+func (s status) stalled(r state.Reader) bool {
+	if !s.InWaves() || !s.has(model.RolloutPending) {
+		return false
+	}
+	rows := s.awaited(r)
+	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) == "" })
+}
+
+// candidates returns up to n pending hosts that can begin now, by name. A pending canary is the only candidate.
+func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*model.RolloutHostRow) {
+	pending := s.in(model.RolloutPending)
+	if onlyRetries {
+		pending = s.where(s.retries)
+	}
+	goesFirst := func(row *model.RolloutHostRow) bool {
+		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
+	}
+	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
+		pending = pending[i : i+1]
+	}
+	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return cmp.Compare(a.Name, b.Name) })
+	for _, row := range pending {
+		if len(rows) < n && s.waitsFor(r, row) == "" {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// waitsFor returns why a host cannot work on the rollout now, or "".
+func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
+	h, ok := state.Get[model.HostRow](r, row.HostID)
+	if !ok || s.kind.noAgent || !hasMachine(r, h.ID) {
+		return ""
+	}
+	if h.Pause != nil {
+		return h.Pause.String()
+	}
+	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(h.ID))) {
+		if c.Plan == s.Key() {
+			break
+		}
+		if why := agents.Withheld(r, c); why != "" && unsent(c) {
+			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
+		}
+	}
+	return agents.HostWaits(r, h.ID)
+}

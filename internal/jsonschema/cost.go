@@ -1,0 +1,79 @@
+package jsonschema
+
+import (
+	"encoding/json"
+	"errors"
+	"math"
+	"regexp/syntax"
+)
+
+// maxSize is the largest size of a schema, as sizeOf counts it.
+const maxSize = 5000
+
+var errTooLarge = errors.New("it is too large: use fewer rules, and shorter repetitions in patterns")
+
+// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the length of its patterns
+// with all repetitions written out.
+func sizeOf(v any) int {
+	size := 1
+	switch v := v.(type) {
+	case []any:
+		for _, e := range v {
+			size += sizeOf(e)
+		}
+	case map[string]any:
+		size = 10
+		for word, e := range v {
+			size += sizeOf(e)
+			if text, ok := e.(string); ok && word == "pattern" {
+				size += patternSize(text)
+			}
+			if patterns, ok := e.(map[string]any); ok && word == "patternProperties" {
+				for text := range patterns {
+					size += patternSize(text)
+				}
+			}
+		}
+	}
+	return min(size, math.MaxInt32)
+}
+
+// patternSize returns the length of a regular expression with all repetitions written out. It compiles nothing, since that takes as long
+// as the expression is then.
+func patternSize(text string) int {
+	re, err := syntax.Parse(text, syntax.Perl)
+	if err != nil {
+		return 0 // Compile refuses it
+	}
+	return expandedSize(re)
+}
+
+func expandedSize(re *syntax.Regexp) int {
+	size := 1 + len(re.Rune)/2 // characters, or ranges of them
+	for _, sub := range re.Sub {
+		size += expandedSize(sub)
+	}
+	if re.Op == syntax.OpRepeat {
+		size *= max(re.Min, re.Max, 1)
+	}
+	return min(size, math.MaxInt32)
+}
+
+// Checker checks the values of one request. It bounds what all checks take together, since a check cannot be interrupted. The zero value is
+// ready for use.
+type Checker struct{ work int }
+
+// maxWork bounds the sum of the sizes of schemas times those of their values. The most expensive checks within it take some seconds.
+const maxWork = 1 << 26
+
+// compileWork is what compiling a schema takes, as bytes of a value whose check takes as long.
+const compileWork = 20
+
+// Check validates a value against a schema. The error says where and why, without quoting the value. null is no value, and accepted.
+// Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a command line type both alike. Check also returns an error if the checks so far would take too long with this one.
+func (c *Checker) Check(s *Schema, value json.RawMessage) error {
+	if c.work += s.size * (len(value) + compileWork); c.work > maxWork {
+		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
+	}
+	return s.check(value)
+}
