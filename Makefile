@@ -85,7 +85,7 @@ bench-agent: build ## the agent against Puppet and CFEngine, which it installs a
 bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes)
 	@MUSTER_WEB_BIN=$(CURDIR)/bin go test -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
 
-web-pictures: build ## the pictures of docs/web.md; needs Chromium and pngquant
+web-pictures: build ## the pictures of docs/how-to/web.md; needs Chromium and pngquant
 	@scripts/web-pictures
 
 demo: build ## the main job on this machine, without root: three nodes, two agents (KEEP=1 leaves them running)

@@ -26,7 +26,7 @@ const probeFile = "probe-login"
 // Advice for a failed permission check.
 const (
 	leaderAdvice = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
-	rightsAdvice = "The broker accepts the login but denies the agent's rights. Check that it asks the nodes for permissions, as docs/rabbitmq.md describes."
+	rightsAdvice = "The broker accepts the login but denies the agent's rights. Check that it asks the nodes for permissions, as docs/how-to/rabbitmq.md describes."
 )
 
 // DiagnoseOptions configures Diagnose.

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// TestFaultsNameTests: each test that docs/faults.md names is there, and each row of its table names one. A name that ends in dots
+// TestFaultsNameTests: each test that docs/explanation/faults.md names is there, and each row of its table names one. A name that ends in dots
 // stands for all that begin so.
 func TestFaultsNameTests(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join("..", "docs", "faults.md"))
+	doc, err := os.ReadFile(filepath.Join("..", "docs", "explanation", "faults.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestFaultsNameTests(t *testing.T) {
 				}
 			}
 			if !found {
-				t.Errorf("docs/faults.md names %s, which is nowhere", n)
+				t.Errorf("docs/explanation/faults.md names %s, which is nowhere", n)
 			}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestFuzzTargets compares the table of docs/fuzzing.md with the targets that there are: each target stands in it, for
+// TestFuzzTargets compares the table of docs/develop/fuzzing.md with the targets that there are: each target stands in it, for
 // what it reads, and each one that it names exists.
 func TestFuzzTargets(t *testing.T) {
 	there := map[string]bool{}
@@ -33,7 +33,7 @@ func TestFuzzTargets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../docs/fuzzing.md")
+	doc, err := os.ReadFile("../docs/develop/fuzzing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,6 +78,6 @@ func TestFuzzTargets(t *testing.T) {
 		}
 	}
 	if slices.Sort(left); len(left) > 0 || rows < 20 {
-		t.Errorf("%d rows; docs/fuzzing.md does not name %s", rows, strings.Join(left, ", "))
+		t.Errorf("%d rows; docs/develop/fuzzing.md does not name %s", rows, strings.Join(left, ", "))
 	}
 }

@@ -80,7 +80,7 @@ func rules() []rule {
 	}
 }
 
-// TestImportTable holds the code against the table of docs/design.md, section 2.
+// TestImportTable holds the code against the table of docs/explanation/design.md, section 2.
 func TestImportTable(t *testing.T) {
 	for p, deps := range dependencies(t) {
 		for _, r := range rules() {

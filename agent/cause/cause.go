@@ -1,4 +1,4 @@
-// Package cause finds the likely cause of drift in the machine's logs. docs/drift-causes.md has the rules.
+// Package cause finds the likely cause of drift in the machine's logs. docs/explanation/drift.md has the rules.
 package cause
 
 import (

@@ -1,5 +1,5 @@
 // Package archive defines how an organization is stored in files: the folder layout of the published client, and an
-// archive of such a folder. See docs/organization-file.md.
+// archive of such a folder. See docs/reference/organization-file.md.
 package archive
 
 import (

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
-// Mask replaces a secret in a document (docs/api-contract.md, section 1.3).
+// Mask replaces a secret in a document (docs/reference/api-contract.md, section 1.3).
 const Mask = "********"
 
 // MaskedFields returns the paths of masked secrets in a value: "token", "settings/port", "headers/Authorization". at is the path

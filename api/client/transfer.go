@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// ExportOrganization writes an organization to w as one file (docs/organization-file.md). seal says how to encrypt its secrets.
+// ExportOrganization writes an organization to w as one file (docs/reference/organization-file.md). seal says how to encrypt its secrets.
 // After an error, w may have a part of the file, which cannot be imported. It returns the errors of Call.
 func (c *Client) ExportOrganization(ctx context.Context, org string, seal spec.ExportRequest, w io.Writer) error {
 	body, err := json.Marshal(seal)

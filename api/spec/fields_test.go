@@ -12,13 +12,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// generatedFields separates what people write in docs/applications.md from the tables of fields.
+// generatedFields separates what people write in docs/reference/applications.md from the tables of fields.
 const generatedFields = "<!-- From here on generated from the types in fsm/model: go generate ./api/spec -->\n"
 
-// TestApplicationFieldsAreInSync checks the tables of docs/applications.md, which are made from the comments of the types. With the flag
+// TestApplicationFieldsAreInSync checks the tables of docs/reference/applications.md, which are made from the comments of the types. With the flag
 // -update it writes them.
 func TestApplicationFieldsAreInSync(t *testing.T) {
-	path := filepath.Join("..", "..", "docs", "applications.md")
+	path := filepath.Join("..", "..", "docs", "reference", "applications.md")
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

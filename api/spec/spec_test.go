@@ -18,7 +18,7 @@ type contractRow struct {
 // contractRows reads the tables of sections 2.1 and 2.2.
 func contractRows(t *testing.T) []contractRow {
 	t.Helper()
-	b, err := os.ReadFile("../../docs/api-contract.md")
+	b, err := os.ReadFile("../../docs/reference/api-contract.md")
 	if err != nil {
 		t.Fatalf("read the contract: %v", err)
 	}

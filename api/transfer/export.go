@@ -1,5 +1,5 @@
 // Package transfer exports an organization to an archive, and creates one from an archive, in another cluster or with another name. See
-// docs/organization-file.md for the format, and package archive for the layout.
+// docs/reference/organization-file.md for the format, and package archive for the layout.
 package transfer
 
 import (

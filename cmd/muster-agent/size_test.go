@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// The budgets of docs/design.md section 7.
+// The budgets of docs/explanation/design.md section 7.
 const (
 	binaryBudget = 15 // MB
 	initBudget   = 4  // MB that packages allocate before main, which count against memoryBudget

@@ -135,9 +135,9 @@ func writeCertificate(t *testing.T, dir string) {
 	}
 }
 
-// The table of groups in docs/using.md says what each group may do.
+// The table of groups in docs/how-to/command-line.md says what each group may do.
 func TestTableOfGroupsMatchesRights(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(repository, "docs", "using.md"))
+	page, err := os.ReadFile(filepath.Join(repository, "docs", "how-to", "command-line.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestTableOfGroupsMatchesRights(t *testing.T) {
 			row += " |"
 		}
 		if !strings.Contains(string(page), row+"\n") {
-			t.Errorf("docs/using.md lacks the row %s", row)
+			t.Errorf("docs/how-to/command-line.md lacks the row %s", row)
 		}
 	}
 }

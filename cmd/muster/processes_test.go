@@ -188,7 +188,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	}
 }
 
-// haproxy starts HAProxy with the configuration of docs/operations.md for these nodes, and returns its address. Without repeats it does
+// haproxy starts HAProxy with the configuration of docs/how-to/cluster.md for these nodes, and returns its address. Without repeats it does
 // not repeat requests that got no answer.
 func haproxy(t *testing.T, all []*process, repeats bool) string {
 	t.Helper()

@@ -35,8 +35,8 @@ func TestTutorial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each command of the pages")
 	}
-	t.Run("tutorial", func(t *testing.T) { t.Parallel(); runPage(t, "docs/tutorial.md", 9) })
-	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/applications.md", 3) })
+	t.Run("tutorial", func(t *testing.T) { t.Parallel(); runPage(t, "docs/tutorial/first-steps.md", 9) })
+	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/reference/applications.md", 3) })
 }
 
 // runPage runs the commands of a page, which has at least least blocks of them, in a folder beside simulated machines.

@@ -9,7 +9,7 @@ contents:
   - {dst: /etc/muster-agent, type: dir}
   - {dst: /etc/muster-agent/plugins, type: dir}
   - {dst: /usr/share/doc/muster-agent, type: dir}
-  - {src: ../docs/agent.md, dst: /usr/share/doc/muster-agent/agent.md, file_info: {mode: 0o644}}
+  - {src: ../docs/how-to/agent.md, dst: /usr/share/doc/muster-agent/agent.md, file_info: {mode: 0o644}}
   - {src: ../LICENSE, dst: /usr/share/doc/muster-agent/copyright, file_info: {mode: 0o644}}
 scripts:
   postinstall: scripts/agent-postinstall

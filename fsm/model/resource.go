@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// Resource is a part of an application that agents apply on machines. docs/adding.md
+// Resource is a part of an application that agents apply on machines. docs/develop/adding.md
 // lists what a new collection needs.
 type Resource interface {
 	// Ref names the resource.

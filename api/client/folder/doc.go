@@ -1,4 +1,4 @@
-// Package folder stores an organization as a folder of files, in the layout of the published client (docs/api-contract.md,
+// Package folder stores an organization as a folder of files, in the layout of the published client (docs/reference/api-contract.md,
 // section 4.5). It reads and writes the folder, reads the same from a server, compares both, and applies the folder to
 // the server.
 //

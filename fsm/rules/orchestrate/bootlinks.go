@@ -58,7 +58,7 @@ func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 			continue
 		}
 		text := fmt.Sprintf("file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
-			"replace it in lines %s as docs/provisioning.md shows under \"Old kickstart files\"", f.Name, d.Name, strings.Join(lines, ", "))
+			"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"", f.Name, d.Name, strings.Join(lines, ", "))
 		if err := notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: "check", Result: model.StepWarning, Text: text}); err != nil {
 			return err
 		}

@@ -128,7 +128,7 @@ func compare(engine *reference.Engine, s sample) (why string, failed bool, err e
 	return "", want.Failed, nil
 }
 
-// excused names the sentence of docs/templates.md under which a difference falls, "" when there is none.
+// excused names the sentence of docs/reference/templates.md under which a difference falls, "" when there is none.
 func excused(s sample, want reference.Answer, ours *freemarker.Error) string {
 	switch {
 	case ours != nil && inLazy(s.ours, ours) && (!want.Failed || want.Line >= ours.Line):

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
-// The limits are those of docs/design.md, section 7.
+// The limits are those of docs/explanation/design.md, section 7.
 const (
 	binaryBudget = 15.0 // MB
 	memoryBudget = 25.0 // MB, resident

@@ -181,7 +181,7 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	for _, b := range pages.Written(t, repository) {
 		text := replace.Replace(b.Text)
 		switch {
-		case b.Page != "docs/rabbitmq.md":
+		case b.Page != "docs/how-to/rabbitmq.md":
 		case b.Kind == "yaml":
 			if err := yaml.Unmarshal([]byte(text), &settings); err != nil {
 				t.Fatalf("%s: %v", b, err)

@@ -19,7 +19,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	var printed string
 	for _, b := range pages.Written(t, "../../..") {
 		switch {
-		case b.Page != "docs/plugins.md":
+		case b.Page != "docs/how-to/plugins.md":
 		case b.Kind == "text":
 			r.contains(printed, strings.TrimSpace(b.Text))
 		case strings.Contains(b.Text, "\nmuster "):

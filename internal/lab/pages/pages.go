@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -27,15 +28,20 @@ func (b Block) String() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 // or kind. root is the path of the repository.
 func Written(t testing.TB, root string) []Block {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
-	if err != nil || len(files) < 10 {
-		t.Fatalf("%d pages in docs, %v", len(files), err)
+	var files []string
+	for _, pattern := range []string{"*.md", "*/*.md", "reference/collections/*.md"} {
+		found, err := filepath.Glob(filepath.Join(root, "docs", pattern))
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, found...)
 	}
-	collections, err := filepath.Glob(filepath.Join(root, "docs", "collections", "*.md"))
-	if err != nil {
-		t.Fatal(err)
+	files = slices.DeleteFunc(files, func(file string) bool {
+		return file == filepath.Join(root, "docs/reference/api.md") || file == filepath.Join(root, "docs/reference/collections.md")
+	})
+	if len(files) < 10 {
+		t.Fatalf("only %d pages in docs", len(files))
 	}
-	files = append(files, collections...)
 	var all []Block
 	for _, file := range append(files, filepath.Join(root, "README.md")) {
 		text, err := os.ReadFile(file)

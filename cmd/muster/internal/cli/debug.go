@@ -54,7 +54,7 @@ func openFolder(data string) (*cluster.Folder, error) {
 }
 
 // errDamage is returned after damage was printed.
-var errDamage = errors.New("damage was found: see above; muster cluster status on another node, and the section on damaged nodes in docs/operations.md, help further")
+var errDamage = errors.New("damage was found: see above; muster cluster status on another node, and the section on damaged nodes in docs/how-to/cluster.md, help further")
 
 func debugLog(s *session) (err error) {
 	if s.byPath() {

@@ -77,10 +77,10 @@ JSON arrays, so an expression for a list begins with [*]:`,
   no access    nothing: the organization, environment or host is hidden
 
 The innermost level at which a user is in a group decides. Administrators of the organization have all rights in it.
-docs/using.md has examples.`,
+docs/how-to/command-line.md has examples.`,
 			Example: `  muster group add users anna -O acme
   muster group add readonly ben -O acme -E Prod`},
-		{Use: "fields", Short: "What to write in the files given with -f", Long: `docs/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
+		{Use: "fields", Short: "What to write in the files given with -f", Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
 or at the schemas that a server describes at /api/docs. Files are YAML or JSON.`,
 			Example: `  muster application show web -O acme -o yaml
   muster application create -f web.yaml -O acme --dry-run`},
