@@ -3,16 +3,14 @@ package serve
 import (
 	"context"
 	"crypto/tls"
-	"encoding/base64"
-	"errors"
 	"fmt"
-	"mime"
 	"net"
-	"net/mail"
-	"net/smtp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
 )
 
 // mailServer sends mails by SMTP, with TLS from the start or by STARTTLS if the server offers it. It is safe for concurrent use.
@@ -32,147 +30,88 @@ func (m *mailServer) Send(ctx context.Context, to, subject, text string) error {
 
 // SendAll sends one mail to several addresses: to all or to none. id identifies the mail when it is sent again; it may be "".
 func (m *mailServer) SendAll(ctx context.Context, id string, to []string, subject, text string) error {
-	host, _, err := net.SplitHostPort(m.addr)
+	ctx, cancel := context.WithTimeout(ctx, mailTimeout)
+	defer cancel()
+	msg, err := m.message(id, to, subject, text)
+	if err != nil {
+		return fmt.Errorf("address the mail: %w", err)
+	}
+	client, err := m.client(ctx)
 	if err != nil {
 		return fmt.Errorf("mail server %s: %w", m.addr, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, mailTimeout)
-	defer cancel()
-	raw, err := new(net.Dialer).DialContext(ctx, "tcp", m.addr)
-	if err != nil {
-		return fmt.Errorf("connect to the mail server: %w", err)
-	}
-	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	conn := raw
-	if m.secure {
-		within := tls.Client(raw, m.tlsFor(host))
-		if err := within.HandshakeContext(ctx); err != nil {
-			raw.Close()
-			return fmt.Errorf("TLS with the mail server %s: %w", m.addr, err)
-		}
-		conn = within
-	}
-	c, err := smtp.NewClient(conn, host)
-	if err != nil {
-		conn.Close()
-		return fmt.Errorf("greet the mail server: %w", err)
-	}
-	defer c.Close()
-	if err := m.deliver(c, host, to, m.message(id, to, subject, text)); err != nil {
+	// An error after the server has accepted the mail is ignored, so that the mail is not sent twice.
+	if err := client.DialAndSendWithContext(ctx, msg); err != nil && !msg.IsDelivered() {
 		return fmt.Errorf("send mail through %s: %w", m.addr, err)
 	}
 	return nil
 }
 
-// tlsFor returns the TLS configuration for a host.
-func (m *mailServer) tlsFor(host string) *tls.Config {
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
-	if m.tls != nil {
-		cfg = m.tls.Clone()
+// client returns a client whose connection closes when ctx ends. The library's own dialer watches ctx only until it has connected.
+func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
+	host, _, err := net.SplitHostPort(m.addr)
+	if err != nil {
+		return nil, err
 	}
-	cfg.ServerName = host
-	return cfg
-}
-
-// deliver sends the message. After the server has accepted it, errors are ignored, so that it is not sent twice.
-func (m *mailServer) deliver(c *smtp.Client, host string, to []string, letter string) error {
-	if ok, _ := c.Extension("STARTTLS"); ok && !m.secure {
-		if err := c.StartTLS(m.tlsFor(host)); err != nil {
-			return err
-		}
+	trust := &tls.Config{MinVersion: tls.VersionTLS12}
+	if m.tls != nil {
+		trust = m.tls.Clone()
+	}
+	trust.ServerName = host
+	dial, policy := new(net.Dialer).DialContext, mail.TLSOpportunistic
+	if m.secure {
+		dial, policy = (&tls.Dialer{Config: trust}).DialContext, mail.NoTLS // no STARTTLS inside TLS
+	}
+	options := []mail.Option{
+		mail.WithTimeout(mailTimeout), mail.WithTLSConfig(trust), mail.WithTLSPolicy(policy), mail.WithoutNoop(),
+		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) {
+			conn, err := dial(ctx, "tcp", m.addr)
+			if err == nil {
+				context.AfterFunc(ctx, func() { conn.Close() })
+			}
+			return conn, err
+		}),
 	}
 	if m.user != "" {
-		if err := c.Auth(m.auth(c, host)); err != nil {
-			return fmt.Errorf("log in as %s: %w", m.user, err)
-		}
+		options = append(options, mail.WithSMTPAuthCustom(&mailLogin{host: host, user: m.user, password: m.password}))
 	}
-	if err := c.Mail(m.sender()); err != nil {
-		return err
-	}
-	for _, one := range to {
-		if err := c.Rcpt(one); err != nil {
-			return err
-		}
-	}
-	w, err := c.Data()
-	if err != nil {
-		return err
-	}
-	if _, err := w.Write([]byte(letter)); err != nil {
-		return err
-	}
-	if err := w.Close(); err != nil {
-		return err
-	}
-	_ = c.Quit() // the message is accepted already
-	return nil
+	return mail.NewClient(host, options...)
 }
 
-// auth returns PLAIN authentication, or LOGIN if the server offers LOGIN but not PLAIN.
-func (m *mailServer) auth(c *smtp.Client, host string) smtp.Auth {
-	_, offered := c.Extension("AUTH")
-	words := strings.Fields(strings.ToUpper(offered))
-	if slices.Contains(words, "LOGIN") && !slices.Contains(words, "PLAIN") {
-		return &loginAuth{host: host, answers: []string{m.user, m.password}}
-	}
-	return smtp.PlainAuth("", m.user, m.password, host)
+// mailLogin logs in with PLAIN, or with LOGIN if the server offers only that. The library's own choice compares the names of
+// mechanisms with regard to case, against RFC 4954.
+type mailLogin struct {
+	smtp.Auth
+	host, user, password string
 }
 
-// loginAuth implements the LOGIN mechanism: the server asks for the user, then for the password.
-type loginAuth struct {
-	host    string
-	answers []string // still to be given
+// Start implements smtp.Auth.
+func (a *mailLogin) Start(server *smtp.ServerInfo) (mechanism string, toServer []byte, err error) {
+	offers := func(name string) bool {
+		return slices.ContainsFunc(server.Auth, func(m string) bool { return strings.EqualFold(m, name) })
+	}
+	a.Auth = smtp.PlainAuth("", a.user, a.password, a.host, false)
+	if offers("LOGIN") && !offers("PLAIN") {
+		a.Auth = smtp.LoginAuth(a.user, a.password, a.host, false)
+	}
+	return a.Auth.Start(server)
 }
 
-// Start refuses what smtp.PlainAuth refuses: an unencrypted connection to another machine, and another server than the intended one.
-func (a *loginAuth) Start(server *smtp.ServerInfo) (proto string, toServer []byte, err error) {
-	if !server.TLS && server.Name != "localhost" && server.Name != "127.0.0.1" && server.Name != "::1" {
-		return "", nil, errors.New("the connection is not encrypted: the password is not sent")
+// message encodes the text in Base64, so that it arrives unchanged.
+func (m *mailServer) message(id string, to []string, subject, text string) (*mail.Msg, error) {
+	msg := mail.NewMsg(mail.WithEncoding(mail.EncodingB64), mail.WithNoDefaultUserAgent())
+	if err := msg.From(m.from); err != nil {
+		return nil, err
 	}
-	if server.Name != a.host {
-		return "", nil, errors.New("the server has another name than expected")
-	}
-	return "LOGIN", nil, nil
-}
-
-// Next answers the server's next question.
-func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
-	if !more {
-		return nil, nil
-	}
-	if len(a.answers) == 0 {
-		return nil, errors.New("the server asks for more than user and password")
-	}
-	answer := a.answers[0]
-	a.answers = a.answers[1:]
-	return []byte(answer), nil
-}
-
-// sender returns the bare address of --smtp-from.
-func (m *mailServer) sender() string {
-	if a, err := mail.ParseAddress(m.from); err == nil {
-		return a.Address
-	}
-	return m.from
-}
-
-// message encodes the text in Base64, so that no line of it is a command to a mail server.
-func (m *mailServer) message(id string, to []string, subject, text string) string {
-	head := []string{
-		"From: " + m.from, "To: " + strings.Join(to, ", "), "Subject: " + mime.QEncoding.Encode("utf-8", subject), "Date: " + time.Now().Format(time.RFC1123Z),
-		"MIME-Version: 1.0", "Content-Type: text/plain; charset=utf-8", "Content-Transfer-Encoding: base64", "Auto-Submitted: auto-generated",
+	if err := msg.To(to...); err != nil {
+		return nil, err
 	}
 	if id != "" {
-		_, host, _ := strings.Cut(m.sender(), "@")
-		head = append(head, "Message-ID: <"+id+"@"+host+">")
+		_, domain, _ := strings.Cut(msg.GetFrom()[0].Address, "@")
+		msg.SetMessageIDWithValue(id + "@" + domain)
 	}
-	body := base64.StdEncoding.EncodeToString([]byte(text))
-	var b strings.Builder
-	b.WriteString(strings.Join(head, "\r\n") + "\r\n\r\n")
-	for len(body) > 76 {
-		b.WriteString(body[:76] + "\r\n")
-		body = body[76:]
-	}
-	b.WriteString(body + "\r\n")
-	return b.String()
+	msg.Subject(subject)
+	msg.SetGenHeader("Auto-Submitted", "auto-generated")
+	msg.SetBodyString(mail.TypeTextPlain, text)
+	return msg, nil
 }

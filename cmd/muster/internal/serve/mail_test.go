@@ -6,13 +6,15 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"net"
 	"net/http/httptest"
-	"net/smtp"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/wneessen/go-mail/smtp"
 )
 
 // fakeSMTP is a mail server that accepts one mail and records the dialogue.
@@ -157,8 +159,8 @@ func TestMail(t *testing.T) {
 		"STARTTLS, only LOGIN":   {fakeSMTP{auth: "login cram-md5"}, "word", "", "AUTH LOGIN"},
 		"smtps, PLAIN":           {fakeSMTP{auth: "LOGIN PLAIN", direct: true}, "word", "", "AUTH PLAIN"},
 		"smtps, only LOGIN":      {fakeSMTP{auth: "LOGIN", direct: true}, "word", "", "AUTH LOGIN"},
-		"LOGIN, a wrong word":    {fakeSMTP{auth: "LOGIN", direct: true}, "other", "log in as muster: 535", "AUTH LOGIN"},
-		"PLAIN, a wrong word":    {fakeSMTP{auth: "PLAIN"}, "other", "log in as muster: 535", "AUTH PLAIN"},
+		"LOGIN, a wrong word":    {fakeSMTP{auth: "LOGIN", direct: true}, "other", "AUTH failed: 535", "AUTH LOGIN"},
+		"PLAIN, a wrong word":    {fakeSMTP{auth: "PLAIN"}, "other", "AUTH failed: 535", "AUTH PLAIN"},
 		"no good-bye":            {fakeSMTP{auth: "PLAIN", ends: "dies"}, "word", "", "AUTH PLAIN"},
 		"an error as a good-bye": {fakeSMTP{auth: "PLAIN", ends: "mute", direct: true}, "word", "", "AUTH PLAIN"},
 		"message refused":        {fakeSMTP{auth: "PLAIN", ends: "refuses"}, "word", "554", "AUTH PLAIN"},
@@ -199,16 +201,35 @@ func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 		name string
 		tls  bool
 		want string
-	}{{"mail.example.org", false, "not encrypted"}, {"other.example.org", true, "another name"}, {"mail.example.org", true, ""}} {
-		a := &loginAuth{host: "mail.example.org", answers: []string{"muster", "word"}}
-		_, first, err := a.Start(&smtp.ServerInfo{Name: c.name, TLS: c.tls})
-		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || len(first) > 0 {
-			t.Errorf("%+v: %q, %v", c, first, err)
+	}{{"mail.example.org", false, "unencrypted"}, {"other.example.org", true, "wrong host name"}, {"mail.example.org", true, ""}} {
+		for _, mechanism := range []string{"PLAIN", "LOGIN"} {
+			a := &mailLogin{host: "mail.example.org", user: "muster", password: "word"}
+			_, first, err := a.Start(&smtp.ServerInfo{Name: c.name, TLS: c.tls, Auth: []string{mechanism}})
+			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(first) > 0) {
+				t.Errorf("%s, %+v: %q, %v", mechanism, c, first, err)
+			}
 		}
 	}
-	a := &loginAuth{}
-	if _, err := a.Next(nil, true); err == nil {
-		t.Error("it answers more than is there")
+}
+
+func TestMailEndsWithContextIfServerIsSilent(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		defer cancel()
+		if conn, err := ln.Accept(); err == nil {
+			context.AfterFunc(t.Context(), func() { conn.Close() })
+			fmt.Fprint(conn, "220 test\r\n")
+			bufio.NewScanner(conn).Scan()
+		}
+	}()
+	m := &mailServer{addr: ln.Addr().String(), from: "m@example.org"}
+	if err := m.Send(ctx, "anna@example.org", "Hello", "text"); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Send = %v, expected a closed connection", err)
 	}
 }
 
@@ -221,7 +242,7 @@ func TestMailTimesOutDuringTLS(t *testing.T) {
 	m := &mailServer{addr: ln.Addr().String(), from: "m@example.org", secure: true}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := m.Send(ctx, "anna@example.org", "Hello", "text"); err == nil || !strings.Contains(err.Error(), "TLS with the mail server") {
+	if err := m.Send(ctx, "anna@example.org", "Hello", "text"); err == nil || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 }
@@ -264,7 +285,7 @@ func TestMessageEncoding(t *testing.T) {
 	}()
 	m := &mailServer{addr: ln.Addr().String(), from: "Muster <muster@example.org>"}
 	text := "muster account confirm TOKEN\n.\nümläut " + strings.Repeat("x", 300)
-	if err := m.SendAll(t.Context(), "msg_1", []string{"anna@example.org", "ben@example.org"}, "Your account", text); err != nil {
+	if err := m.SendAll(t.Context(), "msg_1", []string{"anna@example.org", "ben@example.org"}, "Your account\r\nBcc: eve@example.org", text); err != nil {
 		t.Fatal(err)
 	}
 	letter := <-got
@@ -272,7 +293,7 @@ func TestMessageEncoding(t *testing.T) {
 	body, _, _ = strings.Cut(body, "\n.\n")
 	b, err := base64.StdEncoding.DecodeString(strings.ReplaceAll(body, "\n", ""))
 	if err != nil || string(b) != text || !strings.Contains(letter, "MAIL FROM:<muster@example.org>") || !strings.Contains(letter, "RCPT TO:<anna@example.org>") ||
-		!strings.Contains(letter, "RCPT TO:<ben@example.org>") || !strings.Contains(letter, "Message-ID: <msg_1@example.org>") {
+		!strings.Contains(letter, "RCPT TO:<ben@example.org>") || !strings.Contains(letter, "Message-ID: <msg_1@example.org>") || strings.Contains(letter, "\nBcc") {
 		t.Errorf("%v %s", err, letter)
 	}
 }
