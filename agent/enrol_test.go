@@ -186,18 +186,6 @@ func TestFacts(t *testing.T) {
 	}
 }
 
-func FuzzOSRelease(f *testing.F) {
-	f.Add("ID=debian\nVERSION_ID=\"12\"\n")
-	f.Add("=\n'\n#")
-	f.Fuzz(func(t *testing.T, text string) {
-		for k, v := range osRelease(text) {
-			if strings.Contains(k, "=") || strings.ContainsAny(v, "\n") {
-				t.Errorf("%q: %q", k, v)
-			}
-		}
-	})
-}
-
 // An agent that reused its old keys would get orders below its old fence, or run old orders again.
 func TestLostIdentityMakesNewAgent(t *testing.T) {
 	dir := t.TempDir()

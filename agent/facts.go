@@ -1,13 +1,14 @@
 package agent
 
 import (
-	"bufio"
 	"crypto/sha256"
 	"fmt"
 	"net"
 	"os"
 	"runtime"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/osrelease"
 )
 
 // Facts returns properties of the machine that help people to recognize it. root is the directory that the
@@ -20,16 +21,8 @@ func Facts(root string) map[string]string {
 	if data, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		f["kernel"] = strings.TrimSpace(string(data))
 	}
-	for _, path := range []string{root + "/etc/os-release", root + "/usr/lib/os-release"} {
-		data, err := os.ReadFile(path)
-		if err != nil {
-			continue
-		}
-		release := osRelease(string(data))
-		if release["ID"] != "" {
-			f["os"], f["osVersion"] = release["ID"], release["VERSION_ID"]
-		}
-		break
+	if release := osrelease.Read(root); release["ID"] != "" {
+		f["os"], f["osVersion"] = release["ID"], release["VERSION_ID"]
 	}
 	if id, err := readMachineID(root + "/etc/machine-id"); err == nil && id != "" {
 		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id))) // machine-id(5) asks not to expose the id itself
@@ -62,20 +55,6 @@ func addresses(interfaces func() ([]net.Interface, error)) map[string]string {
 				break
 			}
 		}
-	}
-	return out
-}
-
-// osRelease parses simple values of os-release(5).
-func osRelease(text string) map[string]string {
-	out := map[string]string{}
-	lines := bufio.NewScanner(strings.NewReader(text))
-	for lines.Scan() {
-		key, value, ok := strings.Cut(strings.TrimSpace(lines.Text()), "=")
-		if !ok || strings.HasPrefix(key, "#") {
-			continue
-		}
-		out[key] = strings.Trim(value, `"'`)
 	}
 	return out
 }

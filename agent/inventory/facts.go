@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/internal/osrelease"
 )
 
 // maxInterfaces is the number of network interfaces that have facts.
@@ -17,16 +19,19 @@ const maxInterfaces = 64
 
 // Facts implements Machine. It leaves out what it cannot find, and what changes all the time.
 func (l Linux) Facts() map[string]any {
-	release := cmp.Or(readText(l.Root+"/etc/os-release"), readText(l.Root+"/usr/lib/os-release"), readText("/etc/os-release"))
+	release := osrelease.Read(l.Root)
+	if len(release) == 0 {
+		release = osrelease.Read("")
+	}
 	cpus, memory := readText("/proc/cpuinfo"), readText("/proc/meminfo")
 	vendor, product := readText("/sys/class/dmi/id/sys_vendor"), readText("/sys/class/dmi/id/product_name")
 	zone, _ := os.Readlink("/etc/localtime")
 	_, zone, _ = strings.Cut(zone, "zoneinfo/")
 	facts := map[string]any{
 		"hostname":       readText("/proc/sys/kernel/hostname"),
-		"os":             valueOf(release, "ID", "="),
-		"osVersion":      valueOf(release, "VERSION_ID", "="),
-		"osName":         valueOf(release, "PRETTY_NAME", "="),
+		"os":             release["ID"],
+		"osVersion":      release["VERSION_ID"],
+		"osName":         release["PRETTY_NAME"],
 		"osFamily":       osFamily(release),
 		"kernel":         readText("/proc/sys/kernel/osrelease"),
 		"kernelName":     runtime.GOOS,
@@ -69,9 +74,8 @@ func leadingNumber(text string) (n int64) {
 	return n
 }
 
-func osFamily(release string) string {
-	id := valueOf(release, "ID", "=")
-	for like := range strings.FieldsSeq(id + " " + valueOf(release, "ID_LIKE", "=")) {
+func osFamily(release osrelease.Release) string {
+	for _, like := range release.IDs() {
 		switch like {
 		case "debian", "ubuntu":
 			return "debian"
@@ -81,7 +85,7 @@ func osFamily(release string) string {
 			return like
 		}
 	}
-	return id
+	return release["ID"]
 }
 
 func virtualization(hardware, cpuFlags string) string {

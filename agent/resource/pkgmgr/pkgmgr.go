@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/osrelease"
 )
 
 // Files reads the machine's files.
@@ -88,7 +89,7 @@ func Detect(f Files, setting string) (Manager, error) {
 	if err != nil {
 		return Manager{}, err
 	}
-	for _, system := range parseRelease(release) {
+	for _, system := range osrelease.Parse(release).IDs() {
 		if i := slices.IndexFunc(all, func(k kind) bool { return slices.Contains(k.systems, system) }); i >= 0 {
 			if m, err := all[i].find(f, "/etc/os-release names "+system); !errors.Is(err, ErrNone) {
 				return m, err
@@ -161,16 +162,6 @@ func Stamp(f Files, names ...string) (string, error) {
 		}
 	}
 	return stamp.String(), nil
-}
-
-// parseRelease returns ID and then the words of ID_LIKE.
-func parseRelease(text string) []string {
-	values := map[string]string{}
-	for line := range strings.Lines(text) {
-		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		values[key] = strings.Trim(value, `"'`)
-	}
-	return strings.Fields(values["ID"] + " " + values["ID_LIKE"])
 }
 
 // ReadFile returns a small file, or "" if it is missing.

@@ -48,7 +48,6 @@ func FuzzDatabases(f *testing.F) {
 		if before, section, after := CutSection(text, "a"); before+section+after != text || strings.Contains(section, "\n[") {
 			t.Errorf("CutSection = %q, %q, %q", before, section, after)
 		}
-		parseRelease(text)
 		apk := apkParser(func(File) {})
 		for line := range strings.SplitSeq(text, "\n") {
 			apk(line)

@@ -1,7 +1,6 @@
 package guest
 
 import (
-	"bufio"
 	"fmt"
 	"hash/crc32"
 	"os"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/internal/osrelease"
 )
 
 // Tools returns the programs that Boot and Network need, with the Debian packages that contain them.
@@ -52,7 +53,7 @@ func unavailableReason() string {
 			return fmt.Sprintf("%s is not installed (package %s)", tool, pkg)
 		}
 	}
-	if id := release()["ID"]; id != "debian" {
+	if id := osrelease.Read("")["ID"]; id != "debian" {
 		return fmt.Sprintf("the host is %q, not debian", id)
 	}
 	if out, err := exec.Command("unshare", "-m", "-n", "true").CombinedOutput(); err != nil {
@@ -77,21 +78,6 @@ func unavailableReason() string {
 	return ""
 }
 
-func release() map[string]string {
-	values := map[string]string{}
-	f, err := os.Open("/etc/os-release")
-	if err != nil {
-		return values
-	}
-	defer f.Close()
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		if key, value, ok := strings.Cut(lines.Text(), "="); ok {
-			values[key] = strings.Trim(value, `"`)
-		}
-	}
-	return values
-}
-
 // basePackages are installed in addition to the essential ones.
 const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates,nftables,strace,sudo,tzdata"
 
@@ -114,7 +100,7 @@ func BaseRoot() (string, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock: %w", err)
 	}
-	suite := release()["VERSION_CODENAME"]
+	suite := osrelease.Read("")["VERSION_CODENAME"]
 	target := filepath.Join(dir, fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
 	if _, err := os.Stat(target); err == nil {
 		return target, nil
