@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Intervals of enforcement.
@@ -124,7 +125,7 @@ func writeJSON(dir, name string, value any) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
-	return writeFile(filepath.Join(dir, name), data, 0o600)
+	return atomicfile.Write(filepath.Join(dir, name), data)
 }
 
 // save writes the attempts and the clock. Heartbeats report a failure. The caller holds mu.

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Local runs a catalog that was planned on this machine. It uses the executor and the journal as an order does, but watches nothing. It
@@ -75,7 +76,7 @@ func (l *Local) Close() error { return l.a.Close() }
 
 // WriteFile atomically replaces a private file beside the journal.
 func (l *Local) WriteFile(name string, data []byte) error {
-	return writeFile(filepath.Join(l.dir, name), data, 0o600)
+	return atomicfile.Write(filepath.Join(l.dir, name), data)
 }
 
 // Recover ends the catalog of a process that died, without running any more of it. It calls report with the result of each step.
@@ -159,7 +160,7 @@ func (l *Local) accept() error {
 		return fmt.Errorf("encode the catalog: %w", err)
 	}
 	catalog := wire.Catalog{Digest: wire.Digest(data), Steps: len(l.ex.steps)}
-	if err := writeFile(l.a.contents.path(catalog.Digest), data, 0o600); err != nil { // synced, since it cannot be requested again
+	if err := atomicfile.Write(l.a.contents.path(catalog.Digest), data); err != nil { // synced, since it cannot be requested again
 		return err
 	}
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // machineFile holds the machine-id of the machine that the keys belong to.
@@ -60,7 +61,7 @@ func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
 			return err
 		}
 	}
-	return writeFile(filepath.Join(s.Dir, machineFile), []byte(actual+"\n"), 0o600)
+	return atomicfile.Write(filepath.Join(s.Dir, machineFile), []byte(actual+"\n"))
 }
 
 func (id *Identity) otherMachineAdvice() string {

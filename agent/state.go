@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Files of the state directory beside the journal.
@@ -179,7 +180,7 @@ func (s *State) makeKeys(path string) error {
 	if err != nil {
 		return fmt.Errorf("encode the agent's keys: %w", err)
 	}
-	if err := writeFile(path, data, 0o600); err != nil {
+	if err := atomicfile.Write(path, data); err != nil {
 		return fmt.Errorf("store the agent's keys: %w", err)
 	}
 	s.Key, s.Exchange = key, exchange
@@ -206,7 +207,7 @@ func ReadIdentity(dir string) (*Identity, error) {
 // saveIdentity stores the result of an enrolment, the CA first since the identity refers to it.
 func (s *State) saveIdentity(id Identity, ca []byte) error {
 	if len(ca) > 0 {
-		if err := writeFile(filepath.Join(s.Dir, caFile), ca, 0o600); err != nil {
+		if err := atomicfile.Write(filepath.Join(s.Dir, caFile), ca); err != nil {
 			return fmt.Errorf("store the CA of the bus: %w", err)
 		}
 		id.PinnedCA = true
@@ -215,7 +216,7 @@ func (s *State) saveIdentity(id Identity, ca []byte) error {
 	if err != nil {
 		return fmt.Errorf("encode the agent's identity: %w", err)
 	}
-	if err := writeFile(filepath.Join(s.Dir, identityFile), append(data, '\n'), 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(s.Dir, identityFile), append(data, '\n')); err != nil {
 		return fmt.Errorf("store the agent's identity: %w", err)
 	}
 	s.Identity = &id

@@ -9,12 +9,11 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
-	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // expectation is the wanted state of a watched resource.
@@ -188,36 +187,9 @@ func (s *store) save() error {
 	if err != nil {
 		return fmt.Errorf("write the expected resources as JSON: %w", err)
 	}
-	if err := writeFile(s.path, data, 0o600); err != nil {
+	if err := atomicfile.Write(s.path, data); err != nil {
 		return err
 	}
 	s.unsaved = false
-	return nil
-}
-
-// writeFile replaces a file atomically.
-func writeFile(path string, data []byte, mode fs.FileMode) error {
-	next := path + ".new"
-	f, err := os.OpenFile(next, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, mode)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Sync()
-	}
-	if c := f.Close(); err == nil {
-		err = c
-	}
-	if err == nil {
-		err = os.Rename(next, path)
-	}
-	if err == nil {
-		err = (journal.OS{}).SyncDir(filepath.Dir(path))
-	}
-	if err != nil {
-		_ = os.Remove(next)
-		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
-	}
 	return nil
 }

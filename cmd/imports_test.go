@@ -87,10 +87,10 @@ func TestImportTable(t *testing.T) {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
 			}
-			may := append(slices.Clone(r.may), "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
-			may = append(may, "internal/filetree")                                                                    // imports only the model
-			may = append(may, "internal/collection", "internal/jsonschema", "internal/selector", "internal/typo")     // check strings and values
-			if strings.HasSuffix(p, "test") {                                                                         // what tests are made with may ask for ports
+			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
+			may = append(may, "internal/filetree")                                                                                                                 // imports only the model
+			may = append(may, "internal/collection", "internal/jsonschema", "internal/selector", "internal/typo")                                                  // check strings and values
+			if strings.HasSuffix(p, "test") {                                                                                                                      // what tests are made with may ask for ports
 				may = append(may, "internal/freeport")
 			}
 			for _, d := range deps {

@@ -1,9 +1,10 @@
 package journal
 
 import (
-	"fmt"
 	"io"
 	"os"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Disk is the part of the file system that the journal uses. Tests replace it to make single calls fail.
@@ -50,14 +51,4 @@ func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 func (OS) Remove(name string) error { return os.Remove(name) }
 
 // SyncDir implements Disk.
-func (OS) SyncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return fmt.Errorf("open the directory: %w", err)
-	}
-	err = d.Sync()
-	if c := d.Close(); err == nil {
-		err = c
-	}
-	return err
-}
+func (OS) SyncDir(name string) error { return atomicfile.SyncDir(name) }

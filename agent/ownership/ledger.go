@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Files in the ledger's directory. All others are copies, named by their digests.
@@ -233,9 +234,9 @@ func flush(name string, sync func(fd int) error) error {
 
 // writeRecords appends the pending records, or replaces the file.
 func (l *Ledger) writeRecords() error {
-	keys, name, mode := l.pending, recordsFile, os.O_APPEND
+	keys := l.pending
 	if l.rewrite {
-		keys, name, mode = nil, tempFile, os.O_CREATE|os.O_TRUNC
+		keys = nil
 		for k := range l.records {
 			keys = append(keys, k)
 		}
@@ -248,18 +249,18 @@ func (l *Ledger) writeRecords() error {
 		}
 		data = appendLine(data, body)
 	}
-	f, err := os.OpenFile(l.path(name), os.O_WRONLY|mode, 0o600)
+	if l.rewrite {
+		if err := atomicfile.Write(l.path(recordsFile), data); err != nil {
+			return err
+		}
+		return atomicfile.SyncDir(filepath.Dir(l.dir))
+	}
+	f, err := os.OpenFile(l.path(recordsFile), os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || !l.rewrite {
-		return err
-	}
-	if err := os.Rename(f.Name(), l.path(recordsFile)); err != nil {
-		return err
-	}
-	return errors.Join(flush(l.dir, unix.Fsync), flush(filepath.Dir(l.dir), unix.Fsync))
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // Collect deletes the copies that no record names. Call it after Sync.

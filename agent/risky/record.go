@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Files below the state directory.
@@ -143,15 +143,9 @@ func readJSON(name string, into any) error {
 
 // writeJSON replaces a file atomically and durably.
 func writeJSON(name string, value any) error {
-	f, err := os.OpenFile(name+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	data, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(f).Encode(value), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), name); err != nil {
-		return err
-	}
-	return journal.OS{}.SyncDir(filepath.Dir(name))
+	return atomicfile.Write(name, data)
 }

@@ -12,11 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 const (
@@ -111,7 +111,7 @@ func (t *Trial) update(f func() error) error {
 			return err
 		}
 		t.PID = os.Getpid()
-		if err := errors.Join(t.m.save(&t.Record), journal.OS{}.SyncDir(t.m.State)); err != nil {
+		if err := errors.Join(t.m.save(&t.Record), atomicfile.SyncDir(t.m.State)); err != nil {
 			return err
 		}
 		return f()
@@ -166,7 +166,7 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 	}
 	if t.ledger == nil {
-		if err := errors.Join(os.MkdirAll(t.m.path(entriesDir), 0o700), journal.OS{}.SyncDir(t.m.path(beforeDir))); err != nil {
+		if err := errors.Join(os.MkdirAll(t.m.path(entriesDir), 0o700), atomicfile.SyncDir(t.m.path(beforeDir))); err != nil {
 			return e, err
 		}
 		if t.ledger, err = ownership.Open(t.m.path(beforeDir), t.m.Log); err != nil {

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // All versions of the agent agree on these. A binary that finds trialVariable in its environment starts as usual,
@@ -161,7 +161,7 @@ func (b *Binary) install() error {
 	if err := os.Rename(b.staged(), b.path); err != nil {
 		return fmt.Errorf("it cannot replace the old binary: %w", err)
 	}
-	_ = journal.OS{}.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
+	_ = atomicfile.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
 	return fmt.Errorf("it was installed but not started; restart the agent: %w", syscall.Exec(b.path, os.Args, os.Environ()))
 }
 

@@ -9,9 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -81,30 +82,10 @@ func Unlocked(dir string) error {
 
 // WriteFile atomically and durably writes a file that only this user can read.
 func WriteFile(path string, data []byte) error {
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+	if err := atomicfile.Write(path, data); err != nil {
 		return fmt.Errorf("the data folder cannot be written: %w", err)
 	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err != nil {
-		return fmt.Errorf("the data folder cannot be written: %w", err)
-	}
-	return SyncDir(filepath.Dir(path))
-}
-
-// SyncDir makes created and renamed files in a folder durable. Windows does not need it.
-func SyncDir(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil
-	}
-	f, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("writing the folder: %w", err)
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return nil
 }
 
 // Remove deletes a file if it exists.

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 const (
@@ -282,7 +284,7 @@ func (k *sink) finish() error {
 		err = os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix))
 	}
 	if err == nil {
-		err = SyncDir(k.store.dir)
+		err = atomicfile.SyncDir(k.store.dir)
 	}
 	return err
 }

@@ -11,6 +11,8 @@ import (
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // tailFiler opens the file that raft-wal appends to. When a file is full, raft-wal writes an index at its end
@@ -67,7 +69,7 @@ func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 	if err := os.Rename(filepath.Join(tmp, name), filepath.Join(f.dir, name)); err != nil {
 		return err
 	}
-	return SyncDir(f.dir)
+	return atomicfile.SyncDir(f.dir)
 }
 
 // entries returns all entries in the file, including deleted ones at its beginning, since offsets are counted

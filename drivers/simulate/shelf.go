@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -111,7 +112,7 @@ func (s *shelf) Apply(_ context.Context, id string, want json.RawMessage) (resou
 	}
 	b, err := json.Marshal(s.items)
 	if err == nil {
-		err = writeFile(s.file, b)
+		err = atomicfile.Write(s.file, b)
 	}
 	if err != nil {
 		if delete(s.items, id); had {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // Options are what New needs.
@@ -223,20 +224,12 @@ func facts(key, host string, given map[string]string) map[string]string {
 func (m *machine) save() error {
 	b, err := json.Marshal(m.record)
 	if err == nil {
-		err = writeFile(filepath.Join(m.dir, recordFile), b)
+		err = atomicfile.Write(filepath.Join(m.dir, recordFile), b)
 	}
 	if err != nil {
 		return fmt.Errorf("write the machine down: %w", err)
 	}
 	return nil
-}
-
-// writeFile replaces a file as a whole; only its owner reads it.
-func writeFile(path string, b []byte) error {
-	if err := os.WriteFile(path+".new", b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
 }
 
 func (m *machine) told() drivers.Machine {
@@ -343,7 +336,7 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 	all := append(slices.Clone(d.images), image)
 	b, err := json.Marshal(all)
 	if err == nil {
-		err = writeFile(filepath.Join(d.o.Dir, imagesFile), b)
+		err = atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b)
 	}
 	if err != nil {
 		return fmt.Errorf("note the image: %w", err)

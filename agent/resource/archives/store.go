@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -83,14 +84,7 @@ func (s store) save(m *manifest) error {
 	if err != nil {
 		return err
 	}
-	if err := s.put(bytes.NewReader(data), func() (string, error) { return manifestFile, nil }); err != nil {
-		return err
-	}
-	dir, err := os.Open(string(s))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return s.put(bytes.NewReader(data), func() (string, error) { return manifestFile, nil })
 }
 
 // put stores a content atomically. It calls name when it has read all of it.
@@ -102,16 +96,15 @@ func (s store) put(content io.Reader, name func() (string, error)) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
-	defer f.Close()
+	defer atomicfile.Discard(f)
 	if _, err := io.Copy(f, content); err != nil {
 		return err
 	}
 	final, err := name()
-	if err = errors.Join(err, f.Sync()); err != nil {
+	if err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), s.path(final))
+	return atomicfile.Commit(f, s.path(final))
 }
 
 // prune deletes what the stored manifest does not name. What it fails to delete goes with the next change.

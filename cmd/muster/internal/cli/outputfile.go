@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // writeOutput writes the file that a command was asked for; see writeFile. What the command prints after writing to the standard output
@@ -60,12 +62,11 @@ func writeFile(path string, write func(f *os.File) error) error {
 	if err != nil {
 		return cannot(err)
 	}
-	defer os.Remove(f.Name())
-	err = write(f)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	defer atomicfile.Discard(f)
+	if err := write(f); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), target)
+	return atomicfile.Commit(f, target)
 }
 
 // writeWhole copies to out what write has written, once that has succeeded.
@@ -74,7 +75,7 @@ func writeWhole(out io.Writer, write func(f *os.File) error) error {
 	if err != nil {
 		return fmt.Errorf("storing the output: %w", err)
 	}
-	defer func() { _, _ = f.Close(), os.Remove(f.Name()) }()
+	defer atomicfile.Discard(f)
 	if err := write(f); err != nil {
 		return err
 	}

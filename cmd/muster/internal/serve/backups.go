@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // backups writes snapshots of the cluster to this node's disk at intervals. Each node writes its own, so neither the loss of a node nor a
@@ -145,9 +146,8 @@ func (b *backups) write(ctx context.Context) (*spec.Backup, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer os.Remove(f.Name())
-	_, err = b.node.SaveSnapshot(ctx, f)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	defer atomicfile.Discard(f)
+	if _, err := b.node.SaveSnapshot(ctx, f); err != nil {
 		return nil, err
 	}
 	written, err := inspect(f.Name())
@@ -160,7 +160,7 @@ func (b *backups) write(ctx context.Context) (*spec.Backup, error) {
 		now = now.Add(time.Millisecond)
 		path = b.file(now)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
+	if err := atomicfile.Commit(f, path); err != nil {
 		return nil, err
 	}
 	b.log.Info("wrote a snapshot", "file", path, "bytes", written.Bytes, "index", written.Index)

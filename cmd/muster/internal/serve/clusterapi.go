@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // clusterAPI implements api.Cluster.
@@ -159,7 +160,7 @@ func (c clusterAPI) Leave(ctx context.Context, force bool) error {
 
 // markLeft records in the data folder that its node is no longer a member.
 func (c config) markLeft(log *slog.Logger) {
-	if err := writeSecret(c.leftFile(), time.Now().UTC().Format(time.RFC3339)+"\n"); err != nil {
+	if err := atomicfile.Write(c.leftFile(), []byte(time.Now().UTC().Format(time.RFC3339)+"\n")); err != nil {
 		log.Warn("the folder could not be marked as one that left its cluster", "error", err)
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/freeport"
 )
 
@@ -159,7 +160,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := writeSecret(infoFile, string(text)+"\n"); err != nil {
+	if err := atomicfile.Write(infoFile, append(text, '\n')); err != nil {
 		return err
 	}
 	d.printInstructions(info)
@@ -233,7 +234,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := writeSecret(file, string(b)); err != nil {
+		if err := atomicfile.Write(file, b); err != nil {
 			return nil, err
 		}
 	}
@@ -280,7 +281,7 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 			return err
 		}
 		cfg.Join, cfg.TokenFile = cfgs[0].Cluster, filepath.Join(d.dir, "join-token")
-		if err := writeSecret(cfg.TokenFile, token+"\n"); err != nil {
+		if err := atomicfile.Write(cfg.TokenFile, []byte(token+"\n")); err != nil {
 			return err
 		}
 		if err := errors.Join(d.openOne(ctx, cfg), os.Remove(cfg.TokenFile)); err != nil {
@@ -362,7 +363,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	if err != nil {
 		return info, fmt.Errorf("create the organization and its token: %w", err)
 	}
-	return info, writeSecret(info.EnrolToken, text+"\n")
+	return info, atomicfile.Write(info.EnrolToken, []byte(text+"\n"))
 }
 
 // administrator waits for the first administrator. It returns the user's id and the file with the password.

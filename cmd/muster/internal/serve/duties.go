@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -32,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the node.
@@ -181,7 +181,7 @@ func firstPassword(path string) (string, error) {
 		return "", fmt.Errorf("read the administrator's password: %w", err)
 	}
 	pw := rand.Text()
-	if err := writeSecret(path, pw+"\n"); err != nil {
+	if err := atomicfile.Write(path, []byte(pw+"\n")); err != nil {
 		return "", fmt.Errorf("write the administrator's password: %w", err)
 	}
 	return pw, nil
@@ -205,20 +205,6 @@ func (c config) deleteStalePassword(ctx context.Context, local func() *state.Vie
 			return
 		}
 	}
-}
-
-// writeSecret writes a file atomically, readable by its owner only.
-func writeSecret(path, text string) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".secret-*") // mode 0600
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.WriteString(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
 }
 
 // leaderStore writes in the leader's term, and reads from this node's memory.

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // A node may lose leadership between writing the password file and creating the administrator.
@@ -20,7 +21,7 @@ func TestStaleAdministratorPasswordIsRemoved(t *testing.T) {
 		ended = make(chan struct{})
 		go func() { defer close(ended); c.deleteStalePassword(t.Context(), db.Local, discard()) }()
 	}
-	if err := writeSecret(c.passwordFile(), "mine\n"); err != nil {
+	if err := atomicfile.Write(c.passwordFile(), []byte("mine\n")); err != nil {
 		t.Fatal(err)
 	}
 	begin()
@@ -32,7 +33,7 @@ func TestStaleAdministratorPasswordIsRemoved(t *testing.T) {
 	if _, err := os.Stat(c.passwordFile()); !os.IsNotExist(err) {
 		t.Errorf("the file of a password that opens nothing: %v", err)
 	}
-	if err := writeSecret(c.passwordFile(), "another's\n"); err != nil {
+	if err := atomicfile.Write(c.passwordFile(), []byte("another's\n")); err != nil {
 		t.Fatal(err)
 	}
 	begin()

@@ -1,0 +1,65 @@
+// Package atomicfile replaces Muster's own files. Readers see the old or the new content, never a part, and the new content
+// survives a power failure once the call has returned. Files of managed machines are written by agent/sys.
+package atomicfile
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"syscall"
+)
+
+// Write replaces the file at path with one that has data and that only its owner can read.
+// The temporary file is always path + ".new", so crashes leave at most one behind. Calls for one path must not overlap.
+func Write(path string, data []byte) error {
+	temp := path + ".new"
+	_ = os.Remove(temp) // if it stays, the next call reports it
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err := f.Write(data); err != nil {
+		Discard(f)
+		return err
+	}
+	return Commit(f, path)
+}
+
+// Commit closes the temporary file f and renames it to path, which must be on the same file system. It deletes f if that fails.
+// After an error of the last step, the sync of the directory, path has the new content but may lose it in a power failure.
+func Commit(f *os.File, path string) error {
+	err := errors.Join(f.Sync(), f.Close())
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		Discard(f)
+		return err
+	}
+	dir, _ := filepath.Split(path) // filepath.Dir would resolve ".." without regard to links
+	return SyncDir(dir + ".")
+}
+
+// Discard closes and deletes a temporary file. It does nothing after Commit, so it can be deferred.
+func Discard(f *os.File) {
+	_, _ = f.Close(), os.Remove(f.Name())
+}
+
+// SyncDir makes the creations, renames and deletions in a directory durable. It does nothing where a directory cannot be
+// synced: on Windows, on some network file systems, and without the right to read it.
+func SyncDir(dir string) error {
+	if runtime.GOOS == "windows" {
+		return nil
+	}
+	f, err := os.Open(dir)
+	if err == nil {
+		err = errors.Join(f.Sync(), f.Close())
+	}
+	if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("sync the directory: %w", err)
+	}
+	return nil
+}
