@@ -57,6 +57,7 @@ func report(t *testing.T, db *statetest.DB, r *fleet.Reporter) (events []state.E
 }
 
 func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
+	t.Parallel()
 	db := seeded(t, 300) // more than fit into one commit
 	r := fleet.NewReporter(db, &fleet.Index{})
 	if events := report(t, db, r); len(events) != 300 {
@@ -79,6 +80,7 @@ func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
 }
 
 func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
+	t.Parallel()
 	db, index := seeded(t, 5), &fleet.Index{}
 	r, now := fleet.NewReporter(db, index), db.Now().Truncate(time.Hour).Add(61*time.Minute)
 	db.SetClock(func() time.Time { return now })
@@ -99,6 +101,7 @@ func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 }
 
 func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
+	t.Parallel()
 	db, index := seeded(t, 20), &fleet.Index{}
 	before := selected(t, index, db, "").Hosts
 	repair(t, db)

@@ -7,25 +7,27 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // cleanerWorld is a world with clocks that a test sets: the leader's and the process's.
 type cleanerWorld struct {
-	*world
+	*rulestest.World
 	leader, ours time.Time
 	work         *orchestrate.ChangeCleaner
 }
 
 func newCleanerWorld(t *testing.T, kept orchestrate.ChangeRetention) *cleanerWorld {
 	t.Helper()
-	u := &cleanerWorld{world: newWorld(t), leader: time.Now(), ours: time.Now()}
-	u.db.SetClock(func() time.Time { return u.leader })
-	u.token("any", 0, time.Time{})
-	u.work = orchestrate.NewChangeCleaner(u.db, kept, func() time.Time { return u.ours })
+	u := &cleanerWorld{World: rulestest.New(t), leader: time.Now(), ours: time.Now()}
+	u.DB.SetClock(func() time.Time { return u.leader })
+	u.Token("any", 0, time.Time{})
+	u.work = orchestrate.NewChangeCleaner(u.DB, kept, func() time.Time { return u.ours })
 	return u
 }
 
@@ -35,26 +37,26 @@ func (u *cleanerWorld) pass(d time.Duration) {
 
 // member enrols an agent and returns its host.
 func (u *cleanerWorld) member(agent, host string, up bool) string {
-	u.t.Helper()
+	u.T.Helper()
 	var id string
-	u.do(func(tx *state.Tx) error {
-		if _, err := orchestrate.Enrol(tx, enrolment("any", agent, host)); err != nil {
+	u.Do(func(tx *state.Tx) error {
+		if _, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", agent, host)); err != nil {
 			return err
 		}
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: agent, Up: up, Version: "1"}})
 	})
-	a, ok := state.Get[model.Agent](u.db.Local(), agent)
+	a, ok := state.Get[model.Agent](u.DB.Local(), agent)
 	if !ok {
-		u.t.Fatal("no agent")
+		u.T.Fatal("no agent")
 	}
 	id = a.HostID
 	return id
 }
 
 func (u *cleanerWorld) queue(host string, n int) (ids []string) {
-	u.t.Helper()
+	u.T.Helper()
 	for range n {
-		u.do(func(tx *state.Tx) error {
+		u.Do(func(tx *state.Tx) error {
 			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Description: "a change", Tasks: []model.Task{
 				{OrderNum: 0, Description: "a", Status: model.TaskPending, Collection: "files", Resource: "/a", Verb: "apply"},
 				{OrderNum: 1, Description: "b", Status: model.TaskPending, Collection: "files", Resource: "/b", Verb: "apply"},
@@ -69,28 +71,29 @@ func (u *cleanerWorld) queue(host string, n int) (ids []string) {
 }
 
 func (u *cleanerWorld) expire(want int) {
-	u.t.Helper()
-	if n, err := u.work.Expire(u.t.Context()); err != nil || n != want {
-		u.t.Errorf("%d changes expired, %v; want %d", n, err, want)
+	u.T.Helper()
+	if n, err := u.work.Expire(u.T.Context()); err != nil || n != want {
+		u.T.Errorf("%d changes expired, %v; want %d", n, err, want)
 	}
 }
 
 func (u *cleanerWorld) change(id string) *model.Change {
-	u.t.Helper()
-	c, ok := state.Get[model.Change](u.db.Local(), id)
+	u.T.Helper()
+	c, ok := state.Get[model.Change](u.DB.Local(), id)
 	if !ok {
-		u.t.Fatalf("change %s is missing", id)
+		u.T.Fatalf("change %s is missing", id)
 	}
-	return lookup.WithTasks(u.db.Local(), c)
+	return lookup.WithTasks(u.DB.Local(), c)
 }
 
 // Changes expire when both they and the agent's absence are old enough. Setting the clock forward expires none.
 func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
+	t.Parallel()
 	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 100})
 	away, there := u.member("a1", "gone", false), u.member("a2", "here", true)
 	gone, here := u.queue(away, 12), u.queue(there, 2)
 	var order *model.Order
-	u.do(func(tx *state.Tx) (err error) {
+	u.Do(func(tx *state.Tx) (err error) {
 		order, _, err = agents.NextOrder(tx, away, "o1", 1, 24*time.Hour)
 		return err
 	})
@@ -108,7 +111,7 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 			t.Errorf("change %d: %+v", i, c)
 		}
 	}
-	if o, ok := state.Get[model.Order](u.db.Local(), order.ID); !ok || !o.Done {
+	if o, ok := state.Get[model.Order](u.DB.Local(), order.ID); !ok || !o.Done {
 		t.Errorf("its order: %+v", o)
 	}
 	for _, id := range append(here, late...) {
@@ -117,7 +120,7 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 		}
 	}
 	// The agent carried it out after all: its result is recorded.
-	u.do(func(tx *state.Tx) error {
+	u.Do(func(tx *state.Tx) error {
 		return agents.RecordResult(tx, "a1", order.ID, []agents.StepOutcome{{Step: 0, OK: true}})
 	})
 	if c := u.change(gone[0]); c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError {
@@ -130,16 +133,17 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 
 // The error says that the result of a change that was begun is unknown.
 func TestChangeThatWasBegunExpires(t *testing.T) {
+	t.Parallel()
 	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 100})
 	host := u.member("a1", "gone", true)
 	id := u.queue(host, 1)[0]
-	u.do(func(tx *state.Tx) error {
+	u.Do(func(tx *state.Tx) error {
 		if _, _, err := agents.NextOrder(tx, host, "o1", 1, 24*time.Hour); err != nil {
 			return err
 		}
 		return nil
 	})
-	u.do(func(tx *state.Tx) error {
+	u.Do(func(tx *state.Tx) error {
 		if err := agents.RecordResult(tx, "a1", "o1", []agents.StepOutcome{{Step: 0, OK: true}}); err != nil {
 			return err
 		}
@@ -154,21 +158,22 @@ func TestChangeThatWasBegunExpires(t *testing.T) {
 }
 
 func TestOldChangesAreDeleted(t *testing.T) {
+	t.Parallel()
 	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 25})
 	host := u.member("a1", "h", true)
 	var ids []string
 	for range 30 {
 		id := u.queue(host, 1)[0]
 		ids = append(ids, id)
-		u.do(func(tx *state.Tx) error {
-			_, err := orchestrate.CancelChange(tx, u.org, host, u.change(id).OrderNum)
+		u.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.CancelChange(tx, u.Org, host, u.change(id).OrderNum)
 			return err
 		})
 	}
 	open := u.queue(host, 1)[0]
 	left := func() (n int) {
 		for _, id := range ids {
-			if _, ok := state.Get[model.Change](u.db.Local(), id); ok {
+			if _, ok := state.Get[model.Change](u.DB.Local(), id); ok {
 				n++
 			}
 		}
@@ -184,7 +189,58 @@ func TestOldChangesAreDeleted(t *testing.T) {
 			t.Errorf("after %s: %d dropped, %d left, %v; want %+v", step.pass, n, left(), err, step)
 		}
 	}
-	if _, ok := state.Get[model.Change](u.db.Local(), ids[29]); !ok || u.change(open).Done {
+	if _, ok := state.Get[model.Change](u.DB.Local(), ids[29]); !ok || u.change(open).Done {
 		t.Error("what is new, or open, was dropped")
 	}
+}
+
+// Changes with unresolved failures are kept regardless of their age; those that resolved a part of them are not.
+func TestUnresolvedFailuresAreKept(t *testing.T) {
+	t.Parallel()
+	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000})
+	host := u.member("a1", "h", true)
+	one := func(resource string, failing ...int) string {
+		var id string
+		u.Do(func(tx *state.Tx) error {
+			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Tasks: []model.Task{{Status: model.TaskPending, Collection: "files", Resource: resource, Verb: "apply"}}})
+			id = c.ID
+			return err
+		})
+		u.Finish(host, failing...)
+		return id
+	}
+	failed := u.queue(host, 1)[0]
+	u.Finish(host, 0, 1)
+	mends := one("/a")
+	for range 25 {
+		one("/c")
+	}
+	drop := func(want int) {
+		t.Helper()
+		u.pass(25 * time.Hour)
+		for range 20 { // the newest stay
+			one("/c")
+		}
+		if n, err := u.work.DeleteOld(t.Context()); err != nil || n != want {
+			t.Errorf("%d changes dropped, %v; want %d", n, err, want)
+		}
+	}
+	is := func(want model.HostState) {
+		t.Helper()
+		if got := document.HostState(u.DB.Local(), host); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+	drop(26)
+	if _, ok := state.Get[model.Change](u.DB.Local(), mends); ok || !u.change(failed).Done {
+		t.Error("the failed change was dropped, or the one that made a part of it good was not")
+	}
+	is(model.HostError)
+	one("/b")
+	is(model.HostReady)
+	drop(22)
+	if _, ok := state.Get[model.Change](u.DB.Local(), failed); ok {
+		t.Error("a failed change that was made good is kept")
+	}
+	is(model.HostReady)
 }

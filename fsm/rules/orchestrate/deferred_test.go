@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -21,33 +22,33 @@ const fleetApp = `{"name": "web", "services": [{"name": "nginx", "enabled": true
 	"handlers": [{"on": ["port"], "do": [{"action": "update", "resource": "file://conf"}, {"action": "restart", "resource": "service://nginx"}]}]}`
 
 // fleet makes n provisioned hosts with an application, without changes.
-func fleet(t *testing.T, n int) (w *world, app string, hosts []string) {
+func fleet(t *testing.T, n int) (w *rulestest.World, app string, hosts []string) {
 	t.Helper()
-	w = newWorld(t)
-	app = w.app(fleetApp)
-	w.content(app, "conf", "${_host.name} listens on ${port}\n")
+	w = rulestest.New(t)
+	app = w.App(fleetApp)
+	w.Content(app, "conf", "${_host.name} listens on ${port}\n")
 	for k := range n {
-		hosts = append(hosts, w.host(fmt.Sprintf("h%03d", k), "web"))
+		hosts = append(hosts, w.Host(fmt.Sprintf("h%03d", k), "web"))
 	}
 	return w, app, hosts
 }
 
 // step works off one batch, as the leader of a term would.
-func (w *world) step(e *orchestrate.Planner) (hosts int, more bool) {
-	w.t.Helper()
+func step(w *rulestest.World, e *orchestrate.Planner) (hosts int, more bool) {
+	w.T.Helper()
 	hosts, more, err := e.Step(context.Background())
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	return hosts, more
 }
 
 // planAll carries out all deferred plans.
-func (w *world) planAll() {
-	w.t.Helper()
-	e := orchestrate.NewPlanner(w.db)
+func planAll(w *rulestest.World) {
+	w.T.Helper()
+	e := orchestrate.NewPlanner(w.DB)
 	for {
-		if _, more := w.step(e); !more {
+		if _, more := step(w, e); !more {
 			return
 		}
 	}
@@ -56,155 +57,160 @@ func (w *world) planAll() {
 const manyHosts = 80
 
 func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, manyHosts)
-	env := w.owner(model.LevelEnvironment, w.env)
-	w.set(w.owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: value("1")}) // shields what is below
-	w.finish(hosts[3])
-	index := w.db.Local().Index()
-	w.set(env, model.Setting{Key: "port", Value: value("8080")})
-	if now := w.db.Local().Index(); now != index+1 {
+	env := w.Owner(model.LevelEnvironment, w.Env)
+	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")}) // shields what is below
+	w.Finish(hosts[3])
+	index := w.DB.Local().Index()
+	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	if now := w.DB.Local().Index(); now != index+1 {
 		t.Errorf("the write took %d commits", now-index)
 	}
 	for _, h := range hosts[:5] {
-		if s := w.steps(h); s != "" {
+		if s := w.Steps(h); s != "" {
 			t.Fatalf("planned at once: %s", s)
 		}
-		coming, st := document.UpcomingChanges(w.db.Local(), w.org, h), document.HostState(w.db.Local(), h)
+		coming, st := document.UpcomingChanges(w.DB.Local(), w.Org, h), document.HostState(w.DB.Local(), h)
 		if len(coming) != 1 || coming[0].Description != "Run handlers: port changed" || st != model.HostUpdating {
 			t.Errorf("host %s: %+v, %s", h, coming, st)
 		}
 	}
 	// A leader works off a part, another one the rest.
-	w.step(orchestrate.NewPlanner(w.db))
-	w.planAll()
+	step(w, orchestrate.NewPlanner(w.DB))
+	planAll(w)
 	for i, h := range hosts {
 		want := "apply files /etc/conf, act services nginx restart"
 		if i == 3 {
 			want = ""
 		}
-		if s := w.steps(h); s != want {
+		if s := w.Steps(h); s != want {
 			t.Errorf("host %d: %s", i, s)
 		}
-		if len(document.UpcomingChanges(w.db.Local(), w.org, h)) != 0 {
+		if len(document.UpcomingChanges(w.DB.Local(), w.Org, h)) != 0 {
 			t.Errorf("host %d is still to get something", i)
 		}
 	}
-	c := w.open(hosts[0])[0]
-	if content, ok := state.Content(w.db.Local(), w.org, c.Tasks[0].Content); !ok || string(content) != "h000 listens on 8080\n" {
+	c := w.Open(hosts[0])[0]
+	if content, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok || string(content) != "h000 listens on 8080\n" {
 		t.Errorf("the file is %q", content)
 	}
-	if orchestrate.HasDeferredPlans(w.db.Local()) {
+	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("the deferred plan is still there")
 	}
 	// What sets nothing off leaves nothing behind.
-	w.set(env, model.Setting{Key: "port", Value: value("8080")})
-	w.planAll()
-	if n := len(w.open(hosts[0])); n != 1 {
+	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	planAll(w)
+	if n := len(w.Open(hosts[0])); n != 1 {
 		t.Errorf("the same value: %d changes", n)
 	}
 }
 
 // A later write on a host does not overtake what an earlier one is still to bring it, nor is that brought twice.
 func TestLaterWritesDoNotOvertake(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, manyHosts)
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "port", Value: value("8080")})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.RunServiceAction(tx, w.org, hosts[70], "web", "nginx", "restart")
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.RunServiceAction(tx, w.Org, hosts[70], "web", "nginx", "restart")
 		return err
 	})
 	want := "apply files /etc/conf, act services nginx restart\nact services nginx restart"
-	if s := w.steps(hosts[70]); s != want {
+	if s := w.Steps(hosts[70]); s != want {
 		t.Errorf("the host has %s", s)
 	}
-	w.planAll()
-	if s := w.steps(hosts[70]); s != want {
+	planAll(w)
+	if s := w.Steps(hosts[70]); s != want {
 		t.Errorf("afterwards the host has %s", s)
 	}
-	if s := w.steps(hosts[71]); s != "apply files /etc/conf, act services nginx restart" {
+	if s := w.Steps(hosts[71]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("its neighbour has %s", s)
 	}
 }
 
 // Two large writes are worked off in their order, and what is installed meanwhile has what it needs.
 func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
+	t.Parallel()
 	w, app, hosts := fleet(t, manyHosts)
-	env := w.owner(model.LevelEnvironment, w.env)
-	w.set(env, model.Setting{Key: "port", Value: value("1")})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.org, app, []byte(`{"packages": [{"name": "nginx"}]}`), orchestrate.Trigger{Handlers: true})
+	env := w.Owner(model.LevelEnvironment, w.Env)
+	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("1")})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`), orchestrate.Trigger{Handlers: true})
 		return err
 	})
 	var late string
-	w.do(func(tx *state.Tx) error {
-		h, err := orchestrate.AdoptHost(tx, w.org, w.env, "late")
+	w.Do(func(tx *state.Tx) error {
+		h, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "late")
 		if err != nil {
 			return err
 		}
 		late = h.ID
-		_, err = orchestrate.InstallApplication(tx, w.org, h.ID, model.ApplicationContext{Application: "web"})
+		_, err = orchestrate.InstallApplication(tx, w.Org, h.ID, model.ApplicationContext{Application: "web"})
 		return err
 	})
-	coming := document.UpcomingChanges(w.db.Local(), w.org, hosts[0])
+	coming := document.UpcomingChanges(w.DB.Local(), w.Org, hosts[0])
 	if len(coming) != 2 || coming[1].Description != "Apply application web" {
 		t.Errorf("to come: %+v", coming)
 	}
-	w.planAll()
-	if s := w.steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart\napply packages nginx" {
+	planAll(w)
+	if s := w.Steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart\napply packages nginx" {
 		t.Errorf("a host has %s", s)
 	}
-	if s := w.steps(late); strings.Count(s, "\n") != 0 || !strings.HasPrefix(s, "apply packages nginx, apply files") {
+	if s := w.Steps(late); strings.Count(s, "\n") != 0 || !strings.HasPrefix(s, "apply packages nginx, apply files") {
 		t.Errorf("the late host has %s", s)
 	}
-	w.do(func(tx *state.Tx) error { // what was removed from the application is removed from the host
-		_, err := orchestrate.UpdateApplication(tx, w.org, app, []byte(`{"packages": []}`), orchestrate.Trigger{Handlers: true})
+	w.Do(func(tx *state.Tx) error { // what was removed from the application is removed from the host
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": []}`), orchestrate.Trigger{Handlers: true})
 		return err
 	})
-	w.finish(hosts[0])
-	w.planAll()
-	if s := w.steps(hosts[0]); s != "release packages nginx" {
+	w.Finish(hosts[0])
+	planAll(w)
+	if s := w.Steps(hosts[0]); s != "release packages nginx" {
 		t.Errorf("after the package went, a host has %s", s)
 	}
 }
 
 // A group that many hosts join brings them its settings.
 func TestALargeGroup(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, manyHosts)
 	var in []model.GroupedHost
 	for k := range manyHosts {
 		in = append(in, model.GroupedHost{Position: k, Environment: "Default", Host: fmt.Sprintf("h%03d", k)})
 	}
 	var id string
-	w.do(func(tx *state.Tx) error {
-		g, err := orchestrate.CreateHostgroup(tx, w.org, model.Hostgroup{Name: "all", Hosts: in, Settings: []model.Setting{{Key: "port", Value: value("9")}}}, nil)
+	w.Do(func(tx *state.Tx) error {
+		g, err := orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: "all", Hosts: in, Settings: []model.Setting{{Key: "port", Value: rulestest.Value("9")}}}, nil)
 		if err == nil {
 			id = g.ID
 		}
 		return err
 	})
-	w.planAll()
-	if s := w.steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" {
+	planAll(w)
+	if s := w.Steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("joining: %s", s)
 	}
-	w.finish(hosts[5])
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.org, id) })
-	w.planAll()
-	if s := w.steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" || w.rendered(hosts[5], "web", "conf") != "h005 listens on 80\n" {
+	w.Finish(hosts[5])
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.Org, id) })
+	planAll(w)
+	if s := w.Steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" || w.Rendered(hosts[5], "web", "conf") != "h005 listens on 80\n" {
 		t.Errorf("leaving: %s", s)
 	}
 }
 
 // A default that many hosts go by is as a setting.
 func TestALargeDefault(t *testing.T) {
+	t.Parallel()
 	w, app, hosts := fleet(t, manyHosts)
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateParameter(tx, w.org, app, "Port", []byte(`{"value": 81}`))
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Port", []byte(`{"value": 81}`))
 		return err
 	})
-	if len(w.open(hosts[0])) != 0 {
+	if len(w.Open(hosts[0])) != 0 {
 		t.Error("planned at once")
 	}
-	w.planAll()
-	if s := w.steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart" {
+	planAll(w)
+	if s := w.Steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("%s", s)
 	}
 }
@@ -223,22 +229,23 @@ func (s *fencedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 }
 
 func TestTheNextLeaderGoesOn(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, manyHosts)
-	w.set(w.owner(model.LevelOrganization, w.org), model.Setting{Key: "port", Value: value("8080")})
-	old := orchestrate.NewPlanner(&fencedStore{w.db, 2})
+	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	old := orchestrate.NewPlanner(&fencedStore{w.DB, 2})
 	if err := old.Work(t.Context(), func(context.Context) error { return errors.New("nothing to wait for") }); !errors.Is(err, state.ErrFenced) {
 		t.Fatalf("the old leader ended with %v", err)
 	}
 	done := 0
 	for _, h := range hosts {
-		done += len(w.open(h))
+		done += len(w.Open(h))
 	}
 	if done == 0 || done == len(hosts) {
 		t.Fatalf("the old leader planned for %d hosts", done)
 	}
-	w.planAll()
+	planAll(w)
 	for _, h := range hosts {
-		if n := len(w.open(h)); n != 1 {
+		if n := len(w.Open(h)); n != 1 {
 			t.Errorf("host %s has %d changes", h, n)
 		}
 	}
@@ -246,28 +253,30 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 
 // An organization that is deleted takes what is still to be planned along.
 func TestDeferredPlansGoWithTheirOrganization(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, manyHosts)
-	w.set(w.owner(model.LevelOrganization, w.org), model.Setting{Key: "port", Value: value("8080")})
-	e := orchestrate.NewPlanner(w.db)
-	w.step(e)
+	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	e := orchestrate.NewPlanner(w.DB)
+	step(w, e)
 	for _, h := range hosts {
-		w.do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, h) })
+		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	}
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.org) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	for more := true; more; {
-		_, more = w.step(e)
+		_, more = step(w, e)
 	}
-	if orchestrate.HasDeferredPlans(w.db.Local()) {
+	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("a deferred plan is left")
 	}
 }
 
 // The dry run of a large write shows a limited number of hosts.
 func TestDryRunOfALargeWrite(t *testing.T) {
+	t.Parallel()
 	w, _, hosts := fleet(t, 120)
-	w.set(w.owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: value("1")})
-	tx := state.DryRun(w.db.Local(), "admin")
-	err := orchestrate.BulkSettings(tx, w.owner(model.LevelEnvironment, w.env), []model.Setting{{Key: "port", Value: value("8080")}}, true, orchestrate.Trigger{Handlers: true})
+	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")})
+	tx := state.DryRun(w.DB.Local(), "admin")
+	err := orchestrate.BulkSettings(tx, w.Owner(model.LevelEnvironment, w.Env), []model.Setting{{Key: "port", Value: rulestest.Value("8080")}}, true, orchestrate.Trigger{Handlers: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -278,7 +287,7 @@ func TestDryRunOfALargeWrite(t *testing.T) {
 	if p.Count != 119 || len(p.Hosts) != 100 || p.LeftOut != 19 || p.Hosts[0].Changes[0].Tasks[0].Diff == "" {
 		t.Errorf("%d hosts, %d shown, %d left out", p.Count, len(p.Hosts), p.LeftOut)
 	}
-	if orchestrate.HasDeferredPlans(w.db.Local()) {
+	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("it was written")
 	}
 }
@@ -286,31 +295,32 @@ func TestDryRunOfALargeWrite(t *testing.T) {
 // A machine that is being made gets nothing of a write that concerns many hosts, however long that takes to be carried out: what the host
 // has is installed as it is described by then.
 func TestLargeWritesWaitForNoMachine(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
 	for i := range 70 {
-		w.host(fmt.Sprint("h", i), "web")
+		w.Host(fmt.Sprint("h", i), "web")
 	}
 	var late *model.HostRow
-	w.do(func(tx *state.Tx) (err error) {
+	w.Do(func(tx *state.Tx) (err error) {
 		platform := "Demo Platform"
-		if late, err = orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: "late", Platform: &platform, Applications: []string{"web"}}); err != nil {
+		if late, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "late", Platform: &platform, Applications: []string{"web"}}); err != nil {
 			return err
 		}
-		return orchestrate.Provision(tx, w.org, late.ID, func(string) (orchestrate.DriverInfo, bool) { return orchestrate.DriverInfo{}, true })
+		return orchestrate.Provision(tx, w.Org, late.ID, func(string) (orchestrate.DriverInfo, bool) { return orchestrate.DriverInfo{}, true })
 	})
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "port", Value: value("81")})
-	if !orchestrate.HasDeferredPlans(w.db.Local()) {
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("81")})
+	if !orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Fatal("the write was planned at once: it is not large")
 	}
-	e := orchestrate.NewPlanner(w.db)
+	e := orchestrate.NewPlanner(w.DB)
 	for more := true; more; {
 		var err error
 		if _, more, err = e.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := w.steps(late.ID); got != "" {
+	if got := w.Steps(late.ID); got != "" {
 		t.Errorf("before its machine is there, the host gets %s", got)
 	}
 }

@@ -5,14 +5,15 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // hook creates a webhook with a secret header.
-func (w *world) hook() {
-	w.t.Helper()
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Webhooks().Create(tx, w.org, w.org, model.Webhook{
+func hook(w *rulestest.World) {
+	w.T.Helper()
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Webhooks().Create(tx, w.Org, w.Org, model.Webhook{
 			Name: "chat", ServerName: "chat.example.org", Path: "/in", Headers: []model.Pair{{Name: "X-Key", Value: "s3cret", Secret: true}},
 		}, true)
 		return err
@@ -20,19 +21,20 @@ func (w *world) hook() {
 }
 
 func TestSecretOfADefinitionStaysWhenItsMaskIsSentBack(t *testing.T) {
-	w := newWorld(t)
-	w.hook()
-	doc, err := orchestrate.Webhooks().Get(w.db.Local(), w.org, w.org, "chat", false)
+	t.Parallel()
+	w := rulestest.New(t)
+	hook(w)
+	doc, err := orchestrate.Webhooks().Get(w.DB.Local(), w.Org, w.Org, "chat", false)
 	shown, _ := doc.(model.Webhook)
 	if err != nil || shown.Headers[0].Value == "s3cret" {
 		t.Fatalf("shown as %+v, %v", shown, err)
 	}
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Webhooks().Update(tx, w.org, w.org, "chat",
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat",
 			[]byte(`{"description": "d", "headers": [{"name": "X-Key", "value": "`+shown.Headers[0].Value+`", "secret": true}]}`), false)
 		return err
 	})
-	doc, err = orchestrate.Webhooks().Get(w.db.Local(), w.org, w.org, "chat", true)
+	doc, err = orchestrate.Webhooks().Get(w.DB.Local(), w.Org, w.Org, "chat", true)
 	kept, _ := doc.(model.Webhook)
 	if err != nil || kept.Headers[0].Value != "s3cret" || kept.Description != "d" {
 		t.Errorf("kept as %+v, %v", kept, err)
@@ -40,25 +42,27 @@ func TestSecretOfADefinitionStaysWhenItsMaskIsSentBack(t *testing.T) {
 }
 
 func TestWebhookWithAnUnseenSecretCannotBePointedElsewhere(t *testing.T) {
-	w := newWorld(t)
-	w.hook()
+	t.Parallel()
+	w := rulestest.New(t)
+	hook(w)
 	move := func(sees bool) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.Webhooks().Update(tx, w.org, w.org, "chat", []byte(`{"serverName": "evil.example.org"}`), sees)
+			_, err := orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat", []byte(`{"serverName": "evil.example.org"}`), sees)
 			return err
 		}
 	}
-	if err := w.try(move(false)); err == nil {
+	if err := w.Try(move(false)); err == nil {
 		t.Error("who may not see the secret has it sent to another server")
 	}
-	w.do(move(true))
+	w.Do(move(true))
 }
 
 func TestDefinitionOfAnotherOrganizationIsNotFound(t *testing.T) {
-	w := newWorld(t)
-	w.hook()
-	other := w.otherOrganization()
-	if _, err := orchestrate.Webhooks().Get(w.db.Local(), other, w.org, "chat", true); model.CodeOf(err) != model.NotFound {
+	t.Parallel()
+	w := rulestest.New(t)
+	hook(w)
+	other := w.OtherOrganization()
+	if _, err := orchestrate.Webhooks().Get(w.DB.Local(), other, w.Org, "chat", true); model.CodeOf(err) != model.NotFound {
 		t.Errorf("got %v", err)
 	}
 }

@@ -9,24 +9,25 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // leave returns the two ways to mark an object as deleted.
-func (w *world) leave() map[string]func(tx *state.Tx) error {
+func leave(w *rulestest.World) map[string]func(tx *state.Tx) error {
 	return map[string]func(tx *state.Tx) error{
-		"organization": func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.org) },
-		"environment":  func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.org, w.env) },
+		"organization": func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.Org) },
+		"environment":  func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, w.Env) },
 	}
 }
 
 // crowd creates DEFINED hosts in the environment.
-func (w *world) crowd(n int) {
-	w.t.Helper()
+func crowd(w *rulestest.World, n int) {
+	w.T.Helper()
 	for from := 0; from < n; from += 100 {
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			for i := from; i < min(from+100, n); i++ {
-				if _, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: fmt.Sprintf("h%05d", i)}); err != nil {
+				if _, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: fmt.Sprintf("h%05d", i)}); err != nil {
 					return err
 				}
 			}
@@ -37,42 +38,43 @@ func (w *world) crowd(n int) {
 
 // An instance that is created at the same time conflicts with the deletion; a later one is refused.
 func TestNoInstanceInADeletedEnvironment(t *testing.T) {
+	t.Parallel()
 	for _, hosts := range []int{3, 250} { // each host is looked at, or ranges
 		for _, kind := range []string{"organization", "environment"} {
 			t.Run(fmt.Sprint(kind, " of ", hosts), func(t *testing.T) {
-				w := newWorld(t)
-				w.crowd(hosts)
+				w := rulestest.New(t)
+				crowd(w, hosts)
 				adopt := func(name string) func(tx *state.Tx) error {
-					return func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.org, w.env, name); return err }
+					return func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, name); return err }
 				}
-				mark, concurrent := w.leave()[kind], true
-				w.db.BeforeCommit(func(*state.Commit) {
+				mark, concurrent := leave(w)[kind], true
+				w.DB.BeforeCommit(func(*state.Commit) {
 					if concurrent {
 						concurrent = false
-						if err := w.db.Inject(adopt("h00001")); err != nil {
+						if err := w.DB.Inject(adopt("h00001")); err != nil {
 							t.Error(err)
 						}
 					}
 				})
-				if err := w.try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with an instance") {
+				if err := w.Try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with an instance") {
 					t.Fatalf("with an instance created at the same time: %v", err)
 				}
-				host, err := lookup.HostByName(w.db.Local(), w.org, w.env, "h00001")
+				host, err := lookup.HostByName(w.DB.Local(), w.Org, w.Env, "h00001")
 				if err != nil {
 					t.Fatal(err)
 				}
-				w.do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, host.ID) })
+				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, host.ID) })
 				concurrent = true
-				w.db.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
+				w.DB.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
 					if concurrent {
 						concurrent = false
-						if err := w.db.Inject(mark); err != nil {
+						if err := w.DB.Inject(mark); err != nil {
 							t.Error(err)
 						}
 					}
 				})
 				for _, name := range []string{"h00001", "new"} {
-					if err := w.try(adopt(name)); model.CodeOf(err) != model.NotFound {
+					if err := w.Try(adopt(name)); model.CodeOf(err) != model.NotFound {
 						t.Errorf("machine %s in a deleted object: %v", name, err)
 					}
 				}
@@ -83,23 +85,24 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 
 // An environment and its organization are deleted at the same time, with a group of all their hosts that each commit writes again.
 func TestLargeDeletionsFitTheirCommits(t *testing.T) {
-	w := newWorld(t)
-	w.crowd(1200)
-	w.do(func(tx *state.Tx) error {
+	t.Parallel()
+	w := rulestest.New(t)
+	crowd(w, 1200)
+	w.Do(func(tx *state.Tx) error {
 		doc := model.Hostgroup{Name: "all"}
 		for i := range 1200 {
 			doc.Hosts = append(doc.Hosts, model.GroupedHost{Environment: "Default", Host: fmt.Sprintf("h%05d", i)})
 		}
-		_, err := orchestrate.CreateHostgroup(tx, w.org, doc, nil)
+		_, err := orchestrate.CreateHostgroup(tx, w.Org, doc, nil)
 		return err
 	})
 	for _, kind := range []string{"environment", "organization"} {
-		w.do(w.leave()[kind])
+		w.Do(leave(w)[kind])
 	}
 	commits := 0
-	w.db.BeforeCommit(func(*state.Commit) { commits++ })
+	w.DB.BeforeCommit(func(*state.Commit) { commits++ })
 	for n := 0; ; n++ {
-		more, err := orchestrate.NewDeleter(w.db).Step(context.Background()) // each is another leader's
+		more, err := orchestrate.NewDeleter(w.DB).Step(context.Background()) // each is another leader's
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +116,7 @@ func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 	if commits < 5 {
 		t.Errorf("all went in %d commits", commits)
 	}
-	if err := state.Rows(w.db.Local(), func(r state.RawRow) error {
+	if err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") {
 			t.Errorf("left is %s %s", r.Table, r.Key)
 		}

@@ -7,32 +7,34 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // A setting without its own schema is secret through its parameter.
 func TestExposedSetting(t *testing.T) {
-	w := newWorld(t)
-	app := w.app(`{"name": "db", "parameters": [
+	t.Parallel()
+	w := rulestest.New(t)
+	app := w.App(`{"name": "db", "parameters": [
 		{"name": "Password", "key": "pw", "schema": {"type": "string", "secret": true}}, {"name": "Port", "key": "port", "value": 5432}]}`)
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "pw", Value: value(`"s3cret"`)})
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "pw", Value: rulestest.Value(`"s3cret"`)})
 	for what, c := range map[string]struct {
 		edit func(tx *state.Tx) error
 		want string
 	}{
 		"another schema": {func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateParameter(tx, w.org, app, "Password", []byte(`{"value": null, "schema": {"type": "string"}}`))
+			_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Password", []byte(`{"value": null, "schema": {"type": "string"}}`))
 			return err
 		}, "/settings/pw"},
-		"deletion":          {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.org, app, "Password") }, "/settings/pw"},
-		"another parameter": {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.org, app, "Port") }, ""},
+		"deletion":          {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, app, "Password") }, "/settings/pw"},
+		"another parameter": {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, app, "Port") }, ""},
 	} {
 		opened := ""
-		err := w.db.Update(context.Background(), func(tx *state.Tx) error {
+		err := w.DB.Update(context.Background(), func(tx *state.Tx) error {
 			if err := c.edit(tx); err != nil {
 				return err
 			}
-			opened = orchestrate.ExposedSetting(tx, w.org)
+			opened = orchestrate.ExposedSetting(tx, w.Org)
 			return model.Errorf(model.Conflict, "only looked at")
 		})
 		if model.CodeOf(err) != model.Conflict {

@@ -9,38 +9,41 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // TestFactsOfAgentsTakeLittleSpace sends as many and as long facts as the limits for each allow.
 func TestFactsOfAgentsTakeLittleSpace(t *testing.T) {
-	w := newWorld(t)
-	w.token("any", 0, time.Time{})
-	e := enrolment("any", "a1", "h1")
+	t.Parallel()
+	w := rulestest.New(t)
+	w.Token("any", 0, time.Time{})
+	e := rulestest.Enrolment("any", "a1", "h1")
 	e.Facts = map[string]string{}
 	for i := range 5000 {
 		e.Facts[fmt.Sprintf("z%04d", i)] = strings.Repeat("x", 1000)
 	}
-	before := state.StoredBytes(w.db.Local(), w.org)
-	w.do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
-	if grown := state.StoredBytes(w.db.Local(), w.org) - before; grown > 64<<10 {
+	before := state.StoredBytes(w.DB.Local(), w.Org)
+	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
+	if grown := state.StoredBytes(w.DB.Local(), w.Org) - before; grown > 64<<10 {
 		t.Errorf("an enrolment stores %d bytes", grown)
 	}
 }
 
 // Templates can use the facts of a machine already in the first plan.
 func TestFactsBecomeProperties(t *testing.T) {
-	w := newWorld(t)
-	id := w.app(`{"name": "a", "parameters": [{"name": "addr", "key": "addr", "schema": {"type": "string"}}],
+	t.Parallel()
+	w := rulestest.New(t)
+	id := w.App(`{"name": "a", "parameters": [{"name": "addr", "key": "addr", "schema": {"type": "string"}}],
 		"files": [{"name": "f", "path": "/f", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`)
-	w.content(id, "f", "at ${addr}\n")
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "addr", Property: "ip.eth0"})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: "h1", Applications: []string{"a"}})
+	w.Content(id, "f", "at ${addr}\n")
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "addr", Property: "ip.eth0"})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h1", Applications: []string{"a"}})
 		return err
 	})
-	w.token("any", 0, time.Time{})
-	e := enrolment("any", "a1", "h1")
+	w.Token("any", 0, time.Time{})
+	e := rulestest.Enrolment("any", "a1", "h1")
 	e.Facts = map[string]string{
 		"ip.eth0": "192.0.2.7", "hostname": "box", "os": "debian", "empty": "", "": "x", "b c": "x", "9": "x",
 		"big": strings.Repeat("x", 2000),
@@ -49,14 +52,14 @@ func TestFactsBecomeProperties(t *testing.T) {
 		e.Facts[fmt.Sprintf("z%03d", i)] = "x"
 	}
 	var host string
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		a, err := orchestrate.Enrol(tx, e)
 		if err == nil {
 			host = a.HostID
 		}
 		return err
 	})
-	i, err := document.Instance(w.db.Local(), w.org, host)
+	i, err := document.Instance(w.DB.Local(), w.Org, host)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +78,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 	if len(got) > 260 {
 		t.Errorf("%d facts became properties", len(got))
 	}
-	changes := w.open(host)
+	changes := w.Open(host)
 	if len(changes) != 1 {
 		t.Fatalf("%d changes, expected the installation alone", len(changes))
 	}
@@ -88,11 +91,12 @@ func TestFactsBecomeProperties(t *testing.T) {
 
 // A machine is not trusted with the files of other hosts, which contain its properties through links.
 func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
-	w := newWorld(t)
-	id := w.app(`{"name": "a", "files": [{"name": "f", "path": "/f", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`)
-	w.content(id, "f", "peer=${peer}")
-	reader := w.host("reader", "a")
-	w.token("any", 0, time.Time{})
+	t.Parallel()
+	w := rulestest.New(t)
+	id := w.App(`{"name": "a", "files": [{"name": "f", "path": "/f", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`)
+	w.Content(id, "f", "peer=${peer}")
+	reader := w.Host("reader", "a")
+	w.Token("any", 0, time.Time{})
 	for i, c := range []struct{ key, value, want string }{
 		{"os", "Debian 12 (é)", "peer=Debian 12 (é)"},
 		{"ip.eth0", "2001:db8::1", "peer=2001:db8::1"},
@@ -109,24 +113,24 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 		{"hostname", "box root=yes", "peer=host12"},
 	} {
 		name := fmt.Sprintf("host%d", i)
-		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: name, Settings: []model.Setting{{Key: "about", Property: c.key}}})
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: name, Settings: []model.Setting{{Key: "about", Property: c.key}}})
 			return err
 		})
-		e := enrolment("any", name, name)
+		e := rulestest.Enrolment("any", name, name)
 		e.Facts = map[string]string{c.key: c.value}
-		w.do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
-		w.set(w.owner(model.LevelHost, reader), model.Setting{Key: "peer", Value: value(`"none"`), Link: "organizations/Demo/environments/Default/hosts/" + name + "/settings/about"})
-		if got := w.rendered(reader, "a", "f"); got != c.want {
+		w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
+		w.Set(w.Owner(model.LevelHost, reader), model.Setting{Key: "peer", Value: rulestest.Value(`"none"`), Link: "organizations/Demo/environments/Default/hosts/" + name + "/settings/about"})
+		if got := w.Rendered(reader, "a", "f"); got != c.want {
 			t.Errorf("%s=%q: the other host's file is %q, want %q", c.key, c.value, got, c.want)
 		}
 	}
-	if err := w.try(func(tx *state.Tx) error { // users choose host names that a machine may not
-		return orchestrate.Reattach(tx, w.org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
+	if err := w.Try(func(tx *state.Tx) error { // users choose host names that a machine may not
+		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
 	}); model.CodeOf(err) != model.Conflict {
 		t.Errorf("a machine of a host with a space in its name: %v", err)
 	}
-	w.refused(model.Invalid, "one line", func(tx *state.Tx) error {
-		return orchestrate.Reattach(tx, w.org, reader, []model.Property{{Key: "os", Value: "a\nb"}}, nil)
+	w.Refused(model.Invalid, "one line", func(tx *state.Tx) error {
+		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "os", Value: "a\nb"}}, nil)
 	})
 }

@@ -1,29 +1,29 @@
 package orchestrate_test
 
 import (
-	"fmt"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Settings of a host group apply between host and environment, the first group by name wins, and handlers run when a host joins or leaves.
 func TestHostgroupSettings(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	w.content(appID, "conf", "${port}")
-	h := w.host("h1", "web")
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "port", Value: value("1")})
-	w.finish(h)
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	w.Content(appID, "conf", "${port}")
+	h := w.Host("h1", "web")
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("1")})
+	w.Finish(h)
 	group := func(name, port string, hosts ...model.GroupedHost) (g *model.HostgroupRow) {
 		t.Helper()
-		w.do(func(tx *state.Tx) (err error) {
-			g, err = orchestrate.CreateHostgroup(tx, w.org, model.Hostgroup{Name: name, Hosts: hosts, Settings: []model.Setting{{Key: "port", Value: value(port)}}}, nil)
+		w.Do(func(tx *state.Tx) (err error) {
+			g, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: name, Hosts: hosts, Settings: []model.Setting{{Key: "port", Value: rulestest.Value(port)}}}, nil)
 			return err
 		})
 		return g
@@ -31,13 +31,13 @@ func TestHostgroupSettings(t *testing.T) {
 	in := model.GroupedHost{Environment: "Default", Host: "h1"}
 	holds := func(what, want string, ran bool) {
 		t.Helper()
-		if got := w.rendered(h, "web", "conf"); got != want {
+		if got := w.Rendered(h, "web", "conf"); got != want {
 			t.Errorf("%s: %s holds, want %s", what, got, want)
 		}
-		if steps := w.steps(h); (steps != "") != ran {
+		if steps := w.Steps(h); (steps != "") != ran {
 			t.Errorf("%s: set off %q", what, steps)
 		}
-		w.finish(h)
+		w.Finish(h)
 	}
 	b := group("b", "2", in)
 	holds("a group", "2", true)
@@ -45,24 +45,24 @@ func TestHostgroupSettings(t *testing.T) {
 	holds("a group that comes after", "2", false)
 	a := group("a", "4")
 	holds("a group without the host", "2", false)
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateHostgroup(tx, w.org, a.ID, []byte(`{"hosts":[{"environment":"Default","host":"h1"}]}`), nil)
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateHostgroup(tx, w.Org, a.ID, []byte(`{"hosts":[{"environment":"Default","host":"h1"}]}`), nil)
 		return err
 	})
 	holds("entering a group that comes before", "4", true)
-	w.set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: value("5")})
+	w.Set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: rulestest.Value("5")})
 	holds("a setting of the group", "5", true)
-	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "port", Value: value("6")})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value("6")})
 	holds("the host's own", "6", true)
-	w.set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: value("7")})
+	w.Set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: rulestest.Value("7")})
 	holds("what the host shields", "6", false)
-	w.do(func(tx *state.Tx) error {
-		return orchestrate.DeleteSetting(tx, w.owner(model.LevelHost, h), "port", orchestrate.Trigger{Handlers: true})
+	w.Do(func(tx *state.Tx) error {
+		return orchestrate.DeleteSetting(tx, w.Owner(model.LevelHost, h), "port", orchestrate.Trigger{Handlers: true})
 	})
 	holds("without the host's own", "7", true)
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.org, a.ID) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.Org, a.ID) })
 	holds("without the group", "2", true)
-	other := w.otherOrganization()
+	other := w.OtherOrganization()
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"update": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateHostgroup(tx, other, b.ID, []byte(`{}`), nil)
@@ -70,27 +70,28 @@ func TestHostgroupSettings(t *testing.T) {
 		},
 		"delete": func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, other, b.ID) },
 	} {
-		t.Run(name, func(t *testing.T) { w.refused(model.NotFound, "", fn) })
+		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
-	w.refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
+	w.Refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateHostgroup(tx, other, model.Hostgroup{Name: "g", Hosts: []model.GroupedHost{in}}, nil)
 		return err
 	})
 }
 
 func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
-	w := newWorld(t)
-	platID, distID := w.platformAndDistribution()
-	h := w.host("h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.SetPlatform(tx, w.org, h, model.PlatformContext{Platform: "cloud"})
+	t.Parallel()
+	w := rulestest.New(t)
+	platID, distID := w.PlatformAndDistribution()
+	h := w.Host("h1")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.SetPlatform(tx, w.Org, h, model.PlatformContext{Platform: "cloud"})
 		return err
 	})
-	c, p, err := lookup.PlatformOf(w.db.Local(), w.org, h)
+	c, p, err := lookup.PlatformOf(w.DB.Local(), w.Org, h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := w.otherOrganization()
+	o := w.OtherOrganization()
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"platform update": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdatePlatform(tx, o, platID, []byte(`{}`))
@@ -129,9 +130,9 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 			return err
 		},
 	} {
-		t.Run(name, func(t *testing.T) { w.refused(model.NotFound, "", fn) })
+		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
-	w.refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
+	w.Refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o, "Default")
 		if err != nil {
 			return err
@@ -140,56 +141,4 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 		_, err = orchestrate.CreateHost(tx, o, e.ID, model.Host{Name: "x", Platform: &cloud})
 		return err
 	})
-}
-
-// A one-time URL ends with its use, after an hour and with its host, and a host has a limited number.
-func TestFileLinksExpire(t *testing.T) {
-	w := newWorld(t)
-	now := time.Now()
-	w.db.SetClock(func() time.Time { return now })
-	w.platformAndDistribution()
-	h := w.host("h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.SetDistribution(tx, w.org, h, model.DistributionContext{Distribution: "os"})
-		return err
-	})
-	c, _, err := lookup.DistributionOf(w.db.Local(), w.org, h)
-	if err != nil {
-		t.Fatal(err)
-	}
-	link := func(digest string) {
-		t.Helper()
-		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.CreateFileLink(tx, w.org, h, lookup.OwnerOf(c), "ks", digest, plan.SeeAll)
-			return err
-		})
-	}
-	use := func(digest string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error { _, err := orchestrate.UseFileLink(tx, digest, plan.Boot{}); return err }
-	}
-	link("used")
-	w.do(use("used"))
-	w.refused(model.NotFound, "expired or was used already", use("used"))
-	link("late")
-	now = now.Add(orchestrate.FileLinkLife - time.Second)
-	w.do(func(tx *state.Tx) error { _, err := orchestrate.GetFileLink(tx, "late"); return err })
-	now = now.Add(time.Second)
-	w.refused(model.NotFound, "expired or was used already", use("late"))
-	for i := range 70 {
-		now = now.Add(time.Second)
-		link(fmt.Sprint("many ", i))
-	}
-	if n := len(state.Keys[model.FileLinkRow](w.db.Local(), model.FileLinksOf(h))); n != 64 {
-		t.Errorf("a host has %d addresses", n)
-	}
-	w.refused(model.NotFound, "", use("many 0"))
-	w.do(use("many 69"))
-	// The URL of a file in a deleted context is invalid.
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, h) })
-	w.do(func(tx *state.Tx) error { return orchestrate.DetachDistribution(tx, w.org, h) })
-	w.refused(model.NotFound, "expired or was used already", use("many 68"))
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.org, h) })
-	if n := len(state.Keys[model.FileLinkRow](w.db.Local(), model.FileLinksOf(h))); n != 0 {
-		t.Errorf("a deleted host left %d addresses", n)
-	}
 }

@@ -7,13 +7,14 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // beginImport begins to import an organization and returns its id.
-func (w *world) beginImport(name string) (id string) {
-	w.t.Helper()
-	w.do(func(tx *state.Tx) error {
+func beginImport(w *rulestest.World, name string) (id string) {
+	w.T.Helper()
+	w.Do(func(tx *state.Tx) error {
 		o, err := orchestrate.BeginImport(tx, model.Organization{Name: name}, "ann")
 		if err == nil {
 			id = o.ID
@@ -24,59 +25,62 @@ func (w *world) beginImport(name string) (id string) {
 }
 
 func TestImportedOrganizationIsInvisibleUntilItIsWhole(t *testing.T) {
-	w := newWorld(t)
-	id := w.beginImport("Acme")
-	if _, err := lookup.OrganizationByName(w.db.Local(), "Acme"); model.CodeOf(err) != model.NotFound {
+	t.Parallel()
+	w := rulestest.New(t)
+	id := beginImport(w, "Acme")
+	if _, err := lookup.OrganizationByName(w.DB.Local(), "Acme"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("found before it is whole: %v", err)
 	}
-	if n := len(lookup.Organizations(w.db.Local())); n != 1 {
+	if n := len(lookup.Organizations(w.DB.Local())); n != 1 {
 		t.Errorf("%d organizations are listed, want Demo only", n)
 	}
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.FinishImport(tx, id, "ANN")
 		return err
 	})
-	if o, err := lookup.OrganizationByName(w.db.Local(), "Acme"); err != nil || o.ID != id {
+	if o, err := lookup.OrganizationByName(w.DB.Local(), "Acme"); err != nil || o.ID != id {
 		t.Errorf("after the import: %+v %v", o, err)
 	}
-	g, ok := state.Get[model.GroupRow](w.db.Local(), model.GroupKey(id, model.GroupAdmin))
+	g, ok := state.Get[model.GroupRow](w.DB.Local(), model.GroupKey(id, model.GroupAdmin))
 	if !ok || len(g.Users) != 1 || g.Users[0] != "ANN" {
 		t.Errorf("its administrators are %+v, want who imported it", g)
 	}
 }
 
 func TestImportIsRefusedWhenItsNameIsTaken(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := rulestest.New(t)
 	begin := func(tx *state.Tx) error {
 		_, err := orchestrate.BeginImport(tx, model.Organization{Name: "Demo"}, "ann")
 		return err
 	}
-	w.refused(model.Conflict, "taken", begin)
-	id := w.beginImport("Acme")
-	w.do(func(tx *state.Tx) error {
+	w.Refused(model.Conflict, "taken", begin)
+	id := beginImport(w, "Acme")
+	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Acme"}, "", false)
 		return err
 	})
-	w.refused(model.Conflict, "taken", func(tx *state.Tx) error {
+	w.Refused(model.Conflict, "taken", func(tx *state.Tx) error {
 		_, err := orchestrate.FinishImport(tx, id, "ANN")
 		return err
 	})
 }
 
 func TestImportThatStoppedIsDeletedAfterTenMinutes(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := rulestest.New(t)
 	now := time.Now()
-	w.db.SetClock(func() time.Time { return now })
-	id := w.beginImport("Acme")
+	w.DB.SetClock(func() time.Time { return now })
+	id := beginImport(w, "Acme")
 	drop := func() int {
-		n, _, err := orchestrate.DeleteAbandonedImports(t.Context(), w.db)
+		n, _, err := orchestrate.DeleteAbandonedImports(t.Context(), w.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return n
 	}
 	now = now.Add(9 * time.Minute)
-	w.do(func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
 	now = now.Add(9 * time.Minute)
 	if n := drop(); n != 0 {
 		t.Errorf("%d imports are deleted that go on", n)
@@ -85,5 +89,5 @@ func TestImportThatStoppedIsDeletedAfterTenMinutes(t *testing.T) {
 	if n := drop(); n != 1 {
 		t.Errorf("%d imports are deleted, want the one that stopped", n)
 	}
-	w.refused(model.Conflict, "start it again", func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
+	w.Refused(model.Conflict, "start it again", func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
 }

@@ -12,12 +12,14 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
 // The audit log stays until it is too old; other logs are deleted.
 func TestLogsOfADeletedOrganization(t *testing.T) {
+	t.Parallel()
 	db := statetest.New(t, orchestrate.Tables()...)
 	now := time.Now()
 	db.SetClock(func() time.Time { return now })
@@ -62,12 +64,13 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 
 // Enrolment, presence, drift and failed changes are logged once each.
 func TestHostLogs(t *testing.T) {
-	w := newWorld(t)
-	w.db.SetClock(time.Now)
-	h := w.enrol("a1", "h1")
+	t.Parallel()
+	w := rulestest.New(t)
+	w.DB.SetClock(time.Now)
+	h := w.Enrol("a1", "h1")
 	presence := func(up bool) {
 		t.Helper()
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1", Up: up}})
 		})
 	}
@@ -75,26 +78,26 @@ func TestHostLogs(t *testing.T) {
 	presence(false)
 	presence(false)
 	presence(true)
-	w.app(`{"name": "web", "services": [{"name": "httpd", "enabled": true}]}`)
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+	w.App(`{"name": "web", "services": [{"name": "httpd", "enabled": true}]}`)
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
-	w.order(h, "o1")
+	w.Order(h, "o1")
 	for range 2 {
-		w.reply("a1", "o1", agents.StepOutcome{Step: 0, Error: "no"})
+		w.Reply("a1", "o1", agents.StepOutcome{Step: 0, Error: "no"})
 	}
 	drift := model.Origin{Application: "web", Type: "services", Name: "httpd"}
 	for range 2 {
-		w.do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, h, drift, value(`{"running":true}`), value(`{"running":false}`))
+		w.Do(func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, h, drift, rulestest.Value(`{"running":true}`), rulestest.Value(`{"running":false}`))
 		})
 	}
 	for range 2 {
-		w.do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, drift) })
+		w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, drift) })
 	}
 	lines := func(log string) (all []string) {
-		state.ReadLog(w.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
+		state.ReadLog(w.DB.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
 			var rec model.LogRecord
 			if err := json.Unmarshal(l.Data, &rec); err != nil || rec.HostID != h || rec.EnvID == "" {
 				t.Errorf("%s: %v", l.Data, err)
@@ -104,10 +107,10 @@ func TestHostLogs(t *testing.T) {
 		})
 		return all
 	}
-	if got := lines(model.AgentLogOf(w.org)); !slices.Equal(got, []string{"Default/h1: a machine enrolled", "Default/h1: the agent is disconnected", "Default/h1: the agent is connected"}) {
+	if got := lines(model.AgentLogOf(w.Org)); !slices.Equal(got, []string{"Default/h1: a machine enrolled", "Default/h1: the agent is disconnected", "Default/h1: the agent is connected"}) {
 		t.Errorf("the agents' log: %q", got)
 	}
-	got := lines(model.NotificationLogOf(w.org))
+	got := lines(model.NotificationLogOf(w.Org))
 	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || !strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") || got[2] != "Default/h1: applications/web/services/httpd is compliant again" {
 		t.Errorf("notices: %q", got)
 	}
@@ -129,7 +132,7 @@ func BenchmarkAudit(b *testing.B) {
 			owner := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
 			for n := 0; b.Loop(); n++ {
 				if err := db.Update(b.Context(), func(tx *state.Tx) error {
-					row := &model.SettingRow{ID: "s", Owner: owner, Name: "port", Version: n, Value: value(strconv.Itoa(n))}
+					row := &model.SettingRow{ID: "s", Owner: owner, Name: "port", Version: n, Value: rulestest.Value(strconv.Itoa(n))}
 					if err := state.Put(tx, row); err != nil || !audited {
 						return err
 					}

@@ -2,7 +2,8 @@ package orchestrate_test
 
 import (
 	"context"
-	"encoding/json"
+	"crypto/rand"
+	"encoding/base64"
 	"strings"
 	"testing"
 
@@ -11,163 +12,169 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func TestParameters(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	h := w.host("h1", "web")
-	w.do(func(tx *state.Tx) error {
-		p, err := orchestrate.CreateParameter(tx, w.org, appID, model.Parameter{UUID: "theirs", Version: 9, Name: "Mail Host", Key: "mail", Value: value(`"m"`)})
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	h := w.Host("h1", "web")
+	w.Do(func(tx *state.Tx) error {
+		p, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{UUID: "theirs", Version: 9, Name: "Mail Host", Key: "mail", Value: rulestest.Value(`"m"`)})
 		if p.Version != 1 || p.UUID == "theirs" || p.UUID == "" {
 			t.Errorf("got %+v", p)
 		}
 		return err
 	})
-	if p, err := document.Parameter(w.db.Local(), w.org, appID, "Mail Host", lookup.Show{}); err != nil || p.Key != "mail" {
+	if p, err := document.Parameter(w.DB.Local(), w.Org, appID, "Mail Host", lookup.Show{}); err != nil || p.Key != "mail" {
 		t.Errorf("by name: %+v %v", p, err)
 	}
-	if _, err := document.Parameter(w.db.Local(), w.org, appID, "mail", lookup.Show{}); model.CodeOf(err) != model.NotFound {
+	if _, err := document.Parameter(w.DB.Local(), w.Org, appID, "mail", lookup.Show{}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("by key: %v", err)
 	}
-	w.refused(model.Conflict, "already", func(tx *state.Tx) error {
-		_, err := orchestrate.CreateParameter(tx, w.org, appID, model.Parameter{Name: "Mail Host", Key: "m2"})
+	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
+		_, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{Name: "Mail Host", Key: "m2"})
 		return err
 	})
-	w.refused(model.Invalid, `parameter key "mail" is given twice`, func(tx *state.Tx) error {
-		_, err := orchestrate.CreateParameter(tx, w.org, appID, model.Parameter{Name: "Other", Key: "mail"})
+	w.Refused(model.Invalid, `parameter key "mail" is given twice`, func(tx *state.Tx) error {
+		_, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{Name: "Other", Key: "mail"})
 		return err
 	})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateParameter(tx, w.org, appID, "Mail Host", []byte(`{"name":"Mail"}`))
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateParameter(tx, w.Org, appID, "Mail Host", []byte(`{"name":"Mail"}`))
 		return err
 	})
-	list, err := document.Parameters(w.db.Local(), w.org, appID, lookup.Show{})
+	list, err := document.Parameters(w.DB.Local(), w.Org, appID, lookup.Show{})
 	if err != nil || len(list) != 3 || list[2].Name != "Mail" || string(list[2].Value) != `"m"` || list[2].Version != 2 {
 		t.Errorf("list %+v %v", list, err)
 	}
-	all, err := plan.Resolve(w.db.Local(), w.org, h, appID)
+	all, err := plan.Resolve(w.DB.Local(), w.Org, h, appID)
 	if err != nil || len(all) != 2 || all[0].Key != "mail" || all[1].Key != "port" {
 		t.Errorf("resolved %+v %v", all, err)
 	}
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.org, appID, "Mail") })
-	w.refused(model.NotFound, `no parameter "Mail"`, func(tx *state.Tx) error {
-		return orchestrate.DeleteParameter(tx, w.org, appID, "Mail")
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, appID, "Mail") })
+	w.Refused(model.NotFound, `no parameter "Mail"`, func(tx *state.Tx) error {
+		return orchestrate.DeleteParameter(tx, w.Org, appID, "Mail")
 	})
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.org, appID, "Port") })
-	if n := len(w.open(h)); n != 1 {
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, appID, "Port") })
+	if n := len(w.Open(h)); n != 1 {
 		t.Errorf("%d changes after the default went", n)
 	}
 }
 
 func TestTemplateThatIsNotUTF8IsRefused(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	h := w.host("h1", "web")
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	h := w.Host("h1", "web")
 	for content, at := range map[string]string{
 		"# \xfcber\n${a}\n":            "line 1, column 3 (byte 3): 0xFC is not UTF-8",
 		"ä${a}\nü \xc3":                "line 2, column 3 (byte 11): 0xC3 is not UTF-8",
 		"<#if a>\xe9</#if>":            "line 1, column 8 (byte 8): 0xE9",
 		"\xff\xfe$\x00{\x00a\x00}\x00": "line 1, column 1 (byte 1): 0xFF",
 	} {
-		w.refused(model.Invalid, at, func(tx *state.Tx) error {
-			return orchestrate.PutFileContent(tx, w.org, appID, "conf", []byte(content))
+		w.Refused(model.Invalid, at, func(tx *state.Tx) error {
+			return orchestrate.PutFileContent(tx, w.Org, appID, "conf", []byte(content))
 		})
 	}
-	w.content(appID, "conf", "# \xfcber\n") // not UTF-8, but no template either
-	if got := w.rendered(h, "web", "conf"); got != "# \xfcber\n" {
+	w.Content(appID, "conf", "# \xfcber\n") // not UTF-8, but no template either
+	if got := w.Rendered(h, "web", "conf"); got != "# \xfcber\n" {
 		t.Errorf("a text in Latin-1 is given as %q", got)
 	}
 }
 
 func TestFilesAndPicture(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	list, err := document.Files(w.db.Local(), w.org, appID)
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	list, err := document.Files(w.DB.Local(), w.Org, appID)
 	if err != nil || len(list) != 1 || list[0].Version != 1 || list[0].UUID == "" {
 		t.Errorf("files %+v %v", list, err)
 	}
-	one, err := document.File(w.db.Local(), w.org, appID, "conf")
+	one, err := document.File(w.DB.Local(), w.Org, appID, "conf")
 	if err != nil || one.UUID != list[0].UUID {
 		t.Errorf("file %+v %v", one, err)
 	}
-	w.content(appID, "conf", "\x00\xff<#if") // no text: taken and given as it is
-	h := w.host("h1", "web")
-	if got := w.rendered(h, "web", "conf"); got != "\x00\xff<#if" {
+	w.Content(appID, "conf", "\x00\xff<#if") // no text: taken and given as it is
+	h := w.Host("h1", "web")
+	if got := w.Rendered(h, "web", "conf"); got != "\x00\xff<#if" {
 		t.Errorf("rendered %q", got)
 	}
-	w.content(appID, "conf", "##port## ${port}")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateFile(tx, w.org, appID, "conf", []byte(`{"template":{"name":"conf","delimiter":{"start":"##","end":"##"}}}`))
+	w.Content(appID, "conf", "##port## ${port}")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateFile(tx, w.Org, appID, "conf", []byte(`{"template":{"name":"conf","delimiter":{"start":"##","end":"##"}}}`))
 		return err
 	})
-	if got := w.rendered(h, "web", "conf"); got != "80 ${port}" {
+	if got := w.Rendered(h, "web", "conf"); got != "80 ${port}" {
 		t.Errorf("with other marks %q", got)
 	}
-	if _, err := orchestrate.Thumb(w.db.Local(), w.org, appID); model.CodeOf(err) != model.NotFound {
+	if _, err := orchestrate.Thumb(w.DB.Local(), w.Org, appID); model.CodeOf(err) != model.NotFound {
 		t.Errorf("no picture yet: %v", err)
 	}
-	w.do(func(tx *state.Tx) error { return orchestrate.PutThumb(tx, w.org, appID, []byte("png")) })
-	if got, err := orchestrate.Thumb(w.db.Local(), w.org, appID); err != nil || string(got) != "png" {
+	w.Do(func(tx *state.Tx) error { return orchestrate.PutThumb(tx, w.Org, appID, []byte("png")) })
+	if got, err := orchestrate.Thumb(w.DB.Local(), w.Org, appID); err != nil || string(got) != "png" {
 		t.Errorf("picture %q %v", got, err)
 	}
 }
 
 func TestReferencesFollowRenames(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	h1, h2 := w.host("h1", "web"), w.host("h2", "web")
-	w.set(w.context(h2, "web"), model.Setting{Key: "port", Value: value("1234")})
-	w.set(w.owner(model.LevelHost, h1), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port"})
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	h1, h2 := w.Host("h1", "web"), w.Host("h2", "web")
+	w.Set(w.Context(h2, "web"), model.Setting{Key: "port", Value: rulestest.Value("1234")})
+	w.Set(w.Owner(model.LevelHost, h1), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port"})
 	check := func(app string) {
 		t.Helper()
-		o, err := plan.Origin(w.db.Local(), w.org, h1, app, "port")
+		o, err := plan.Origin(w.DB.Local(), w.Org, h1, app, "port")
 		if err != nil || string(o.Value) != "1234" {
 			t.Errorf("got %s %v", o.Value, err)
 		}
 	}
 	check("web")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateEnvironment(tx, w.org, w.env, []byte(`{"name":"Prod","description":"d"}`))
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"Prod","description":"d"}`))
 		return err
 	})
 	check("web")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
 		return err
 	})
 	check("www")
-	s, err := lookup.GetSetting(w.db.Local(), w.owner(model.LevelHost, h1), "port", lookup.Show{})
+	s, err := lookup.GetSetting(w.DB.Local(), w.Owner(model.LevelHost, h1), "port", lookup.Show{})
 	if err != nil || s.Link != "organizations/Demo/environments/Prod/hosts/h2/applications/www/settings/port" {
 		t.Errorf("link %q %v", s.Link, err)
 	}
-	host, err := lookup.ByID[model.HostRow](w.db.Local(), w.org, h1)
+	host, err := lookup.ByID[model.HostRow](w.DB.Local(), w.Org, h1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if doc := document.Host(w.db.Local(), host, lookup.Show{}); doc.Environment != "Prod" || doc.Applications[0] != "www" {
+	if doc := document.Host(w.DB.Local(), host, lookup.Show{}); doc.Environment != "Prod" || doc.Applications[0] != "www" {
 		t.Errorf("host %+v", doc)
 	}
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnvironment(tx, w.org, model.Environment{Name: "Test"})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Test"})
 		return err
 	})
-	w.refused(model.Conflict, "already", func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateEnvironment(tx, w.org, w.env, []byte(`{"name":"Test"}`))
+	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"Test"}`))
 		return err
 	})
-	w.refused(model.Invalid, "cannot be part of a URL", func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateEnvironment(tx, w.org, w.env, []byte(`{"name":"a/b"}`))
+	w.Refused(model.Invalid, "cannot be part of a URL", func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"a/b"}`))
 		return err
 	})
 }
 
 func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
-	w := newWorld(t)
-	o := w.owner(model.LevelOrganization, w.org)
-	w.set(o, model.Setting{Key: "k", Value: value("1"), Schema: value(`{"secret":true}`)})
-	w.do(func(tx *state.Tx) error {
+	t.Parallel()
+	w := rulestest.New(t)
+	o := w.Owner(model.LevelOrganization, w.Org)
+	w.Set(o, model.Setting{Key: "k", Value: rulestest.Value("1"), Schema: rulestest.Value(`{"secret":true}`)})
+	w.Do(func(tx *state.Tx) error {
 		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"link":"organizations/Demo/settings/other"}`), orchestrate.Trigger{})
 		if s.Version != 2 || string(s.Value) != "1" || s.Link == "" || string(s.Schema) != `{"secret":true}` {
 			t.Errorf("got %+v", s)
@@ -176,54 +183,14 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 	})
 }
 
-func TestContextDocuments(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.host("h1")
-	install := func(doc string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error {
-			c, err := model.Decode[model.ApplicationContext]([]byte(doc))
-			if err != nil {
-				return err
-			}
-			_, err = orchestrate.InstallApplication(tx, w.org, h, c)
-			return err
-		}
-	}
-	w.refused(model.Invalid, "application is missing", install(`{}`))
-	w.refused(model.Invalid, `"nope" does not exist`, install(`{"application":"nope"}`))
-	w.refused(model.Invalid, `names "x"`, install(`{"application":"web","services":[{"name":"x"}]}`))
-	w.refused(model.Invalid, "twice", install(`{"application":"web","services":[{"name":"httpd"},{"name":"httpd"}]}`))
-	w.refused(model.Invalid, "enabled must be", install(`{"application":"web","enabled":[]}`))
-	w.refused(model.Invalid, "twice", install(`{"application":"web","settings":[{"key":"a"},{"key":"a"}]}`))
-	w.do(install(`{"application":"web","enabled":"true","services":[{"name":"httpd","enabled":false}],"settings":[{"key":"port","value":1}]}`))
-	w.refused(model.Conflict, "installed on host", install(`{"application":"web"}`))
-	view := w.db.Local()
-	c, _, err := lookup.ContextByName(view, w.org, h, "web")
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := json.Marshal(document.ApplicationContext(view, c, lookup.Show{}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{`"enabled":"true"`, `"services":[{"name":"httpd","enabled":false}]`, `"host":"h1"`, `"environment":"Default"`, `"organization":"Demo"`, `"key":"port"`} {
-		if !strings.Contains(string(text), want) {
-			t.Errorf("%s is missing in %s", want, text)
-		}
-	}
-	if got := w.steps(h); got != "apply files /etc/conf, apply services httpd" {
-		t.Errorf("plan %s", got)
-	}
-}
-
 // Another request commits between an operation and its commit; the operation runs again with the new state.
 func TestConcurrentCommits(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(web)
-	h := w.host("h1")
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	h := w.Host("h1")
 	newHost := func(tx *state.Tx) error {
-		_, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: "x"})
+		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "x"})
 		return err
 	}
 	for _, c := range []struct {
@@ -233,28 +200,28 @@ func TestConcurrentCommits(t *testing.T) {
 	}{
 		{"two hosts of one name", newHost, newHost, model.Conflict},
 		{"deleted while installed", func(tx *state.Tx) error {
-			_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+			_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 			return err
-		}, func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.org, appID) }, model.Conflict},
+		}, func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) }, model.Conflict},
 		{"a setting for a host that goes", func(tx *state.Tx) error {
-			if err := orchestrate.DeleteInstance(tx, w.org, h); err != nil {
+			if err := orchestrate.DeleteInstance(tx, w.Org, h); err != nil {
 				return err
 			}
-			return orchestrate.DeleteHost(tx, w.org, h)
+			return orchestrate.DeleteHost(tx, w.Org, h)
 		}, func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, w.owner(model.LevelHost, h), model.Setting{Key: "k"}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: "k"}, orchestrate.Trigger{})
 			return err
 		}, model.NotFound},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runs := 0
-			err := w.try(func(tx *state.Tx) error {
+			err := w.Try(func(tx *state.Tx) error {
 				err := c.second(tx)
 				if runs++; runs == 1 {
 					if err != nil {
 						t.Fatalf("alone it must succeed: %v", err)
 					}
-					if err := w.db.Update(context.Background(), c.first); err != nil {
+					if err := w.DB.Update(context.Background(), c.first); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -268,26 +235,55 @@ func TestConcurrentCommits(t *testing.T) {
 }
 
 func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
-	w := newWorld(t)
-	w.app(full)
-	h := w.host("h1", "full")
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.FullApp)
+	h := w.Host("h1", "full")
 	set := func(key string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, w.owner(model.LevelHost, h), model.Setting{Key: key, Value: value("1")}, orchestrate.Trigger{Handlers: true})
+			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: key, Value: rulestest.Value("1")}, orchestrate.Trigger{Handlers: true})
 			return err
 		}
 	}
 	first := true
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		err := set("x")(tx)
 		if first && err == nil {
 			first = false
-			err = w.db.Update(context.Background(), set("y"))
+			err = w.DB.Update(context.Background(), set("y"))
 		}
 		return err
 	})
-	open := w.open(h)
+	open := w.Open(h)
 	if len(open) != 2 || open[0].OrderNum != 1 || open[1].OrderNum != 2 || !strings.Contains(open[0].Description, "y changed") {
 		t.Errorf("changes %+v", open)
+	}
+}
+
+// TestLargeFiles installs files, rendered and not, that do not fit one commit.
+func TestLargeFiles(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.HandlersOf(""))
+	h := w.Host("h1")
+	junk := make([]byte, 300<<10)
+	if _, err := rand.Read(junk); err != nil {
+		t.Fatal(err)
+	}
+	put := func(file string, content []byte) {
+		t.Helper()
+		w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, appID, file, content) })
+	}
+	install := func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "app"})
+		return err
+	}
+	put("a", append([]byte{0}, junk...))
+	put("b", []byte(base64.StdEncoding.EncodeToString(junk)+"${_host.name}"))
+	w.Do(install)
+	for i, want := range []int{len(junk) + 1, len(junk)/3*4 + 2} {
+		if got, ok := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[i].Content); !ok || len(got) != want {
+			t.Errorf("large file %d has %d bytes, want %d", i, len(got), want)
+		}
 	}
 }

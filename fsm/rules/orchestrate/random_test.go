@@ -11,33 +11,35 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // TestRandomOperations checks after each operation that names are unique, that change numbers have no gaps, and that no row
 // outlives its owner.
 func TestRandomOperations(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			w := newWorld(t)
-			w.app(web)
-			w.app(full)
-			r := &walker{world: w, rnd: rand.New(rand.NewPCG(seed, 1)), seen: map[string]bool{w.org: true, w.env: true}, next: map[string]int{}}
+			w := rulestest.New(t)
+			w.App(rulestest.WebApp)
+			w.App(rulestest.FullApp)
+			r := &walker{World: w, rnd: rand.New(rand.NewPCG(seed, 1)), seen: map[string]bool{w.Org: true, w.Env: true}, next: map[string]int{}}
 			for range 150 {
 				r.step()
 				r.check()
 			}
 			for _, h := range r.hosts() {
-				_ = w.try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, h.ID) })
+				_ = w.Try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h.ID) })
 			}
-			w.do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.org) })
+			w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 			r.check()
 		})
 	}
 }
 
 type walker struct {
-	*world
+	*rulestest.World
 	rnd  *rand.Rand
 	seen map[string]bool // ids of all owners that ever were
 	next map[string]int  // counter of each host
@@ -46,7 +48,7 @@ type walker struct {
 func (r *walker) pick(of ...string) string { return of[r.rnd.IntN(len(of))] }
 
 func (r *walker) hosts() []*model.HostRow {
-	return slices.Clone(state.List[model.HostRow](r.db.Local(), model.HostsOfOrganization(r.org)))
+	return slices.Clone(state.List[model.HostRow](r.DB.Local(), model.HostsOfOrganization(r.Org)))
 }
 
 func (r *walker) step() {
@@ -59,49 +61,49 @@ func (r *walker) step() {
 	app := r.pick("web", "full")
 	verbs := []func(tx *state.Tx) error{
 		func(tx *state.Tx) error {
-			_, err := orchestrate.CreateHost(tx, r.org, r.env, model.Host{Name: name, Applications: []string{app}, Settings: []model.Setting{{Key: "x"}}})
+			_, err := orchestrate.CreateHost(tx, r.Org, r.Env, model.Host{Name: name, Applications: []string{app}, Settings: []model.Setting{{Key: "x"}}})
 			return err
 		},
-		func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, r.org, r.env, name); return err },
-		func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, r.org, host); return err },
+		func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, r.Org, r.Env, name); return err },
+		func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, r.Org, host); return err },
 		func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateHost(tx, r.org, host, []byte(`{"name":"`+name+`"}`))
+			_, err := orchestrate.UpdateHost(tx, r.Org, host, []byte(`{"name":"`+name+`"}`))
 			return err
 		},
-		func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, r.org, host) },
-		func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, host) },
+		func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, r.Org, host) },
+		func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.Org, host) },
 		func(tx *state.Tx) error {
-			_, err := orchestrate.InstallApplication(tx, r.org, host, model.ApplicationContext{Application: app, Settings: []model.Setting{{Key: "port"}}})
+			_, err := orchestrate.InstallApplication(tx, r.Org, host, model.ApplicationContext{Application: app, Settings: []model.Setting{{Key: "port"}}})
 			return err
 		},
 		func(tx *state.Tx) error {
-			return orchestrate.UninstallApplication(tx, r.org, host, app, orchestrate.Trigger{Handlers: true})
+			return orchestrate.UninstallApplication(tx, r.Org, host, app, orchestrate.Trigger{Handlers: true})
 		},
 		func(tx *state.Tx) error {
-			s := model.Setting{Key: r.pick("port", "x", "y"), Value: value(r.pick("1", "2", "3"))}
-			return orchestrate.BulkSettings(tx, r.owner(model.LevelEnvironment, r.env), []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+			s := model.Setting{Key: r.pick("port", "x", "y"), Value: rulestest.Value(r.pick("1", "2", "3"))}
+			return orchestrate.BulkSettings(tx, r.Owner(model.LevelEnvironment, r.Env), []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
 		},
-		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, r.org, host, r.rnd.IntN(2) == 0) },
-		func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, r.org, host); return err },
+		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, r.Org, host, r.rnd.IntN(2) == 0) },
+		func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, r.Org, host); return err },
 		func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, host, model.Origin{Application: app, Type: "files", Name: name}, value(`{}`), value(`{}`))
+			return agents.PutCompliance(tx, host, model.Origin{Application: app, Type: "files", Name: name}, rulestest.Value(`{}`), rulestest.Value(`{}`))
 		},
 	}
-	err := r.db.Update(context.Background(), verbs[r.rnd.IntN(len(verbs))])
+	err := r.DB.Update(context.Background(), verbs[r.rnd.IntN(len(verbs))])
 	if code := model.CodeOf(err); code == model.Internal {
-		r.t.Fatalf("a verb failed: %v", err)
+		r.T.Fatalf("a verb failed: %v", err)
 	}
 }
 
 // check verifies all invariants.
 func (r *walker) check() {
-	r.t.Helper()
-	view := r.db.Local()
+	r.T.Helper()
+	view := r.DB.Local()
 	names := map[string]bool{}
 	alive := map[string]bool{}
-	for _, h := range state.List[model.HostRow](view, model.HostsOfOrganization(r.org)) {
+	for _, h := range state.List[model.HostRow](view, model.HostsOfOrganization(r.Org)) {
 		if names[h.EnvID()+h.Name] {
-			r.t.Fatalf("two hosts are named %q", h.Name)
+			r.T.Fatalf("two hosts are named %q", h.Name)
 		}
 		names[h.EnvID()+h.Name] = true
 		alive[h.ID], r.seen[h.ID] = true, true
@@ -126,7 +128,7 @@ func (r *walker) check() {
 		_, instance := state.Get[model.InstanceRow](view, id)
 		_, counter := state.Get[model.ChangeCounter](view, id)
 		if left > 0 || instance || counter {
-			r.t.Fatalf("%d rows, instance %v, counter %v hang on %s, which is gone", left, instance, counter, id)
+			r.T.Fatalf("%d rows, instance %v, counter %v hang on %s, which is gone", left, instance, counter, id)
 		}
 	}
 }
@@ -136,24 +138,24 @@ func (r *walker) checkChanges(view *state.View, host string) {
 	counter, _ := state.Get[model.ChangeCounter](view, host)
 	for _, c := range state.List[model.Change](view, model.ChangesOf(host)) {
 		if nums[c.OrderNum] || counter == nil || c.OrderNum >= counter.Next {
-			r.t.Fatalf("change number %d is there twice or beyond the counter %+v", c.OrderNum, counter)
+			r.T.Fatalf("change number %d is there twice or beyond the counter %+v", c.OrderNum, counter)
 		}
 		nums[c.OrderNum] = true
 		c = lookup.WithTasks(view, c)
 		for i, task := range c.Tasks {
 			if task.OrderNum != i {
-				r.t.Fatalf("task %d has number %d", i, task.OrderNum)
+				r.T.Fatalf("task %d has number %d", i, task.OrderNum)
 			}
 			for _, n := range task.Restart {
 				if n < 0 || n >= i || c.Tasks[n].Collection != model.TypeFiles {
-					r.t.Fatalf("task %d restarts for %d", i, n)
+					r.T.Fatalf("task %d restarts for %d", i, n)
 				}
 			}
 		}
 	}
 	if counter != nil {
 		if counter.Next < r.next[host] {
-			r.t.Fatalf("the counter went back from %d to %d", r.next[host], counter.Next)
+			r.T.Fatalf("the counter went back from %d to %d", r.next[host], counter.Next)
 		}
 		r.next[host] = counter.Next
 	}

@@ -7,15 +7,17 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func TestRequestsAreRememberedForADay(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := rulestest.New(t)
 	now := time.Now()
-	w.db.SetClock(func() time.Time { return now })
+	w.DB.SetClock(func() time.Time { return now })
 	forget := func() int {
-		n, _, err := orchestrate.DeleteOldRequests(t.Context(), w.db)
+		n, _, err := orchestrate.DeleteOldRequests(t.Context(), w.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +25,7 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 	}
 	forget()         // begins to count the hours
 	const many = 450 // more than two commits delete
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		for i := range many {
 			if err := orchestrate.PutRequest(tx, model.RequestRow{ID: fmt.Sprint("r", i), Status: 201}); err != nil {
 				return err
@@ -35,26 +37,27 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 	if n := forget(); n != 0 {
 		t.Errorf("%d requests are deleted within their day", n)
 	}
-	if row, ok := orchestrate.Request(w.db.Local(), "r0"); !ok || row.Status != 201 {
+	if row, ok := orchestrate.Request(w.DB.Local(), "r0"); !ok || row.Status != 201 {
 		t.Errorf("after 23 hours: %+v %v", row, ok)
 	}
 	now = now.Add(3 * time.Hour)
 	if n := forget(); n != many {
 		t.Errorf("%d requests are deleted after their day, want %d", n, many)
 	}
-	if _, ok := orchestrate.Request(w.db.Local(), "r0"); ok {
+	if _, ok := orchestrate.Request(w.DB.Local(), "r0"); ok {
 		t.Error("a request is known after its day")
 	}
 }
 
 // TestStoredAnswersOfOneSenderAreBounded checks that one sender cannot fill the memory with answers, and that others still get theirs.
 func TestStoredAnswersOfOneSenderAreBounded(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := rulestest.New(t)
 	put := func(id, sender string, size int) *model.RequestRow {
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			return orchestrate.PutRequest(tx, model.RequestRow{ID: id, Sender: sender, Status: 200, Answer: make([]byte, size)})
 		})
-		row, _ := orchestrate.Request(w.db.Local(), id)
+		row, _ := orchestrate.Request(w.DB.Local(), id)
 		return row
 	}
 	for i := range 1000 {

@@ -8,32 +8,34 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // No row contains the secret, nor a digest of the rendered file, which would allow guessing the secret.
 func TestNoRowShowsARenderedSecret(t *testing.T) {
+	t.Parallel()
 	const marker = "tr0ub4dor-and-3"
-	w := newWorld(t)
-	appID := w.app(full)
-	w.content(appID, "a", "password = ${s}\n")
-	h := w.host("h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateSetting(tx, w.owner(model.LevelOrganization, w.org),
+	w := rulestest.New(t)
+	appID := w.App(rulestest.FullApp)
+	w.Content(appID, "a", "password = ${s}\n")
+	h := w.Host("h1")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelOrganization, w.Org),
 			model.Setting{Key: "s", Value: json.RawMessage(`"` + marker + `"`), Schema: json.RawMessage(`{"type": "string", "secret": true}`)}, orchestrate.Trigger{})
 		return err
 	})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "full"})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
 	rendered := "password = " + marker + "\n"
-	digest := w.change(h).Tasks[4].Content
-	if got, ok := state.Content(w.db.Local(), w.org, digest); !ok || string(got) != rendered || digest != state.Digest([]byte(rendered)) {
+	digest := w.Change(h).Tasks[4].Content
+	if got, ok := state.Content(w.DB.Local(), w.Org, digest); !ok || string(got) != rendered || digest != state.Digest([]byte(rendered)) {
 		t.Fatalf("rendered %q, %v", got, ok)
 	}
 	rows, changes := 0, 0
-	if err := state.Rows(w.db.Local(), func(r state.RawRow) error {
+	if err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
 		rows++
 		if r.Table == "change" {
 			changes++

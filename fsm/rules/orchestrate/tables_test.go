@@ -8,6 +8,7 @@ import (
 
 // A table that is defined by state.Define itself could omit whether its rows are secret.
 func TestTablesDeclareHowTheyAreStored(t *testing.T) {
+	t.Parallel()
 	source, err := os.ReadFile("tables.go")
 	if err != nil {
 		t.Fatal(err)

@@ -1,10 +1,7 @@
 package orchestrate_test
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,39 +11,29 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// otherOrganization creates an organization with the same names as the world's, and returns its id.
-func (w *world) otherOrganization() string {
-	w.t.Helper()
-	var id string
-	w.do(func(tx *state.Tx) error {
-		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Other"}, "", true)
-		id = o.ID
-		return err
-	})
-	return id
-}
-
 // TestIDsOfOtherOrganizationsAreNotFound calls each operation with the id of another organization and ids of ours.
 func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
-	w := newWorld(t)
-	appID := w.app(full)
-	h := w.host("h1", "full")
-	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "k", Value: value("1")})
-	w.draft(h, 1)
-	w.finish(h, 0)
-	o := w.otherOrganization()
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.FullApp)
+	h := w.Host("h1", "full")
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "k", Value: rulestest.Value("1")})
+	w.Draft(h, 1)
+	w.Finish(h, 0)
+	o := w.OtherOrganization()
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"environment update": func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateEnvironment(tx, o, w.env, []byte(`{"name":"x"}`))
+			_, err := orchestrate.UpdateEnvironment(tx, o, w.Env, []byte(`{"name":"x"}`))
 			return err
 		},
-		"environment clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneEnvironment(tx, o, w.env, "x"); return err },
-		"environment delete": func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, o, w.env) },
+		"environment clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneEnvironment(tx, o, w.Env, "x"); return err },
+		"environment delete": func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, o, w.Env) },
 		"host create": func(tx *state.Tx) error {
-			_, err := orchestrate.CreateHost(tx, o, w.env, model.Host{Name: "x"})
+			_, err := orchestrate.CreateHost(tx, o, w.Env, model.Host{Name: "x"})
 			return err
 		},
 		"host update": func(tx *state.Tx) error {
@@ -55,7 +42,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		},
 		"host clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, o, h); return err },
 		"host delete": func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, o, h) },
-		"adopt":       func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, o, w.env, "new"); return err },
+		"adopt":       func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, o, w.Env, "new"); return err },
 		"instance":    func(tx *state.Tx) error { _, err := document.Instance(tx, o, h); return err },
 		"lock":        func(tx *state.Tx) error { return orchestrate.LockInstance(tx, o, h, true) },
 		"forget":      func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, o, h) },
@@ -123,24 +110,25 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		"handler":    func(tx *state.Tx) error { _, err := orchestrate.RunHandler(tx, o, h, "full", "first"); return err },
 		"compliance": func(tx *state.Tx) error { _, err := agents.ComplianceErrors(tx, o, h, plan.SeeAll); return err },
 	} {
-		t.Run(name, func(t *testing.T) { w.refused(model.NotFound, "", fn) })
+		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
 }
 
 // The same at each level that has settings and groups.
 func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
-	w := newWorld(t)
-	w.app(full)
-	h := w.host("h1", "full")
-	other := w.otherOrganization()
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.FullApp)
+	h := w.Host("h1", "full")
+	other := w.OtherOrganization()
 	for _, mine := range []model.Owner{
-		w.owner(model.LevelOrganization, w.org), w.owner(model.LevelEnvironment, w.env), w.owner(model.LevelHost, h), w.context(h, "full"),
+		w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env), w.Owner(model.LevelHost, h), w.Context(h, "full"),
 	} {
-		w.set(mine, model.Setting{Key: "k", Value: value(`"mine"`)})
+		w.Set(mine, model.Setting{Key: "k", Value: rulestest.Value(`"mine"`)})
 		o := mine
 		o.OrgID = other
 		t.Run(string(mine.Level), func(t *testing.T) {
-			if got := lookup.Settings(w.db.Local(), o, lookup.Show{}); len(got) != 0 {
+			if got := lookup.Settings(w.DB.Local(), o, lookup.Show{}); len(got) != 0 {
 				t.Errorf("settings %+v", got)
 			}
 			for name, fn := range map[string]func(tx *state.Tx) error{
@@ -155,91 +143,51 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 				},
 				"delete": func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "k", orchestrate.Trigger{}) },
 				"bulk":   func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, o, nil, false, orchestrate.Trigger{}) },
-				"impact": func(tx *state.Tx) error { _, err := plan.Impact(tx, o, "k", all); return err },
+				"impact": func(tx *state.Tx) error { _, err := plan.Impact(tx, o, "k", rulestest.All); return err },
 				"group": func(tx *state.Tx) error {
 					_, err := account.UpdateGroup(tx, o, "admin", []byte(`{"users":[]}`), true)
 					return err
 				},
 			} {
-				t.Run(name, func(t *testing.T) { w.refused(model.NotFound, "", fn) })
+				t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 			}
 		})
 	}
 }
 
-func TestSameNamesInTwoOrganizations(t *testing.T) {
-	w := newWorld(t)
-	other := w.otherOrganization()
-	w.app(web)
-	mine, env := w.org, w.env
-	h := w.host("h1", "web")
-	w.do(func(tx *state.Tx) error {
-		e, err := lookup.ByName[model.EnvironmentRow](tx, other, "Default")
-		w.org, w.env = other, e.ID
-		return err
-	})
-	w.app(strings.Replace(web, `"value":80`, `"value":99`, 1))
-	theirs := w.host("h1", "web")
-	for id, want := range map[string]string{h: "80", theirs: "99"} {
-		org := mine
-		if id == theirs {
-			org = other
-		}
-		o, err := plan.Origin(w.db.Local(), org, id, "web", "port")
-		if err != nil || string(o.Value) != want {
-			t.Errorf("host of %s: %s %v", org, o.Value, err)
-		}
-	}
-	w.set(w.owner(model.LevelOrganization, other), model.Setting{Key: "port", Value: value("1")})
-	if w.steps(theirs) == "" {
-		t.Error("their handlers did not run")
-	}
-	w.org, w.env = mine, env
-	if got := w.steps(h); got != "" {
-		t.Errorf("a setting of the other organization set off %s", got)
-	}
-	for _, doc := range []any{
-		lookup.All[model.EnvironmentRow](w.db.Local(), mine), lookup.All[model.ApplicationRow](w.db.Local(), mine), lookup.Hosts(w.db.Local(), mine, env),
-	} {
-		text, err := json.Marshal(doc)
-		if err != nil || bytes.Contains(text, []byte(other)) {
-			t.Errorf("what is listed holds the other organization: %s %v", text, err)
-		}
-	}
-}
-
 // A token creates hosts only in its own environment, and an agent reports only for its own host.
 func TestAgentsOfTwoOrganizations(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := w.Enrol("a1", "h1")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
-	w.order(h, "O1")
-	other := w.otherOrganization()
-	w.do(func(tx *state.Tx) error {
+	w.Order(h, "O1")
+	other := w.OtherOrganization()
+	w.Do(func(tx *state.Tx) error {
 		e, err := lookup.ByName[model.EnvironmentRow](tx, other, "Default")
 		if err != nil {
 			return err
 		}
-		if _, err := orchestrate.CreateEnrolToken(tx, e.ID, "theirs", keyOf("theirs"), 0, tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
+		if _, err := orchestrate.CreateEnrolToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0, tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
 			return err
 		}
-		a, err := orchestrate.Enrol(tx, enrolment("theirs", "a2", "h1"))
+		a, err := orchestrate.Enrol(tx, rulestest.Enrolment("theirs", "a2", "h1"))
 		if err == nil && (a.OrgID != other || a.EnvID != e.ID || a.HostID == h) {
 			err = fmt.Errorf("their agent is %+v", a)
 		}
 		return err
 	})
-	w.quiet("a reply to another organization's order", func() { w.reply("a2", "O1", agents.StepOutcome{OK: true}) })
-	w.alert("a2", 1, w.db.Now(), false, `{"mode":"1"}`)
-	if list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	w.WritesNothing("a reply to another organization's order", func() { w.Reply("a2", "O1", agents.StepOutcome{OK: true}) })
+	w.Alert("a2", 1, w.DB.Now(), false, `{"mode":"1"}`)
+	if list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)
 	}
-	mine, err1 := agents.SigningKey(w.db.Local(), w.org)
-	theirs, err2 := agents.SigningKey(w.db.Local(), other)
+	mine, err1 := agents.SigningKey(w.DB.Local(), w.Org)
+	theirs, err2 := agents.SigningKey(w.DB.Local(), other)
 	if err1 != nil || err2 != nil || mine.Equal(theirs) {
 		t.Errorf("two organizations sign with one key: %v %v", err1, err2)
 	}

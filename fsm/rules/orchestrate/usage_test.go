@@ -19,6 +19,7 @@ import (
 // After random operations in two organizations the count matches what each transaction reported, also after a restore; nothing is
 // left of deleted organizations.
 func TestStoredBytesMatchTheRows(t *testing.T) {
+	t.Parallel()
 	db := statetest.New(t, orchestrate.Tables()...)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	ids := map[string]string{}

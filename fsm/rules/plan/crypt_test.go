@@ -7,6 +7,7 @@ import (
 )
 
 func TestSHA512CryptOfTheSpecification(t *testing.T) {
+	t.Parallel()
 	const want = "$6$saltstring$svn8UoSVapNtMuq1ukKS4tPQd8iKwSMHWjl/O817G3uBnIFNjnQJuesI68u4OTLiBFdcbYEdFCoEOfaS35inz1"
 	if got := sha512Crypt("Hello world!", []byte("saltstring")); got != want {
 		t.Errorf("the specification's example: got %s", got)
@@ -14,6 +15,7 @@ func TestSHA512CryptOfTheSpecification(t *testing.T) {
 }
 
 func TestSHA512CryptEqualsOpenSSL(t *testing.T) {
+	t.Parallel()
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {
 		t.Log("openssl is not here: compared with the specification's example only")

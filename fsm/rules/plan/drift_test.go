@@ -12,6 +12,7 @@ import (
 
 // Every difference that agents report is described in words.
 func TestDifferencesAreDescribedInWords(t *testing.T) {
+	t.Parallel()
 	long := `"` + strings.Repeat("k", 200) + `"`
 	for _, c := range []struct {
 		want, found string
@@ -42,6 +43,7 @@ func TestDifferencesAreDescribedInWords(t *testing.T) {
 }
 
 func TestComplianceErrorReadsLikeASentence(t *testing.T) {
+	t.Parallel()
 	for sentence, c := range map[string][4]string{
 		"sudoers file ops: content: added b ALL=ALL": {"sudoers", "ops", `{"content":"a ALL=ALL"}`, `{"content":"a ALL=ALL\nb ALL=ALL\n"}`},
 		"/etc/nginx/site.conf: content differs (+1 −2), mode 0600 instead of 0644": {

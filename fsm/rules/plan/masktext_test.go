@@ -8,6 +8,7 @@ import (
 
 // TestMaskingHostileTextsTakesSeconds masks texts that agents can make up to keep the server busy. Without bounds it takes hours.
 func TestMaskingHostileTextsTakesSeconds(t *testing.T) {
+	t.Parallel()
 	var lines strings.Builder
 	for i := range 50_000 {
 		fmt.Fprintf(&lines, "line %d of a secret\n", i)
@@ -21,6 +22,7 @@ func TestMaskingHostileTextsTakesSeconds(t *testing.T) {
 }
 
 func TestPartsOfLongSecretsAreMasked(t *testing.T) {
+	t.Parallel()
 	var secret strings.Builder
 	for i := range 20_000 {
 		fmt.Fprintf(&secret, "%x,", i*i)

@@ -9,6 +9,7 @@ import (
 )
 
 func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
+	t.Parallel()
 	task := func(verb, collection, resource, description string, restart ...int) model.Task {
 		return model.Task{Verb: verb, Collection: collection, Resource: resource, Description: description, Restart: restart}
 	}
@@ -34,6 +35,7 @@ func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
 }
 
 func TestMergeTasksKeepsTheOrderOfEntries(t *testing.T) {
+	t.Parallel()
 	entries := func(place model.Place, names ...string) (tasks []model.Task) {
 		for _, name := range names {
 			tasks = append(tasks, model.Task{Verb: VerbApply, Collection: "plugin.db", Resource: name, Place: place})

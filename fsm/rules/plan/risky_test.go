@@ -9,6 +9,7 @@ import (
 )
 
 func TestRiskyIsValidatedAndInherited(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ application, file, want string }{
 		{`null`, `null`, "warning: a mistake in /etc/ssh/sshd_config"},
 		{`true`, `false`, "warning"},

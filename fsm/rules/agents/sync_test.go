@@ -1,4 +1,4 @@
-package orchestrate_test
+package agents_test
 
 import (
 	"strings"
@@ -11,36 +11,37 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // restoredWorld is a world with one host after a restore: the agent, with journal J, is out of sync.
 type restoredWorld struct {
-	*world
+	*rulestest.World
 	hostID string
 }
 
 func newRestored(t *testing.T, before func(r *restoredWorld)) *restoredWorld {
 	t.Helper()
-	w := newWorld(t)
-	w.token("any", 0, time.Time{})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, enrolment("any", "a1", "h1"))
+	w := rulestest.New(t)
+	w.Token("any", 0, time.Time{})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", "a1", "h1"))
 		return err
 	})
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1", Up: true, Version: "1", Journal: "J"}})
 	})
-	a, _ := state.Get[model.Agent](w.db.Local(), "a1")
+	a, _ := state.Get[model.Agent](w.DB.Local(), "a1")
 	r := &restoredWorld{w, a.HostID}
 	before(r)
-	w.db.Restore(t, w.db.Save(t))
+	w.DB.Restore(t, w.DB.Save(t))
 	return r
 }
 
 func (r *restoredWorld) queue() *model.Change {
 	var c *model.Change
-	r.do(func(tx *state.Tx) error {
+	r.Do(func(tx *state.Tx) error {
 		var err error
 		c, err = orchestrate.QueueChange(tx, r.hostID, plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
 		return err
@@ -50,13 +51,13 @@ func (r *restoredWorld) queue() *model.Change {
 
 // reportSync records the complete sync state of journal J.
 func (r *restoredWorld) reportSync(highest uint64, held ...agents.HeldOrder) {
-	r.t.Helper()
-	s := agents.SyncState{Epoch: r.db.Local().Epoch(), Journal: "J", Highest: highest, Complete: true, Orders: held}
+	r.T.Helper()
+	s := agents.SyncState{Epoch: r.DB.Local().Epoch(), Journal: "J", Highest: highest, Complete: true, Orders: held}
 	for more, n := true, 0; more; n++ {
 		if n > 20 {
-			r.t.Fatal("the sync state is never complete")
+			r.T.Fatal("the sync state is never complete")
 		}
-		r.do(func(tx *state.Tx) error {
+		r.Do(func(tx *state.Tx) error {
 			var err error
 			more, err = agents.RecordSyncState(tx, "a1", s)
 			return err
@@ -74,16 +75,16 @@ func held(id, change string, seq uint64, over bool, ok bool) agents.HeldOrder {
 }
 
 func (r *restoredWorld) change(id string) *model.Change {
-	c, ok := state.Get[model.Change](r.db.Local(), id)
+	c, ok := state.Get[model.Change](r.DB.Local(), id)
 	if !ok {
 		return nil
 	}
-	return lookup.WithTasks(r.db.Local(), c)
+	return lookup.WithTasks(r.DB.Local(), c)
 }
 
 func (r *restoredWorld) next(id string) bool {
 	var ok bool
-	r.do(func(tx *state.Tx) error {
+	r.Do(func(tx *state.Tx) error {
 		var err error
 		_, ok, err = agents.NextOrder(tx, r.hostID, id, 2, time.Hour)
 		return err
@@ -93,33 +94,35 @@ func (r *restoredWorld) next(id string) bool {
 
 // A sync state of another epoch, or beyond the known orders, is ignored.
 func TestNoOrderBeforeTheSyncState(t *testing.T) {
+	t.Parallel()
 	r := newRestored(t, func(r *restoredWorld) { r.queue() })
-	if r.next("o1") || !strings.Contains(agents.WaitsFor(r.db.Local(), r.hostID), "waiting for its report") {
-		t.Errorf("an order was written; it waits for %q", agents.WaitsFor(r.db.Local(), r.hostID))
+	if r.next("o1") || !strings.Contains(agents.WaitsFor(r.DB.Local(), r.hostID), "waiting for its report") {
+		t.Errorf("an order was written; it waits for %q", agents.WaitsFor(r.DB.Local(), r.hostID))
 	}
 	for _, s := range []agents.SyncState{
 		{Epoch: 1, Journal: "J", Complete: true}, {Epoch: 3, Journal: "J", Complete: true}, {Epoch: 2, Above: 1, Journal: "J", Complete: true},
 	} {
-		r.do(func(tx *state.Tx) error { _, err := agents.RecordSyncState(tx, "a1", s); return err })
-		if agents.AgentInSync(r.db.Local(), "a1") {
+		r.Do(func(tx *state.Tx) error { _, err := agents.RecordSyncState(tx, "a1", s); return err })
+		if agents.AgentInSync(r.DB.Local(), "a1") {
 			t.Errorf("in step by %+v", s)
 		}
 	}
-	if ids := agents.OutOfSync(r.db.Local()); len(ids) != 1 {
+	if ids := agents.OutOfSync(r.DB.Local()); len(ids) != 1 {
 		t.Errorf("out of step: %v", ids)
 	}
 	r.reportSync(6)
-	l, _ := state.Get[model.AgentSync](r.db.Local(), "a1")
-	if !r.next("o2") || l.LastSequence != 6 || agents.WaitsFor(r.db.Local(), r.hostID) != "" {
+	l, _ := state.Get[model.AgentSync](r.DB.Local(), "a1")
+	if !r.next("o2") || l.LastSequence != 6 || agents.WaitsFor(r.DB.Local(), r.hostID) != "" {
 		t.Errorf("no order after the sync state, sync row %+v", l)
 	}
-	if o, _ := state.Get[model.Order](r.db.Local(), "o2"); o.Sequence != 7 || o.Epoch != 2 {
+	if o, _ := state.Get[model.Order](r.DB.Local(), "o2"); o.Sequence != 7 || o.Epoch != 2 {
 		t.Errorf("the order is %+v", o)
 	}
 }
 
 // Open orders that the journal no longer has are interrupted; new changes stay.
 func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
+	t.Parallel()
 	for name, spoil := range map[string]func(*agents.SyncState){
 		"another journal":   func(s *agents.SyncState) { s.Journal = "K" },
 		"it has forgotten":  func(s *agents.SyncState) { s.Floor = 1 },
@@ -140,7 +143,7 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 			s := agents.SyncState{Epoch: 2, Journal: "J", Highest: 9, Complete: true}
 			spoil(&s)
 			for more := true; more; {
-				r.do(func(tx *state.Tx) error {
+				r.Do(func(tx *state.Tx) error {
 					var err error
 					more, err = agents.RecordSyncState(tx, "a1", s)
 					return err
@@ -160,19 +163,20 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 
 // The agent reports orders for an open change, a deleted one, one on another host and an unknown one, and two unfinished orders.
 func TestSyncStateOfManyOrders(t *testing.T) {
+	t.Parallel()
 	var open, gone, slow *model.Change
 	r := newRestored(t, func(r *restoredWorld) {
 		gone = r.queue()
 		r.next("o1")
-		r.do(func(tx *state.Tx) error {
+		r.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a1", "o1", []agents.StepOutcome{{OK: true}})
 		})
-		r.do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, r.org, r.hostID, gone.OrderNum) })
+		r.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, r.Org, r.hostID, gone.OrderNum) })
 		open, slow = r.queue(), r.queue()
 	})
-	other := r.host("h2")
+	other := r.Host("h2")
 	var foreign *model.Change
-	r.do(func(tx *state.Tx) error {
+	r.Do(func(tx *state.Tx) error {
 		if err := state.Put(tx, &model.Change{ID: "FOREIGN", HostID: other, OrderNum: 99, Tasks: []model.Task{{Status: model.TaskPending}}}); err != nil {
 			return err
 		}
@@ -191,26 +195,27 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 	if c := r.change("LATER"); c == nil || !c.Done || c.Failed() {
 		t.Errorf("the one that is unknown: %+v", c)
 	}
-	if len(state.List[model.Order](r.db.Local(), model.OpenOrderOf(r.hostID))) != 2 || r.next("o8") {
+	if len(state.List[model.Order](r.DB.Local(), model.OpenOrderOf(r.hostID))) != 2 || r.next("o8") {
 		t.Error("both that are not over are out, and so nothing else")
 	}
 	for _, id := range []string{"o5", "o7"} {
-		r.do(func(tx *state.Tx) error {
+		r.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a1", id, []agents.StepOutcome{{OK: true}})
 		})
 	}
-	if !r.change(slow.ID).Done || !r.change("LATEST").Done || document.HostState(r.db.Local(), r.hostID) != model.HostReady {
-		t.Errorf("at the end: %+v, %+v, %s", r.change(slow.ID), r.change("LATEST"), document.HostState(r.db.Local(), r.hostID))
+	if !r.change(slow.ID).Done || !r.change("LATEST").Done || document.HostState(r.DB.Local(), r.hostID) != model.HostReady {
+		t.Errorf("at the end: %+v, %+v, %s", r.change(slow.ID), r.change("LATEST"), document.HostState(r.DB.Local(), r.hostID))
 	}
 }
 
 // Without an epoch, the agent is in sync if it enrolled since the epoch began.
 func TestLanesOfAnOlderVersion(t *testing.T) {
-	w := newWorld(t)
+	t.Parallel()
+	w := rulestest.New(t)
 	at := time.UnixMilli(int64(5))
 	for enrolled, want := range map[time.Time]bool{at: true, at.Add(-4 * time.Millisecond): true, at.Add(-6 * time.Millisecond): false, {}: false} {
 		a := &model.Agent{Enrolled: enrolled}
-		if got := agents.InSync(w.db.Local(), a, &model.AgentSync{}); got != want { // the epoch is 1
+		if got := agents.InSync(w.DB.Local(), a, &model.AgentSync{}); got != want { // the epoch is 1
 			t.Errorf("enrolled at %d ms: %v", enrolled.UnixMilli(), got)
 		}
 	}

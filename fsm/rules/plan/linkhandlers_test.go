@@ -1,4 +1,4 @@
-package orchestrate_test
+package plan_test
 
 import (
 	"testing"
@@ -6,27 +6,29 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Handlers also run when the target of a link is created, deleted or moved (contract section 4.3).
 func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	lb := w.host("lb", "web")
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	lb := w.Host("lb", "web")
 	const env = "organizations/Demo/environments/"
 	make1 := func(env string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			e, err := lookup.ByName[model.EnvironmentRow](tx, w.org, env)
+			e, err := lookup.ByName[model.EnvironmentRow](tx, w.Org, env)
 			if err != nil {
 				return err
 			}
-			_, err = orchestrate.CreateHost(tx, w.org, e.ID, model.Host{Name: "back", Settings: []model.Setting{{Key: "addr", Property: "ip.eth0"}, {Key: "own", Value: value("1")}}})
+			_, err = orchestrate.CreateHost(tx, w.Org, e.ID, model.Host{Name: "back", Settings: []model.Setting{{Key: "addr", Property: "ip.eth0"}, {Key: "own", Value: rulestest.Value("1")}}})
 			return err
 		}
 	}
 	back := func(tx *state.Tx) string {
-		for _, h := range state.List[model.HostRow](tx, model.HostsOfOrganization(w.org)) {
+		for _, h := range state.List[model.HostRow](tx, model.HostsOfOrganization(w.Org)) {
 			if h.ID != lb {
 				return h.ID
 			}
@@ -34,56 +36,56 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		return ""
 	}
 	adopt := func(tx *state.Tx) error {
-		_, err := orchestrate.AdoptHost(tx, w.org, w.env, "back", model.Property{Key: "ip.eth0", Value: "192.0.2.1"})
+		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "back", model.Property{Key: "ip.eth0", Value: "192.0.2.1"})
 		return err
 	}
-	forget := func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, back(tx)) }
-	remove := func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.org, back(tx)) }
+	forget := func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, back(tx)) }
+	remove := func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, back(tx)) }
 	move := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateHost(tx, w.org, back(tx), []byte(patch))
+			_, err := orchestrate.UpdateHost(tx, w.Org, back(tx), []byte(patch))
 			return err
 		}
 	}
 	create := func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnvironment(tx, w.org, model.Environment{Name: "Other", Settings: []model.Setting{{Key: "where", Value: value("2")}}})
+		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Other", Settings: []model.Setting{{Key: "where", Value: rulestest.Value("2")}}})
 		return err
 	}
 	destroy := func(tx *state.Tx) error {
-		e, err := lookup.ByName[model.EnvironmentRow](tx, w.org, "Other")
+		e, err := lookup.ByName[model.EnvironmentRow](tx, w.Org, "Other")
 		if err != nil {
 			return err
 		}
-		return orchestrate.DeleteEnvironment(tx, w.org, e.ID)
+		return orchestrate.DeleteEnvironment(tx, w.Org, e.ID)
 	}
 	group := func(doc string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			g, err := model.Decode[model.Hostgroup]([]byte(doc))
 			if err == nil {
-				_, err = orchestrate.CreateHostgroup(tx, w.org, g, nil)
+				_, err = orchestrate.CreateHostgroup(tx, w.Org, g, nil)
 			}
 			return err
 		}
 	}
 	ungroup := func(tx *state.Tx) error {
-		g, err := lookup.ByName[model.HostgroupRow](tx, w.org, "G")
+		g, err := lookup.ByName[model.HostgroupRow](tx, w.Org, "G")
 		if err != nil {
 			return err
 		}
-		return orchestrate.DeleteHostgroup(tx, w.org, g.ID)
+		return orchestrate.DeleteHostgroup(tx, w.Org, g.ID)
 	}
 	platform := func(tx *state.Tx) error {
-		_, err := orchestrate.CreatePlatform(tx, w.org, model.Platform{Name: "P", Driver: model.Driver{ClassName: "a.B"}, Settings: []model.Setting{{Key: "x", Value: value("3")}}})
+		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "P", Driver: model.Driver{ClassName: "a.B"}, Settings: []model.Setting{{Key: "x", Value: rulestest.Value("3")}}})
 		return err
 	}
 	unplatform := func(tx *state.Tx) error {
-		p, err := lookup.ByName[model.PlatformRow](tx, w.org, "P")
+		p, err := lookup.ByName[model.PlatformRow](tx, w.Org, "P")
 		if err != nil {
 			return err
 		}
-		return orchestrate.DeletePlatform(tx, w.org, p.ID)
+		return orchestrate.DeletePlatform(tx, w.Org, p.ID)
 	}
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "where", Value: value("1")})
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "where", Value: rulestest.Value("1")})
 	for _, c := range []struct {
 		what, link string
 		steps      []func(tx *state.Tx) error
@@ -99,14 +101,14 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 			group(`{"name": "G", "hosts": [{"environment": "Default", "host": "back"}, {"environment": "Default", "host": "lb"}], "settings": [{"key": "vip", "value": 4}]}`), ungroup, remove}, []int{0, 1, 1, 0}},
 		{"a platform", "organizations/Demo/platforms/P/settings/x", []func(tx *state.Tx) error{platform, unplatform}, []int{1, 1}},
 	} {
-		w.set(w.context(lb, "web"), model.Setting{Key: "port", Link: c.link, Value: value("0")})
-		w.finish(lb)
+		w.Set(w.Context(lb, "web"), model.Setting{Key: "port", Link: c.link, Value: rulestest.Value("0")})
+		w.Finish(lb)
 		for i, step := range c.steps {
-			w.do(step)
-			if got := len(w.open(lb)); got != c.runs[i] {
+			w.Do(step)
+			if got := len(w.Open(lb)); got != c.runs[i] {
 				t.Errorf("%s: %d changes after step %d, expected %d", c.what, got, i, c.runs[i])
 			}
-			w.finish(lb)
+			w.Finish(lb)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package orchestrate_test
+package plan_test
 
 import (
 	"encoding/json"
@@ -10,12 +10,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // ledger is a simple model of the settings, to compare the implementation with.
 type ledger struct {
-	*world
+	*rulestest.World
 	rnd    *rand.Rand
 	owners []place
 	props  map[string]map[string]string // by host
@@ -33,6 +34,7 @@ type place struct {
 // TestRandomSettings makes random changes. After each it compares all effective values with the ledger, and checks that exactly
 // the handlers of changed values ran.
 func TestRandomSettings(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			l := newLedger(t, rand.New(rand.NewPCG(seed, 3)))
@@ -46,17 +48,17 @@ func TestRandomSettings(t *testing.T) {
 }
 
 func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
-	l := &ledger{world: newWorld(t), rnd: rnd, props: map[string]map[string]string{}, set: map[string]map[string]model.Setting{}}
-	l.app(web)
-	h1, h2 := l.host("h1", "web"), l.host("h2", "web")
+	l := &ledger{World: rulestest.New(t), rnd: rnd, props: map[string]map[string]string{}, set: map[string]map[string]model.Setting{}}
+	l.App(rulestest.WebApp)
+	h1, h2 := l.Host("h1", "web"), l.Host("h2", "web")
 	const env = "organizations/Demo/environments/Default"
 	l.owners = []place{
-		{l.owner(model.LevelOrganization, l.org), "organizations/Demo", []int{0}, ""},
-		{l.owner(model.LevelEnvironment, l.env), env, []int{1, 0}, ""},
-		{l.owner(model.LevelHost, h1), env + "/hosts/h1", []int{2, 1, 0}, h1},
-		{l.owner(model.LevelHost, h2), env + "/hosts/h2", []int{3, 1, 0}, h2},
-		{l.context(h1, "web"), env + "/hosts/h1/applications/web", []int{4, 2, 1, 0}, h1},
-		{l.context(h2, "web"), env + "/hosts/h2/applications/web", []int{5, 3, 1, 0}, h2},
+		{l.Owner(model.LevelOrganization, l.Org), "organizations/Demo", []int{0}, ""},
+		{l.Owner(model.LevelEnvironment, l.Env), env, []int{1, 0}, ""},
+		{l.Owner(model.LevelHost, h1), env + "/hosts/h1", []int{2, 1, 0}, h1},
+		{l.Owner(model.LevelHost, h2), env + "/hosts/h2", []int{3, 1, 0}, h2},
+		{l.Context(h1, "web"), env + "/hosts/h1/applications/web", []int{4, 2, 1, 0}, h1},
+		{l.Context(h2, "web"), env + "/hosts/h2/applications/web", []int{5, 3, 1, 0}, h2},
 	}
 	for _, p := range l.owners {
 		l.set[p.path] = map[string]model.Setting{}
@@ -140,9 +142,9 @@ func (l *ledger) change() string {
 	var s model.Setting
 	switch l.rnd.IntN(8) {
 	case 0, 1:
-		err := l.try(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, p.owner, key, all) })
+		err := l.Try(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, p.owner, key, all) })
 		if _, had := l.set[p.path][key]; had != (err == nil) {
-			l.t.Fatalf("delete %s of %s: had it %v, %v", key, p.path, had, err)
+			l.T.Fatalf("delete %s of %s: had it %v, %v", key, p.path, had, err)
 		}
 		delete(l.set[p.path], key)
 		return "delete " + p.path + " " + key
@@ -151,7 +153,7 @@ func (l *ledger) change() string {
 			p = l.owners[2]
 		}
 		v := fmt.Sprint("v", l.rnd.IntN(3))
-		l.do(func(tx *state.Tx) error {
+		l.Do(func(tx *state.Tx) error {
 			return orchestrate.SetProperties(tx, p.host, []model.Property{{Key: "rack", Value: v}})
 		})
 		l.props[p.host]["rack"] = v
@@ -160,28 +162,28 @@ func (l *ledger) change() string {
 		to := l.owners[l.rnd.IntN(len(l.owners))]
 		s = model.Setting{Key: key, Link: to.path + "/settings/" + []string{"port", "a", "b", "none"}[l.rnd.IntN(4)]}
 		if l.rnd.IntN(2) == 0 {
-			s.Value = value(`"fallback"`)
+			s.Value = rulestest.Value(`"fallback"`)
 		}
 	case 5:
 		s = model.Setting{Key: key, Property: []string{"hostname", "rack", "none"}[l.rnd.IntN(3)]}
 	case 6:
-		s = model.Setting{Key: key, Value: value(fmt.Sprint(l.rnd.IntN(4))), Schema: value(`{"final":true}`)}
+		s = model.Setting{Key: key, Value: rulestest.Value(fmt.Sprint(l.rnd.IntN(4))), Schema: rulestest.Value(`{"final":true}`)}
 	default:
-		s = model.Setting{Key: key, Value: value(fmt.Sprint(l.rnd.IntN(4)))}
+		s = model.Setting{Key: key, Value: rulestest.Value(fmt.Sprint(l.rnd.IntN(4)))}
 	}
-	err := l.try(func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, p.owner, []model.Setting{s}, true, all) })
+	err := l.Try(func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, p.owner, []model.Setting{s}, true, all) })
 	final := false
 	for _, i := range p.above[1:] {
 		final = final || isFinal(l.set[l.owners[i].path][key])
 	}
 	if !final && l.isCycle(p.path, key, s) {
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "leads to itself") {
-			l.t.Fatalf("set %+v at %s: a link cycle, and %v", s, p.path, err)
+			l.T.Fatalf("set %+v at %s: a link cycle, and %v", s, p.path, err)
 		}
 		return "refused cycle"
 	}
 	if (err == nil) == final || err != nil && model.CodeOf(err) != model.Conflict {
-		l.t.Fatalf("set %+v at %s: final above is %v, %v", s, p.path, final, err)
+		l.T.Fatalf("set %+v at %s: final above is %v, %v", s, p.path, final, err)
 	}
 	if err == nil {
 		l.set[p.path][key] = s
@@ -190,23 +192,23 @@ func (l *ledger) change() string {
 }
 
 func (l *ledger) compare(what string, before, after map[string]string) {
-	l.t.Helper()
-	view := l.db.Local()
+	l.T.Helper()
+	view := l.DB.Local()
 	for at := 4; at <= 5; at++ {
 		p := l.owners[at]
 		for _, key := range []string{"port", "a", "b"} {
-			got, err := plan.Origin(view, l.org, p.host, "web", key)
+			got, err := plan.Origin(view, l.Org, p.host, "web", key)
 			want := after[fmt.Sprint(at, key)]
 			if string(got.Value) != want || (err == nil) != (want != "") {
-				l.t.Fatalf("after %s: %s at %s is %s (%v), want %q", what, key, p.path, got.Value, err, want)
+				l.T.Fatalf("after %s: %s at %s is %s (%v), want %q", what, key, p.path, got.Value, err, want)
 			}
 		}
 		id := fmt.Sprint(at, "port")
 		changed := before[id] != after[id]
-		if ran := len(l.open(p.host)); changed && ran != 1 || !changed && ran != 0 {
-			l.t.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued", what, p.path, before[id], after[id], ran)
+		if ran := len(l.Open(p.host)); changed && ran != 1 || !changed && ran != 0 {
+			l.T.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued", what, p.path, before[id], after[id], ran)
 		}
-		l.finish(p.host)
+		l.Finish(p.host)
 	}
 }
 

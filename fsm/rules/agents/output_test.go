@@ -1,4 +1,4 @@
-package orchestrate_test
+package agents_test
 
 import (
 	"encoding/json"
@@ -8,26 +8,28 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Secrets of the host are masked in what its programs print, however they print them.
 func TestSecretsAreMaskedInOutput(t *testing.T) {
+	t.Parallel()
 	const key = "-----BEGIN KEY-----\nMIIE9sdkfjh3h4\nkjhsdf87sdf6==\n-----END KEY-----\n"
-	w := newWorld(t)
-	appID := w.app(`{"name": "db", "files": [{"name": "f", "path": "/f"}], "parameters": [{"name": "Users", "key": "users", "value": [{"name": "bob", "pin": 90125}],
+	w := rulestest.New(t)
+	appID := w.App(`{"name": "db", "files": [{"name": "f", "path": "/f"}], "parameters": [{"name": "Users", "key": "users", "value": [{"name": "bob", "pin": 90125}],
 		"schema": {"items": {"properties": {"pin": {"secret": true}}}}}]}`)
-	w.content(appID, "f", "${pw}\n")
-	h := w.host("h1", "db")
-	secret := value(`{"secret": true}`)
-	org := w.owner(model.LevelOrganization, w.org)
+	w.Content(appID, "f", "${pw}\n")
+	h := w.Host("h1", "db")
+	secret := rulestest.Value(`{"secret": true}`)
+	org := w.Owner(model.LevelOrganization, w.Org)
 	for name, v := range map[string]any{"pw": `p"a'ss\word&1`, "pwlong": `p"a'ss\word&1-and-more`, "tls": key, "short": "42", "flag": true, "list": []string{"first-one", "second-one"}} {
-		w.set(org, model.Setting{Key: name, Value: model.ToJSON(v), Schema: secret})
+		w.Set(org, model.Setting{Key: name, Value: model.ToJSON(v), Schema: secret})
 	}
-	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "linked", Link: "organizations/Demo/settings/pw"})
-	w.finish(h)
-	w.do(func(tx *state.Tx) error {
-		return state.Put(tx, &model.Order{ID: "o", AgentID: "a", HostID: h, OrgID: w.org, ChangeID: "c"})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "linked", Link: "organizations/Demo/settings/pw"})
+	w.Finish(h)
+	w.Do(func(tx *state.Tx) error {
+		return state.Put(tx, &model.Order{ID: "o", AgentID: "a", HostID: h, OrgID: w.Org, ChangeID: "c"})
 	})
 	inJSON, err := json.Marshal(map[string]string{"a": `p"a'ss\word&1`, "b": key})
 	if err != nil {
@@ -48,22 +50,22 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 		long:                                            strings.Repeat("x", 50) + "********\n[1234 bytes left out]\n********" + strings.Repeat("y", 50),
 		"nothing secret":                                "nothing secret",
 	} {
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			o, _ := state.Edit[model.Order](tx, "o")
 			o.Done, o.Answered = false, false
 			if err := state.Put(tx, o); err != nil {
 				return err
 			}
-			return agents.CreateChange(tx, &model.Change{ID: "c", OrgID: w.org, HostID: h, OrderNum: 99, Order: "o", Tasks: []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}}})
+			return agents.CreateChange(tx, &model.Change{ID: "c", OrgID: w.Org, HostID: h, OrderNum: 99, Order: "o", Tasks: []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}}})
 		})
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{OK: true, Output: printed}})
 		})
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{Step: 1, Error: printed}})
 		})
-		found, _ := state.Get[model.Change](w.db.Local(), "c")
-		c := lookup.WithTasks(w.db.Local(), found)
+		found, _ := state.Get[model.Change](w.DB.Local(), "c")
+		c := lookup.WithTasks(w.DB.Local(), found)
 		if got := c.Tasks[0].Output; got != want {
 			t.Errorf("output %q\nis stored as %q,\nwant %q", printed, got, want)
 		}

@@ -1,4 +1,4 @@
-package orchestrate_test
+package plan_test
 
 import (
 	"slices"
@@ -9,18 +9,16 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// all allows everything.
-func all(model.Owner) (lookup.Show, bool) { return lookup.Show{}, true }
-
 // impact returns in short what a change of a setting affects: handlers and hosts of applications, then the rest.
-func (w *world) impact(o model.Owner, key string, see plan.Visibility) string {
-	w.t.Helper()
-	got, err := plan.Impact(w.db.Local(), o, key, see)
+func impact(w *rulestest.World, o model.Owner, key string, see plan.Visibility) string {
+	w.T.Helper()
+	got, err := plan.Impact(w.DB.Local(), o, key, see)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	var out []string
 	for _, c := range got.SettingHandlerContexts {
@@ -50,30 +48,31 @@ const site = `{"name":"site","files":[{"name":"conf","path":"/etc/conf"},{"name"
 "handlers":[{"name":"conf","on":["port","listen"],"do":[{"action":"update","resource":"file://conf"}]},{"name":"run","on":["listen"],"do":[{"action":"execute","resource":"file://motd"}]}]}`
 
 // impactWorld has h1 and h2 with the application site, h2 with its own port, and h3 without a machine.
-func impactWorld(t *testing.T) (w *world, h1, h2 string) {
-	w = newWorld(t)
-	app := w.app(site)
-	w.content(app, "conf", "${port}")
-	w.content(app, "motd", "<#list ports as port>${port}</#list> ${listen}<#if false>${port}</#if>")
-	w.content(app, "other", "port ${name!}")
-	w.content(app, "dyn", "${.vars[name!'x']!}")
-	h1, h2 = w.host("h1", "site"), w.host("h2", "site")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: "h3", Applications: []string{"site"}})
+func impactWorld(t *testing.T) (w *rulestest.World, h1, h2 string) {
+	w = rulestest.New(t)
+	app := w.App(site)
+	w.Content(app, "conf", "${port}")
+	w.Content(app, "motd", "<#list ports as port>${port}</#list> ${listen}<#if false>${port}</#if>")
+	w.Content(app, "other", "port ${name!}")
+	w.Content(app, "dyn", "${.vars[name!'x']!}")
+	h1, h2 = w.Host("h1", "site"), w.Host("h2", "site")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h3", Applications: []string{"site"}})
 		return err
 	})
-	w.set(w.owner(model.LevelOrganization, w.org), model.Setting{Key: "port", Value: value("1")})
-	w.set(w.owner(model.LevelHost, h2), model.Setting{Key: "port", Value: value("2")})
+	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("1")})
+	w.Set(w.Owner(model.LevelHost, h2), model.Setting{Key: "port", Value: rulestest.Value("2")})
 	return w, h1, h2
 }
 
 func TestImpact(t *testing.T) {
+	t.Parallel()
 	w, h1, h2 := impactWorld(t)
-	org, env := w.owner(model.LevelOrganization, w.org), w.owner(model.LevelEnvironment, w.env)
+	org, env := w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env)
 	const at1, at2 = "environments/Default/hosts/h1/", "environments/Default/hosts/h2/"
 	check := func(what string, o model.Owner, key, want string) {
 		t.Helper()
-		if got := w.impact(o, key, all); got != strings.TrimSpace(want) {
+		if got := impact(w, o, key, rulestest.All); got != strings.TrimSpace(want) {
 			t.Errorf("%s:\n%s\nwant\n%s", what, got, want)
 		}
 	}
@@ -81,13 +80,13 @@ func TestImpact(t *testing.T) {
 site: Default/h1 update file://conf
 `+at1+`applications/site/files/motd
 `+at1+`applications/site/files/dyn`)
-	check("of a host", w.owner(model.LevelHost, h2), "port", `
+	check("of a host", w.Owner(model.LevelHost, h2), "port", `
 site: Default/h2 update file://conf
 `+at2+`applications/site/files/motd
 `+at2+`applications/site/files/dyn`)
-	w.set(env, model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
-	w.set(w.context(h2, "site"), model.Setting{Key: "name", Link: "organizations/Demo/environments/Default/settings/listen"})
-	w.set(env, model.Setting{Key: "lost", Link: "organizations/Demo/environments/Default/hosts/h2/settings/port"})
+	w.Set(env, model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
+	w.Set(w.Context(h2, "site"), model.Setting{Key: "name", Link: "organizations/Demo/environments/Default/settings/listen"})
+	w.Set(env, model.Setting{Key: "lost", Link: "organizations/Demo/environments/Default/hosts/h2/settings/port"})
 	check("through links", org, "port", `
 site: Default/h1 Default/h2 update file://conf execute file://motd
 environments/Default/settings/listen
@@ -97,9 +96,9 @@ environments/Default/settings/listen
 `+at2+`applications/site/files/motd
 `+at2+`applications/site/files/other
 `+at2+`applications/site/files/dyn`)
-	w.set(w.owner(model.LevelHost, h1), model.Setting{Key: "alone", Value: value("1")})
-	check("what nobody reads but by name", w.owner(model.LevelHost, h1), "alone", at1+"applications/site/files/dyn")
-	w.set(env, model.Setting{Key: "port", Value: value("3")})
+	w.Set(w.Owner(model.LevelHost, h1), model.Setting{Key: "alone", Value: rulestest.Value("1")})
+	check("what nobody reads but by name", w.Owner(model.LevelHost, h1), "alone", at1+"applications/site/files/dyn")
+	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("3")})
 	check("at no host any more", org, "port", `
 site: Default/h1 Default/h2 update file://conf execute file://motd
 environments/Default/settings/listen
@@ -109,46 +108,48 @@ environments/Default/settings/listen
 `+at2+`applications/site/files/motd
 `+at2+`applications/site/files/other
 `+at2+`applications/site/files/dyn`)
-	if _, err := plan.Impact(w.db.Local(), org, "nothing", all); model.CodeOf(err) != model.NotFound {
+	if _, err := plan.Impact(w.DB.Local(), org, "nothing", rulestest.All); model.CodeOf(err) != model.NotFound {
 		t.Error(err)
 	}
 }
 
 // Files of platforms and distributions are rendered on request, also for a host without a machine.
 func TestImpactOfPlatformFiles(t *testing.T) {
-	w := newWorld(t)
-	org := w.owner(model.LevelOrganization, w.org)
+	t.Parallel()
+	w := rulestest.New(t)
+	org := w.Owner(model.LevelOrganization, w.Org)
 	metal, os := "metal", "os"
-	w.do(func(tx *state.Tx) error {
-		p, err := orchestrate.CreatePlatform(tx, w.org, model.Platform{Name: "metal", Driver: model.Driver{ClassName: "c"}, Files: []model.File{{Name: "boot"}, {Name: "none"}}})
+	w.Do(func(tx *state.Tx) error {
+		p, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "metal", Driver: model.Driver{ClassName: "c"}, Files: []model.File{{Name: "boot"}, {Name: "none"}}})
 		if err != nil {
 			return err
 		}
-		d, err := orchestrate.CreateDistribution(tx, w.org, model.Distribution{Name: "os", Files: []model.File{{Name: "kickstart"}}}, "")
+		d, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "os", Files: []model.File{{Name: "kickstart"}}}, "")
 		if err != nil {
 			return err
 		}
 		for of, name := range map[string]string{p.ID: "boot", d.ID: "kickstart"} {
-			if err := orchestrate.PutFileContent(tx, w.org, of, name, []byte("${proxy}")); err != nil {
+			if err := orchestrate.PutFileContent(tx, w.Org, of, name, []byte("${proxy}")); err != nil {
 				return err
 			}
 		}
-		_, err = orchestrate.CreateHost(tx, w.org, w.env, model.Host{Name: "h", Platform: &metal, Distribution: &os})
+		_, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h", Platform: &metal, Distribution: &os})
 		return err
 	})
-	w.set(org, model.Setting{Key: "proxy", Value: value(`"x"`)})
+	w.Set(org, model.Setting{Key: "proxy", Value: rulestest.Value(`"x"`)})
 	const at = "environments/Default/hosts/h/"
-	if got := w.impact(org, "proxy", all); got != at+"platform/files/boot\n"+at+"distribution/files/kickstart" {
+	if got := impact(w, org, "proxy", rulestest.All); got != at+"platform/files/boot\n"+at+"distribution/files/kickstart" {
 		t.Errorf("got\n%s", got)
 	}
 }
 
 // Hidden objects are left out, with a note that there are more, except for secret settings.
 func TestImpactWithinSight(t *testing.T) {
+	t.Parallel()
 	w, h1, _ := impactWorld(t)
-	org := w.owner(model.LevelOrganization, w.org)
-	w.set(w.owner(model.LevelEnvironment, w.env), model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
-	w.set(org, model.Setting{Key: "hush", Link: "organizations/Demo/settings/port", Schema: value(`{"secret": true}`)})
+	org := w.Owner(model.LevelOrganization, w.Org)
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
+	w.Set(org, model.Setting{Key: "hush", Link: "organizations/Demo/settings/port", Schema: rulestest.Value(`{"secret": true}`)})
 	sees := func(levels ...model.Level) plan.Visibility {
 		return func(o model.Owner) (lookup.Show, bool) {
 			return lookup.Show{NoSecret: true}, slices.Contains(levels, o.Level) && (o.Level != model.LevelHost || o.ID == h1)
@@ -163,11 +164,11 @@ func TestImpactWithinSight(t *testing.T) {
 		{sees(model.LevelEnvironment), "environments/Default/settings/listen\n..."},
 		{sees(model.LevelHost), "site: Default/h1 update file://conf execute file://motd ...\nenvironments/Default/hosts/h1/applications/site/files/motd\nenvironments/Default/hosts/h1/applications/site/files/dyn\n..."},
 	} {
-		if got := w.impact(org, "port", c.see); got != c.want {
+		if got := impact(w, org, "port", c.see); got != c.want {
 			t.Errorf("got\n%s\nwant\n%s", got, c.want)
 		}
 	}
-	if got := w.impact(org, "port", all); !strings.Contains(got, "\nsettings/hush") {
+	if got := impact(w, org, "port", rulestest.All); !strings.Contains(got, "\nsettings/hush") {
 		t.Errorf("who may see secrets does not see the link: %s", got)
 	}
 }

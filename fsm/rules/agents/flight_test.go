@@ -1,4 +1,4 @@
-package orchestrate_test
+package agents_test
 
 import (
 	"fmt"
@@ -11,13 +11,14 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // flight makes random orders: machines enrol and disappear, changes are queued, and orders are created, answered in any order and
 // repeatedly, and expire.
 type flight struct {
-	*world
+	*rulestest.World
 	rnd    *rand.Rand
 	now    time.Time
 	serial int
@@ -33,11 +34,12 @@ type sentReply struct {
 // TestRandomOrders checks after each step that no host has two orders, that an open order has an open change and an agent, and
 // that reported results do not change.
 func TestRandomOrders(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			f := &flight{world: newWorld(t), rnd: rand.New(rand.NewPCG(seed, 2)), now: time.Now(), ended: map[string]string{}}
-			f.db.SetClock(func() time.Time { return f.now })
-			f.token("any", 0, time.Time{})
+			f := &flight{World: rulestest.New(t), rnd: rand.New(rand.NewPCG(seed, 2)), now: time.Now(), ended: map[string]string{}}
+			f.DB.SetClock(func() time.Time { return f.now })
+			f.Token("any", 0, time.Time{})
 			for range 250 {
 				f.step()
 				f.check()
@@ -54,12 +56,12 @@ func (f *flight) id(prefix string) string {
 
 func (f *flight) step() {
 	f.now = f.now.Add(time.Duration(f.rnd.IntN(90)) * time.Second)
-	view := f.db.Local()
-	hosts := state.List[model.HostRow](view, model.ObjectsOf(f.env))
+	view := f.DB.Local()
+	hosts := state.List[model.HostRow](view, model.ObjectsOf(f.Env))
 	orders := state.List[model.Order](view, model.OpenOrders)
 	if len(hosts) < 3 || f.rnd.IntN(25) == 0 {
-		_ = f.try(func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, enrolment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
+		_ = f.Try(func(tx *state.Tx) error {
+			_, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
 			return err
 		})
 		return
@@ -69,20 +71,20 @@ func (f *flight) step() {
 	case 0, 1:
 		f.draftOn(h)
 	case 2, 3:
-		f.do(func(tx *state.Tx) error {
+		f.Do(func(tx *state.Tx) error {
 			_, _, err := agents.NextOrder(tx, h, f.id("order"), 1, time.Hour)
 			return err
 		})
 	case 4:
-		f.do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, f.org, h, f.rnd.IntN(2) == 0) })
+		f.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, f.Org, h, f.rnd.IntN(2) == 0) })
 	case 5:
 		if f.rnd.IntN(4) == 0 {
-			_ = f.try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, f.org, h) })
+			_ = f.Try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, f.Org, h) })
 		}
 	case 6:
 		if len(f.sent) > 0 {
 			r := f.sent[f.rnd.IntN(len(f.sent))]
-			f.quiet("a repeated reply", func() { f.reply(r.agent, r.order, r.out) })
+			f.WritesNothing("a repeated reply", func() { f.Reply(r.agent, r.order, r.out) })
 		}
 	default:
 		if len(orders) > 0 {
@@ -90,12 +92,12 @@ func (f *flight) step() {
 		}
 	}
 	for _, o := range orders {
-		f.do(func(tx *state.Tx) error { _, err := agents.ExpireOrder(tx, o.ID); return err })
+		f.Do(func(tx *state.Tx) error { _, err := agents.ExpireOrder(tx, o.ID); return err })
 	}
 }
 
 func (f *flight) draftOn(h string) {
-	f.do(func(tx *state.Tx) error {
+	f.Do(func(tx *state.Tx) error {
 		d := plan.Draft{Description: "walk"}
 		for i := range 1 + f.rnd.IntN(3) {
 			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: "apply"})
@@ -107,85 +109,85 @@ func (f *flight) draftOn(h string) {
 
 // answer reports the result of one open step.
 func (f *flight) answer(o *model.Order) {
-	c, ok := state.Get[model.Change](f.db.Local(), o.ChangeID)
+	c, ok := state.Get[model.Change](f.DB.Local(), o.ChangeID)
 	if !ok {
-		f.t.Fatalf("order %s is open for a deleted change", o.ID)
+		f.T.Fatalf("order %s is open for a deleted change", o.ID)
 	}
-	c = lookup.WithTasks(f.db.Local(), c)
+	c = lookup.WithTasks(f.DB.Local(), c)
 	for _, i := range f.rnd.Perm(len(c.Tasks)) {
 		if c.Tasks[i].Status != model.TaskPending {
 			continue
 		}
 		r := sentReply{o.AgentID, o.ID, agents.StepOutcome{Step: i, OK: f.rnd.IntN(4) > 0, Interrupted: f.rnd.IntN(9) == 0}}
 		f.sent = append(f.sent, r)
-		f.reply(r.agent, r.order, r.out)
+		f.Reply(r.agent, r.order, r.out)
 		return
 	}
-	f.t.Fatalf("order %s is open and has nothing to answer", o.ID)
+	f.T.Fatalf("order %s is open and has nothing to answer", o.ID)
 }
 
 func (f *flight) check() {
-	f.t.Helper()
-	view := f.db.Local()
+	f.T.Helper()
+	view := f.DB.Local()
 	out := map[string]bool{}
 	for _, o := range state.List[model.Order](view, model.OpenOrders) {
 		if out[o.HostID] {
-			f.t.Fatalf("host %s has two orders", o.HostID)
+			f.T.Fatalf("host %s has two orders", o.HostID)
 		}
 		out[o.HostID] = true
 		c, ok := state.Get[model.Change](view, o.ChangeID)
 		if !ok || c.Done || c.Order != o.ID || c.HostID != o.HostID {
-			f.t.Fatalf("order %+v is open for change %+v", o, c)
+			f.T.Fatalf("order %+v is open for change %+v", o, c)
 		}
 		if a, ok := state.Find[model.Agent](view, model.AgentOfHost(o.HostID)); !ok || a.ID != o.AgentID {
-			f.t.Fatalf("order %s is open for agent %s, the host has %+v", o.ID, o.AgentID, a)
+			f.T.Fatalf("order %s is open for agent %s, the host has %+v", o.ID, o.AgentID, a)
 		}
 		for _, other := range state.List[model.Change](view, model.OpenChangesOf(o.HostID)) {
 			if other.OrderNum < c.OrderNum {
-				f.t.Fatalf("change %d is out before change %d", c.OrderNum, other.OrderNum)
+				f.T.Fatalf("change %d is out before change %d", c.OrderNum, other.OrderNum)
 			}
 		}
 	}
-	for _, h := range state.List[model.HostRow](view, model.ObjectsOf(f.env)) {
+	for _, h := range state.List[model.HostRow](view, model.ObjectsOf(f.Env)) {
 		for _, c := range state.List[model.Change](view, model.ChangesOf(h.ID)) {
 			f.checkChange(lookup.WithTasks(view, c))
 		}
 		for _, o := range state.List[model.Order](view, model.OrdersOf(h.ID)) {
 			if _, ok := state.Get[model.Change](view, o.ChangeID); !ok {
-				f.t.Fatalf("order %s is kept for a deleted change", o.ID)
+				f.T.Fatalf("order %s is kept for a deleted change", o.ID)
 			}
 		}
 	}
 }
 
 func (f *flight) checkChange(c *model.Change) {
-	f.t.Helper()
+	f.T.Helper()
 	pending := false
 	for i := range c.Tasks {
 		task := &c.Tasks[i]
 		pending = pending || task.Status == model.TaskPending
 		if (task.Status == model.TaskError) != (task.Error != "") {
-			f.t.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status, task.Error)
+			f.T.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status, task.Error)
 		}
 		// An expiry may be corrected by what happened; nothing else that was reported changes.
 		key, now := fmt.Sprint(c.ID, "/", i), string(task.Status)+task.Error
 		if was, ok := f.ended[key]; ok && was != now {
-			f.t.Fatalf("task %s was %q and is %q", key, was, now)
+			f.T.Fatalf("task %s was %q and is %q", key, was, now)
 		}
 		if task.Status != model.TaskPending && (len(task.Error) < 8 || task.Error[:8] != "expired:") {
 			f.ended[key] = now
 		}
 	}
 	if c.Done == pending {
-		f.t.Fatalf("change %s: done is %v with tasks pending %v", c.ID, c.Done, pending)
+		f.T.Fatalf("change %s: done is %v with tasks pending %v", c.ID, c.Done, pending)
 	}
 }
 
 // land answers everything that is open. Then every change of a host with a machine has ended.
 func (f *flight) land() {
-	f.t.Helper()
+	f.T.Helper()
 	for range 1000 {
-		view := f.db.Local()
+		view := f.DB.Local()
 		orders := state.List[model.Order](view, model.OpenOrders)
 		for _, o := range orders {
 			f.answer(o)
@@ -196,29 +198,11 @@ func (f *flight) land() {
 			return
 		}
 		for _, c := range waiting {
-			f.do(func(tx *state.Tx) error {
+			f.Do(func(tx *state.Tx) error {
 				_, _, err := agents.NextOrder(tx, c.HostID, f.id("order"), 1, time.Hour)
 				return err
 			})
 		}
 	}
-	f.t.Fatal("changes stay open though everything is answered")
-}
-
-func TestMovedHostTakesItsAgentAlong(t *testing.T) {
-	w := newWorld(t)
-	h := w.enrol("a1", "h1")
-	var other string
-	w.do(func(tx *state.Tx) error {
-		e, err := orchestrate.CreateEnvironment(tx, w.org, model.Environment{Name: "Other"})
-		if err != nil {
-			return err
-		}
-		other = e.ID
-		_, err = orchestrate.UpdateHost(tx, w.org, h, []byte(`{"environment":"Other"}`))
-		return err
-	})
-	if a, ok := state.Find[model.Agent](w.db.Local(), model.AgentOfHost(h)); !ok || a.EnvID != other {
-		t.Errorf("the agent is %+v", a)
-	}
+	f.T.Fatal("changes stay open though everything is answered")
 }

@@ -1,4 +1,4 @@
-package orchestrate_test
+package agents_test
 
 import (
 	"encoding/json"
@@ -13,124 +13,118 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-var alertLimits = agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}
-
 // enrolWithWeb enrols the agent a1, installs the application web on its host, and returns the id of the host.
-func (w *world) enrolWithWeb() string {
-	w.t.Helper()
-	h := w.enrol("a1", "h1")
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.org, h, model.ApplicationContext{Application: "web"})
+func enrolWithWeb(w *rulestest.World) string {
+	w.T.Helper()
+	h := w.Enrol("a1", "h1")
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
 	return h
 }
 
-func (w *world) alert(agent string, seq uint64, at time.Time, compliant bool, observed string) {
-	w.t.Helper()
-	o := agents.Observation{
-		Origin: model.Origin{Application: "web", Type: "files", Name: "conf"}, Collection: "files", Resource: "/conf",
-		Sequence: seq, Compliant: compliant, Expected: value(`{"mode":"644"}`), Observed: value(observed), At: at,
-	}
-	w.do(func(tx *state.Tx) error { return agents.RecordAlert(tx, agent, o, alertLimits) })
-}
-
 // TestAlertsOutOfOrder: two brokers deliver an agent's alerts in the wrong order; the newest one holds.
 func TestAlertsOutOfOrder(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrolWithWeb()
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := enrolWithWeb(w)
 	at := time.Now()
 	errors := func() int {
 		t.Helper()
-		list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return len(list)
 	}
-	w.alert("a1", 5, at, false, `{"mode":"1"}`)
+	w.Alert("a1", 5, at, false, `{"mode":"1"}`)
 	if errors() != 1 {
 		t.Fatal("drift is not seen")
 	}
-	w.alert("a1", 7, at.Add(2*time.Second), true, "")
-	w.quiet("an alert from before", func() { w.alert("a1", 6, at.Add(time.Second), false, `{"mode":"2"}`) })
-	w.quiet("a repeated alert", func() { w.alert("a1", 7, at.Add(2*time.Second), true, "") })
+	w.Alert("a1", 7, at.Add(2*time.Second), true, "")
+	w.WritesNothing("an alert from before", func() { w.Alert("a1", 6, at.Add(time.Second), false, `{"mode":"2"}`) })
+	w.WritesNothing("a repeated alert", func() { w.Alert("a1", 7, at.Add(2*time.Second), true, "") })
 	if errors() != 0 {
 		t.Error("an old alert undid a newer one")
 	}
-	w.alert("a1", 1, at.Add(time.Hour), false, `{"mode":"3"}`) // it lost its journal
+	w.Alert("a1", 1, at.Add(time.Hour), false, `{"mode":"3"}`) // it lost its journal
 	if errors() != 1 {
 		t.Error("the alert of an agent that restarted its count is ignored")
 	}
-	w.quiet("an alert of an agent that is not", func() { w.alert("a9", 9, at, false, `{}`) })
-	w.do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.org, h) })
-	if n := len(state.Keys[model.AlertMark](w.db.Local(), model.AlertMarksOf("a1"))); n != 0 {
+	w.WritesNothing("an alert of an agent that is not", func() { w.Alert("a9", 9, at, false, `{}`) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n != 0 {
 		t.Errorf("%d marks of a forgotten agent", n)
 	}
 }
 
 // A resource that cannot be checked makes its host ERROR, and the reason contains no secrets.
 func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrolWithWeb()
-	w.finish(h)
-	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "pass", Value: value(`"tr0ub4dor"`), Schema: value(`{"secret":true}`)})
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := enrolWithWeb(w)
+	w.Finish(h)
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
 	at := time.Now()
-	w.do(func(tx *state.Tx) error {
+	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
 			Origin: model.Origin{Application: "web", Type: "files", Name: "conf"}, Collection: "files", Resource: "/conf",
-			Sequence: 5, Expected: value(`{"error":""}`), Observed: value(`{"error":"/conf/tr0ub4dor is a directory"}`), At: at,
-		}, alertLimits)
+			Sequence: 5, Expected: rulestest.Value(`{"error":""}`), Observed: rulestest.Value(`{"error":"/conf/tr0ub4dor is a directory"}`), At: at,
+		}, rulestest.AlertLimits)
 	})
-	if doc := w.hostDoc(h); doc.State != "ERROR" {
+	if doc := w.HostDoc(h); doc.State != "ERROR" {
 		t.Errorf("the host is %s", doc.State)
 	}
-	list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != 1 || !slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
 		t.Fatalf("compliance errors: %+v %v", list, err)
 	}
-	w.alert("a1", 6, at.Add(time.Second), true, "")
-	if list, err = agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll); err != nil || len(list) != 0 {
+	w.Alert("a1", 6, at.Add(time.Second), true, "")
+	if list, err = agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("after the check works again: %+v %v", list, err)
 	}
 }
 
 func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrolWithWeb()
-	w.set(w.owner(model.LevelHost, h), model.Setting{Key: "pass", Value: value(`"tr0ub4dor"`), Schema: value(`{"secret":true}`)})
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := enrolWithWeb(w)
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
 	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
 	for kind, attribute := range attributes {
-		w.do(func(tx *state.Tx) error {
+		w.Do(func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
 				Origin: model.Origin{Application: "web", Type: kind, Name: "x"}, Collection: kind, Resource: "x", Sequence: 1, At: time.Now(),
 				Expected: model.ToJSON(map[string]string{attribute: "a"}), Observed: model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
-			}, alertLimits)
+			}, rulestest.AlertLimits)
 		})
 	}
-	list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) || strings.Contains(shown, "tr0ub4dor") {
 		t.Errorf("compliance errors: %s %v", shown, err)
 	}
 }
 
 func TestAlertsAreBounded(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrolWithWeb()
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := enrolWithWeb(w)
 	attrs := map[string]any{"long": strings.Repeat("x", 1<<20), "nested": map[string]string{"y": strings.Repeat("y", 1<<20)}, "mode": "644"}
 	for i := range 500 {
 		attrs[fmt.Sprintf("z%03d", i)] = strings.Repeat("z", 500)
 	}
 	huge, _ := json.Marshal(attrs)
-	w.alert("a1", 1, time.Now(), false, string(huge))
-	got, err := agents.GetComplianceError(w.db.Local(), w.org, h, "web", "files", "conf", plan.SeeAll)
+	w.Alert("a1", 1, time.Now(), false, string(huge))
+	got, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
 	if err != nil || len(got.CurrentState) > 10<<10 {
 		t.Fatalf("%d bytes, %v", len(got.CurrentState), err)
 	}
@@ -139,35 +133,36 @@ func TestAlertsAreBounded(t *testing.T) {
 		t.Errorf("kept %.200v %v", kept, err)
 	}
 	for _, name := range []string{"a\x00b", "a\nb", strings.Repeat("n", 300)} {
-		w.refused(model.Invalid, "invalid resource name", func(tx *state.Tx) error {
+		w.Refused(model.Invalid, "invalid resource name", func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
 				Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: "/conf", Sequence: 9, At: time.Now(),
-			}, alertLimits)
+			}, rulestest.AlertLimits)
 		})
 	}
 }
 
 // TestInventedDriftIsBounded reports resources that nobody declared, under the name of an application that is installed.
 func TestInventedDriftIsBounded(t *testing.T) {
-	w := newWorld(t)
-	w.app(web)
-	h := w.enrolWithWeb()
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	h := enrolWithWeb(w)
 	few := agents.ComplianceLimits{Errors: 20, Bytes: 10_000}
 	for i := range 60 {
 		name := fmt.Sprintf("n%02d", i)
 		o := agents.Observation{Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: name,
-			Sequence: uint64(i + 1), Observed: value(`{"text":"` + strings.Repeat("x", 900) + `"}`), At: time.Now().Add(time.Duration(i) * time.Second)}
-		w.do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, few) })
-		if !agents.AlertRecorded(w.db.Local(), "a1", o) {
+			Sequence: uint64(i + 1), Observed: rulestest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`), At: time.Now().Add(time.Duration(i) * time.Second)}
+		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, few) })
+		if !agents.AlertRecorded(w.DB.Local(), "a1", o) {
 			t.Fatalf("alert %d is not recorded", i)
 		}
 	}
-	list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != few.Errors {
 		t.Fatalf("%d errors, %v", len(list), err)
 	}
 	size, omitted := 0, 0
-	for _, row := range state.List[model.ComplianceRow](w.db.Local(), model.ComplianceOf(h)) {
+	for _, row := range state.List[model.ComplianceRow](w.DB.Local(), model.ComplianceOf(h)) {
 		size += len(row.Expected) + len(row.Observed)
 		if strings.Contains(string(row.Observed), "omitted") {
 			omitted++
@@ -176,11 +171,11 @@ func TestInventedDriftIsBounded(t *testing.T) {
 	if size > few.Bytes+few.Errors*100 || omitted == 0 {
 		t.Errorf("%d bytes, %d without states", size, omitted)
 	}
-	if n := len(state.Keys[model.AlertMark](w.db.Local(), model.AlertMarksOf("a1"))); n > 2*few.Errors {
+	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n > 2*few.Errors {
 		t.Errorf("%d marks", n)
 	}
 	announced := 0
-	state.ReadLog(w.db.Local(), model.NotificationLogOf(w.org), state.LogRange{}, func(l state.LogRecord) bool {
+	state.ReadLog(w.DB.Local(), model.NotificationLogOf(w.Org), state.LogRange{}, func(l state.LogRecord) bool {
 		if strings.Contains(string(l.Data), "more are not recorded") {
 			announced++
 		}
@@ -192,24 +187,25 @@ func TestInventedDriftIsBounded(t *testing.T) {
 }
 
 func TestPresenceTransitions(t *testing.T) {
-	w := newWorld(t)
-	h := w.enrol("a1", "h1")
+	t.Parallel()
+	w := rulestest.New(t)
+	h := w.Enrol("a1", "h1")
 	record := func(ts ...agents.Transition) {
 		t.Helper()
-		w.do(func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
+		w.Do(func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
 	}
 	is := func(want string) {
 		t.Helper()
-		if doc, err := document.Instance(w.db.Local(), w.org, h); err != nil || doc.SynapseState != want {
+		if doc, err := document.Instance(w.DB.Local(), w.Org, h); err != nil || doc.SynapseState != want {
 			t.Errorf("the agent is %q, want %q, %v", doc.SynapseState, want, err)
 		}
 	}
 	is(model.SynapseUp)
 	record(agents.Transition{AgentID: "a1", Version: "v1"})
 	is(model.SynapseDown)
-	since := func() time.Time { p, _ := state.Get[model.Presence](w.db.Local(), "a1"); return p.Since }
+	since := func() time.Time { p, _ := state.Get[model.Presence](w.DB.Local(), "a1"); return p.Since }
 	down := since()
-	w.quiet("what is known", func() {
+	w.WritesNothing("what is known", func() {
 		record(agents.Transition{AgentID: "a1"}, agents.Transition{AgentID: "a1", Version: "v1"}, agents.Transition{AgentID: "a9", Up: true})
 	})
 	record(agents.Transition{AgentID: "a1", Version: "v2"})
@@ -218,25 +214,26 @@ func TestPresenceTransitions(t *testing.T) {
 	}
 	record(agents.Transition{AgentID: "a1", Up: true})
 	is(model.SynapseUp)
-	if p, _ := state.Get[model.Presence](w.db.Local(), "a1"); p.Version != "v2" {
+	if p, _ := state.Get[model.Presence](w.DB.Local(), "a1"); p.Version != "v2" {
 		t.Errorf("the version is forgotten: %+v", p)
 	}
 }
 
 // The snapshot contains an error that has ended since, and lacks one that was reported since. The agent's next reports correct both.
 func TestComplianceAfterARestore(t *testing.T) {
+	t.Parallel()
 	at := time.Now()
 	restored := func(t *testing.T) (*restoredWorld, func() int) {
 		r := newRestored(t, func(r *restoredWorld) {
-			r.app(web)
-			r.do(func(tx *state.Tx) error {
-				_, err := orchestrate.InstallApplication(tx, r.org, r.hostID, model.ApplicationContext{Application: "web"})
+			r.App(rulestest.WebApp)
+			r.Do(func(tx *state.Tx) error {
+				_, err := orchestrate.InstallApplication(tx, r.Org, r.hostID, model.ApplicationContext{Application: "web"})
 				return err
 			})
-			r.alert("a1", 5, at, false, `{"mode":"1"}`)
+			r.Alert("a1", 5, at, false, `{"mode":"1"}`)
 		})
 		return r, func() int {
-			list, err := agents.ComplianceErrors(r.db.Local(), r.org, r.hostID, plan.SeeAll)
+			list, err := agents.ComplianceErrors(r.DB.Local(), r.Org, r.hostID, plan.SeeAll)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -244,7 +241,7 @@ func TestComplianceAfterARestore(t *testing.T) {
 		}
 	}
 	stand := func(r *restoredWorld, retold uint64) {
-		r.do(func(tx *state.Tx) error {
+		r.Do(func(tx *state.Tx) error {
 			more, err := agents.RecordSyncState(tx, "a1", agents.SyncState{Epoch: tx.Epoch(), Journal: "J", Complete: true, AlertsReset: retold})
 			if more {
 				t.Error("the sync state is not complete")
@@ -257,13 +254,13 @@ func TestComplianceAfterARestore(t *testing.T) {
 		if stand(r, 9); errors() != 0 {
 			t.Error("an error that the agent no longer reports is still there")
 		}
-		if r.alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`); errors() != 1 {
+		if r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`); errors() != 1 {
 			t.Error("an error that the agent reports again is missing")
 		}
 	})
 	t.Run("reported again before the sync state", func(t *testing.T) {
 		r, errors := restored(t)
-		r.alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
+		r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
 		if stand(r, 9); errors() != 1 {
 			t.Error("the reported error is missing")
 		}
@@ -278,11 +275,12 @@ func TestComplianceAfterARestore(t *testing.T) {
 
 // Nobody watches a removed resource, so its compliance error is deleted with it; else the host would stay in ERROR.
 func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
-	w := newWorld(t)
-	app := w.app(`{"name":"web","packages":[{"name":"kept"},{"name":"gone"}],"services":[{"name":"s","enabled":true}]}`)
-	h := w.enrolWithWeb()
-	w.finish(h)
-	w.do(func(tx *state.Tx) error {
+	t.Parallel()
+	w := rulestest.New(t)
+	app := w.App(`{"name":"web","packages":[{"name":"kept"},{"name":"gone"}],"services":[{"name":"s","enabled":true}]}`)
+	h := enrolWithWeb(w)
+	w.Finish(h)
+	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"kept", "gone"} {
 			if err := agents.PutCompliance(tx, h, model.Origin{Application: "web", Type: model.TypePackages, Name: name}, nil, nil); err != nil {
 				return err
@@ -290,22 +288,22 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 		}
 		return nil
 	})
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.org, app, []byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
 		return err
 	})
 	var did []string
-	for _, task := range w.change(h).Tasks {
+	for _, task := range w.Change(h).Tasks {
 		did = append(did, task.Description+" "+string(task.Want))
 	}
 	want := []string{"Stop service s unless it ran before ", "Remove or restore package gone ", "Remove or restore service s "}
 	if !slices.Equal(did, want) {
 		t.Errorf("got %q, want %q", did, want)
 	}
-	o := w.order(h, "O1")
+	o := w.Order(h, "O1")
 	for i, left := range []int{2, 1} { // the service had none
-		w.reply("a1", o.ID, agents.StepOutcome{Step: i, OK: true})
-		if errs, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll); err != nil || len(errs) != left {
+		w.Reply("a1", o.ID, agents.StepOutcome{Step: i, OK: true})
+		if errs, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(errs) != left {
 			t.Errorf("after step %d: %+v, %v", i, errs, err)
 		}
 	}
@@ -313,19 +311,20 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 
 // Agents identify files by path, so they may report a renamed file under its old name.
 func TestDriftOfAFileThatIsRenamed(t *testing.T) {
-	w := newWorld(t)
-	app := w.app(`{"name": "web", "files": [{"name": "conf", "path": "/conf"}, {"name": "other", "path": "/other"}]}`)
-	h := w.enrolWithWeb()
+	t.Parallel()
+	w := rulestest.New(t)
+	app := w.App(`{"name": "web", "files": [{"name": "conf", "path": "/conf"}, {"name": "other", "path": "/other"}]}`)
+	h := enrolWithWeb(w)
 	since := "" // time of the first report under any name
 	report := func(seq uint64, name string, compliant bool) string {
 		t.Helper()
 		o := agents.Observation{Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: "/" + name,
-			Sequence: seq, Compliant: compliant, Expected: value(`{}`), Observed: value(`{}`), At: time.Now()}
+			Sequence: seq, Compliant: compliant, Expected: rulestest.Value(`{}`), Observed: rulestest.Value(`{}`), At: time.Now()}
 		if name != "other" {
 			o.Resource = "/conf"
 		}
-		w.do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, alertLimits) })
-		list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, rulestest.AlertLimits) })
+		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -344,8 +343,8 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 	if got := report(2, "conf", false); got != "conf other " {
 		t.Fatalf("errors of %s", got)
 	}
-	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateFile(tx, w.org, app, "conf", []byte(`{"name": "main"}`))
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateFile(tx, w.Org, app, "conf", []byte(`{"name": "main"}`))
 		return err
 	})
 	if got := report(3, "conf", false); got != "conf other " {

@@ -1,4 +1,4 @@
-package orchestrate_test
+package agents_test
 
 import (
 	"encoding/json"
@@ -6,22 +6,24 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Agents report differences only. The published client prints whole states, and knows six types only.
 func TestComplianceShowsWholeStates(t *testing.T) {
-	w := newWorld(t)
-	w.app(`{"name":"all","packages":[{"name":"nginx"}],"services":[{"name":"nginx","enabled":true}],
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(`{"name":"all","packages":[{"name":"nginx"}],"services":[{"name":"nginx","enabled":true}],
 		"files":[{"name":"conf","path":"/etc/conf","owner":"root","group":"www","mode":"644"}],
 		"directories":[{"name":"data","path":"/data","mode":"0755"},{"name":"conf","path":"/etc/conf.d"}],
 		"users":[{"name":"bob","loginGroup":"www","groups":["adm"],"uid":7,"home":"/home/bob","shell":"/bin/sh","fullName":"Bob"},{"name":"al","gid":5}],
 		"groups":[{"name":"www","gid":33},{"name":"any","gid":-1}],
 		"repositories":[{"name":"our debs","location":"https://deb.example.com s","components":["main"]}]}`)
-	h := w.host("h1", "all")
+	h := w.Host("h1", "all")
 	for _, c := range []struct{ typ, name, expected, observed, wantExpected, wantCurrent string }{
 		{"files", "conf", `{"mode":"0644"}`, `{"mode":"0600"}`, `{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
 			`{"group":"www","mode":"0600","owner":"root","path":"/etc/conf","present":true}`},
@@ -45,10 +47,10 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 		{"repos", "our debs", `{"present":true}`, `{"present":false}`, `{"location":"https://deb.example.com s main","name":"our debs","present":true}`, `{"name":"our debs","present":false}`},
 	} {
 		origin := model.Origin{Application: "all", Type: c.typ, Name: c.name}
-		w.do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, h, origin, value(c.expected), value(c.observed))
+		w.Do(func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, h, origin, rulestest.Value(c.expected), rulestest.Value(c.observed))
 		})
-		list, err := agents.ComplianceErrors(w.db.Local(), w.org, h, plan.SeeAll)
+		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil || len(list) != 1 {
 			t.Fatalf("%s %s: %+v %v", c.typ, c.name, list, err)
 		}
@@ -57,49 +59,82 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 			t.Errorf("%s %s: expected %s\ncurrent %s", c.typ, c.name, got.ExpectedState, got.CurrentState)
 		}
 		shown := strings.TrimSuffix(got.Type, "Resource") + "s" // as the published client makes the identifier
-		if one, err := agents.GetComplianceError(w.db.Local(), w.org, h, "all", shown, c.name, plan.SeeAll); err != nil || string(one.CurrentState) != c.wantCurrent {
+		if one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", shown, c.name, plan.SeeAll); err != nil || string(one.CurrentState) != c.wantCurrent {
 			t.Errorf("applications/all/%s/%s: %+v %v", shown, c.name, one, err)
 		}
-		w.do(func(tx *state.Tx) error { return agents.DeleteComplianceError(tx, w.org, h, "all", shown, c.name) })
+		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceError(tx, w.Org, h, "all", shown, c.name) })
 	}
 }
 
 func TestComplianceOfFileAndDirectoryOfOneName(t *testing.T) {
-	w := newWorld(t)
-	w.app(`{"name":"all","files":[{"name":"conf","path":"/etc/conf"}],"directories":[{"name":"conf","path":"/etc/conf.d"}]}`)
-	h := w.host("h1", "all")
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(`{"name":"all","files":[{"name":"conf","path":"/etc/conf"}],"directories":[{"name":"conf","path":"/etc/conf.d"}]}`)
+	h := w.Host("h1", "all")
 	for _, typ := range []string{"directories", "files"} {
-		w.do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, h, model.Origin{Application: "all", Type: typ, Name: "conf"}, value(`{"mode":"1"}`), value(`{"mode":"2"}`))
+		w.Do(func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, h, model.Origin{Application: "all", Type: typ, Name: "conf"}, rulestest.Value(`{"mode":"1"}`), rulestest.Value(`{"mode":"2"}`))
 		})
 	}
 	for _, path := range []string{"/etc/conf", "/etc/conf.d"} {
-		one, err := agents.GetComplianceError(w.db.Local(), w.org, h, "all", "files", "conf", plan.SeeAll)
+		one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", "files", "conf", plan.SeeAll)
 		var current struct{ Path string }
 		if err != nil || json.Unmarshal(one.CurrentState, &current) != nil || current.Path != path {
 			t.Errorf("got %+v %v, want that of %s", one, err, path)
 		}
-		w.do(func(tx *state.Tx) error {
-			return agents.DeleteComplianceError(tx, w.org, h, "all", "files", "conf")
+		w.Do(func(tx *state.Tx) error {
+			return agents.DeleteComplianceError(tx, w.Org, h, "all", "files", "conf")
 		})
 	}
 }
 
-func TestOrganizationKeepsAnAdministrator(t *testing.T) {
-	w := newWorld(t)
-	w.do(func(tx *state.Tx) error {
-		_, err := account.CreateUser(tx, model.User{Username: "ann"}, "hash")
+func TestComplianceErrors(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	appID := w.App(rulestest.WebApp)
+	h := w.Host("h1", "web")
+	origin := model.Origin{Application: "web", Type: "files", Name: "conf"}
+	put := func(expected, observed string) {
+		w.Do(func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, h, origin, rulestest.Value(expected), rulestest.Value(observed))
+		})
+	}
+	put(`{"mode":"644"}`, `null`)
+	got, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
+	if err != nil || got.Type != "fileResource" || string(got.CurrentState) != `{"path":"/etc/conf","present":true}` ||
+		string(got.ExpectedState) != `{"mode":"644","path":"/etc/conf","present":true}` {
+		t.Errorf("got %+v %v", got, err)
+	}
+	index := w.DB.Local().Index()
+	put(`{"mode":"644"}`, `{}`)
+	if w.DB.Local().Index() != index {
+		t.Error("the same error was written again")
+	}
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
 		return err
 	})
-	update := func(patch string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error {
-			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org}, "admin", []byte(patch), true)
-			return err
-		}
+	w.Finish(h)
+	put(`{"mode":"600"}`, `{"mode":"1"}`) // the agent still says web
+	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
+	if err != nil || len(list) != 1 || list[0].Application != "www" || string(list[0].ExpectedState) != `{"mode":"600","path":"/etc/conf","present":true}` {
+		t.Errorf("after a rename: %+v %v", list, err)
 	}
-	w.do(update(`{"name":"admin","users":[{"username":"ann"}]}`))
-	w.refused(model.Conflict, "nobody could manage it", update(`{"users":[]}`))
-	w.refused(model.Invalid, "the groups are fixed", update(`{"name":"root","users":[{"username":"ann"}]}`))
-	w.refused(model.Invalid, "has no username", update(`{"users":[{}]}`))
-	w.refused(model.Conflict, "nobody could manage it", update(`{"users":[{"username":"bob"}]}`))
+	w.Do(func(tx *state.Tx) error {
+		return agents.DeleteComplianceError(tx, w.Org, h, "www", "files", "conf")
+	})
+	w.Refused(model.NotFound, "applications/www/files/conf", func(tx *state.Tx) error {
+		return agents.DeleteComplianceError(tx, w.Org, h, "www", "files", "conf")
+	})
+	put(`{}`, `{}`)
+	w.Do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, w.Org, h, "www", orchestrate.Trigger{})
+	})
+	if list, _ := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
+		t.Errorf("after uninstalling: %+v", list)
+	}
+	put(`{}`, `{"mode":"2"}`) // was on its way
+	if list, _ := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
+		t.Errorf("of an application that is gone: %+v", list)
+	}
 }

@@ -1,4 +1,4 @@
-package orchestrate_test
+package plan_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -17,25 +18,26 @@ func entry(collection, name, attributes string, more ...string) string {
 }
 
 // withEntries returns the write that replaces the entries of the application.
-func (w *synced) withEntries(entries ...string) func(*state.Tx) error {
+func withEntries(w *rulestest.Synced, entries ...string) func(*state.Tx) error {
 	return func(tx *state.Tx) error {
 		patch := `{"resources": [` + strings.Join(entries, ", ") + `]}`
-		_, err := orchestrate.UpdateApplication(tx, w.org, w.appID, []byte(patch), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID, []byte(patch), orchestrate.Trigger{})
 		return err
 	}
 }
 
 // expectSteps checks the open changes of the host, and ends them.
-func (w *synced) expectSteps(want string) {
-	w.t.Helper()
-	if got := w.steps(w.h); got != want {
-		w.t.Errorf("the steps are\n%s, want\n%s", got, want)
+func expectSteps(w *rulestest.Synced, want string) {
+	w.T.Helper()
+	if got := w.Steps(w.HostID); got != want {
+		w.T.Errorf("the steps are\n%s, want\n%s", got, want)
 	}
-	w.finish(w.h)
+	w.Finish(w.HostID)
 }
 
 func TestInvalidEntriesAreRefused(t *testing.T) {
-	w := newSynced(t)
+	t.Parallel()
+	w := rulestest.NewSynced(t)
 	const link = `"path": "/l", "target": "x"`
 	for want, entries := range map[string]string{
 		`did you mean "links"?`:        entry("link", "l", link),
@@ -58,60 +60,64 @@ func TestInvalidEntriesAreRefused(t *testing.T) {
 		`the maximum is 65536`:         entry("plugin.a", "l", `"a": "`+strings.Repeat("x", model.MaxAttributeBytes)+`"`),
 		`attributes must be an object`: `{"collection": "plugin.a", "name": "l", "attributes": []}`,
 	} {
-		w.refused(model.Invalid, want, w.withEntries(entries))
+		w.Refused(model.Invalid, want, withEntries(w, entries))
 	}
-	w.refused(model.TooLarge, "the maximum is 1000", w.withEntries(strings.Repeat("{},", model.MaxEntries)+"{}"))
+	w.Refused(model.TooLarge, "the maximum is 1000", withEntries(w, strings.Repeat("{},", model.MaxEntries)+"{}"))
 }
 
 func TestEntriesAreAppliedInOrderAndReleasedInReverse(t *testing.T) {
-	w := newSynced(t)
-	w.do(w.withEntries(
+	t.Parallel()
+	w := rulestest.NewSynced(t)
+	w.Do(withEntries(w,
 		entry("plugin.db", "late", "", `"place": "after-services"`), entry("links", "l", `"path": "/l", "target": "x"`),
 		entry("plugin.db", "plain", ""), entry("mounts", "m", `"path": "/m", "device": "tmpfs"`),
 	))
-	w.expectSteps("apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
-	w.do(w.withEntries())
-	w.expectSteps("release plugin.db late, release plugin.db plain, release links /l, release mounts /m, apply services httpd restart[2]")
-	w.expect(inSync)
+	expectSteps(w, "apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
+	w.Do(withEntries(w))
+	expectSteps(w, "release plugin.db late, release plugin.db plain, release links /l, release mounts /m, apply services httpd restart[2]")
+	w.Expect(rulestest.InSync)
 }
 
 func TestSettingsRenderEntriesAgain(t *testing.T) {
-	w := newSynced(t)
-	w.do(w.withEntries(
+	t.Parallel()
+	w := rulestest.NewSynced(t)
+	w.Do(withEntries(w,
 		entry("git", "g", `"path": "/g", "url": "/origin", "depth": "${depth!1}"`),
 		entry("plugin.db", "same", `"text": "${depth???string('a', 'a')}"`), entry("plugin.db", "shell", `"text": "${depth}"`, `"verbatim": true`),
 	))
-	w.finish(w.h)
-	w.set(w.at, plainSetting("depth", "5"))
-	if got := string(w.change(w.h).Tasks[0].Want); !strings.Contains(got, `"depth":5`) {
+	w.Finish(w.HostID)
+	w.Set(w.At, rulestest.PlainSetting("depth", "5"))
+	if got := string(w.Change(w.HostID).Tasks[0].Want); !strings.Contains(got, `"depth":5`) {
 		t.Errorf("the agent gets %s", got)
 	}
-	w.expectSteps("apply git /g")
-	w.save(w.at, plainSetting("depth", "6"))
-	w.expect("READY NOT_APPLIED; checkout /g: not applied: depth changed")
-	w.repair()
-	w.set(w.at, plainSetting("depth", `"deep"`))
-	w.expectSteps("apply git /g FAIL")
+	expectSteps(w, "apply git /g")
+	w.Save(w.At, rulestest.PlainSetting("depth", "6"))
+	w.Expect("READY NOT_APPLIED; checkout /g: not applied: depth changed")
+	w.Repair()
+	w.Set(w.At, rulestest.PlainSetting("depth", `"deep"`))
+	expectSteps(w, "apply git /g FAIL")
 }
 
 func TestEntriesFollowTheFilesThatTheyAreMadeFrom(t *testing.T) {
-	w := newSynced(t)
-	w.do(w.withEntries(
+	t.Parallel()
+	w := rulestest.NewSynced(t)
+	w.Do(withEntries(w,
 		entry("archives", "code", `"path": "/opt", "source": "/etc/${file!'b'}"`),
 		entry("links", "l", `"path": "/l", "target": "/etc/a", "type": "hard", "force": true`),
 	))
-	w.finish(w.h)
-	w.content(w.appID, "b", "version 2")
-	w.expectSteps("apply files /etc/b, apply archives /opt#code, apply services httpd restart[0 1]")
-	w.set(w.at, plainSetting("name", `"x"`))
-	w.expectSteps("apply files /etc/a, apply links /l")
+	w.Finish(w.HostID)
+	w.Content(w.AppID, "b", "version 2")
+	expectSteps(w, "apply files /etc/b, apply archives /opt#code, apply services httpd restart[0 1]")
+	w.Set(w.At, rulestest.PlainSetting("name", `"x"`))
+	expectSteps(w, "apply files /etc/a, apply links /l")
 }
 
 func TestSecretsInEntriesAreNotShown(t *testing.T) {
-	w := newSynced(t)
-	w.save(w.at, secretSetting("pw", "hunter2"))
-	tx := state.DryRun(w.db.Local(), "admin")
-	if err := w.withEntries(
+	t.Parallel()
+	w := rulestest.NewSynced(t)
+	w.Save(w.At, secretSetting("pw", "hunter2"))
+	tx := state.DryRun(w.DB.Local(), "admin")
+	if err := withEntries(w,
 		entry("plugin.db", "user", `"password": "${pw?upper_case}", "port": "${port}"`),
 		entry("links", "l", `"path": "/l", "target": "x", "type": "${pw}"`), entry("plugin.db", "shell", `"text": "${HOME}"`),
 	)(tx); err != nil {
@@ -124,12 +130,13 @@ func TestSecretsInEntriesAreNotShown(t *testing.T) {
 			t.Errorf("want %s and no secret in %s (error %v)", want, shown, err)
 		}
 	}
-	if got := plan.MaskState(w.db.Local(), w.h, value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
+	if got := plan.MaskState(w.DB.Local(), w.HostID, rulestest.Value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
 		t.Errorf("an observed state is shown as %s", got)
 	}
 }
 
 func TestContradictingApplicationsGetAWarning(t *testing.T) {
+	t.Parallel()
 	for list, want := range map[string]string{
 		`"resources": [` + entry("plugin.db", "x", `"port": "80", "more": 1`) + `]`:   "",
 		`"resources": [` + entry("plugin.db", "x", `"port": "81"`) + `]`:              "describe plugin.db x differently",
@@ -137,15 +144,15 @@ func TestContradictingApplicationsGetAWarning(t *testing.T) {
 		`"files": [{"name": "a", "path": "/etc/a"}]`:                                  "describe /etc/a differently",
 		`"services": [{"name": "httpd.service", "enabled": false}]`:                   "describe service httpd.service differently",
 	} {
-		w := newSynced(t)
-		w.do(w.withEntries(entry("plugin.db", "x", `"port": "${port}"`)))
-		w.finish(w.h)
-		w.app(`{"name": "other", ` + list + `}`)
-		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.InstallApplication(tx, w.org, w.h, model.ApplicationContext{Application: "other"})
+		w := rulestest.NewSynced(t)
+		w.Do(withEntries(w, entry("plugin.db", "x", `"port": "${port}"`)))
+		w.Finish(w.HostID)
+		w.App(`{"name": "other", ` + list + `}`)
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.InstallApplication(tx, w.Org, w.HostID, model.ApplicationContext{Application: "other"})
 			return err
 		})
-		if got := strings.Join(w.change(w.h).Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(w.Change(w.HostID).Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: the warning is %q, want %q", list, got, want)
 		}
 	}

@@ -1,0 +1,129 @@
+package document_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
+	t.Parallel()
+	w := rulestest.NewSynced(t)
+	w.Online(false)
+	w.Expect("READY UNKNOWN")
+	w.Online(true)
+	alert := agents.Observation{Origin: model.Origin{Application: "site", Type: "files", Name: "a"}, Collection: "files", Resource: "/etc/a"}
+	report := func(expected, observed string) {
+		alert.Sequence++
+		alert.Expected, alert.Observed, alert.Compliant = rulestest.Value(expected), rulestest.Value(observed), expected == ""
+		w.Do(func(tx *state.Tx) error {
+			return agents.RecordAlert(tx, "a1", alert, agents.ComplianceLimits{Errors: 9, Bytes: 999})
+		})
+	}
+	report(`{"error":""}`, `{"error":"I/O error"}`)
+	w.Expect("ERROR CANNOT_BE_CHECKED; /etc/a: cannot be checked: I/O error")
+	for _, end := range []func(){w.Repair, func() { report("", "") }} {
+		report(`{"present":true}`, `{"present":false}`)
+		w.Expect("ERROR DRIFTED; /etc/a: missing")
+		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, w.Org, w.HostID) })
+		w.Expect("READY DRIFTED; compliance errors were deleted or too many to list, and their resources were not repaired")
+		end()
+		w.Expect(rulestest.InSync)
+	}
+}
+
+func TestHostStates(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	var h string
+	w.Do(func(tx *state.Tx) error {
+		row, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h1", Applications: []string{"web"}})
+		h = row.ID
+		return err
+	})
+	expect := func(want model.HostState) {
+		t.Helper()
+		view := w.DB.Local()
+		row, err := lookup.ByID[model.HostRow](view, w.Org, h)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := document.Host(view, row, lookup.Show{}).State; got != want {
+			t.Errorf("state %s, want %s", got, want)
+		}
+	}
+	expect(model.HostDefined)
+	w.Do(func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1"); return err })
+	expect(model.HostUpdating)
+	w.Finish(h)
+	expect(model.HostReady)
+	set := func(v string) {
+		w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value(v)})
+	}
+	set("1")
+	w.Finish(h, 1)
+	expect(model.HostError)
+	set("2")
+	w.Finish(h)
+	expect(model.HostReady)
+	set("3")
+	w.Finish(h, 0)
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, true) })
+	expect(model.HostReady)
+	origin := model.Origin{Application: "web", Type: "services", Name: "httpd"}
+	w.Do(func(tx *state.Tx) error {
+		return agents.PutCompliance(tx, h, origin, rulestest.Value(`{"running":true}`), rulestest.Value(`{"running":false}`))
+	})
+	expect(model.HostError)
+	w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, origin) })
+	expect(model.HostReady)
+	w.Refused(model.Conflict, "delete or forget it first", func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, true) })
+	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, false) })
+	set("4")
+	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	expect(model.HostDefined)
+	if n := len(w.Open(h)); n != 0 {
+		t.Errorf("%d changes are open without a machine", n)
+	}
+}
+
+func TestReadyHostSaysThatItsAgentIsOffline(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	h := w.Enrol("a1", "h1")
+	w.Connected("a1", true)
+	if doc := w.HostDoc(h); doc.State != model.HostReady || doc.Reason != "" {
+		t.Errorf("with its agent the host is %s: %s", doc.State, doc.Reason)
+	}
+	w.Connected("a1", false)
+	if doc := w.HostDoc(h); doc.State != model.HostReady || !strings.HasPrefix(doc.Reason, "agent offline since ") {
+		t.Errorf("without its agent the host is %s: %s", doc.State, doc.Reason)
+	}
+}
+
+func TestHostSaysWhatFailed(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	h := w.Enrol("a1", "h1")
+	w.Connected("a1", true)
+	c := w.Draft(h, 2)
+	w.Finish(h, 1)
+	doc := w.HostDoc(h)
+	if doc.State != model.HostError || len(doc.Failed) != 1 || doc.Failed[0] != c.OrderNum || !strings.HasPrefix(doc.Reason, "change 0 failed (") {
+		t.Errorf("the host is %s: %s, failed changes %v", doc.State, doc.Reason, doc.Failed)
+	}
+	w.Connected("a1", false)
+	if doc = w.HostDoc(h); !strings.Contains(doc.Reason, "; agent offline since ") {
+		t.Errorf("the failed host is offline: %s", doc.Reason)
+	}
+}

@@ -1,0 +1,68 @@
+package lookup_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func TestSecretsAreShownAsAsked(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	o := w.Owner(model.LevelOrganization, w.Org)
+	w.Set(o, model.Setting{Key: "pass", Value: rulestest.Value(`"s3cret"`)}) // secret by the parameter's schema
+	w.Set(o, model.Setting{Key: "own", Value: rulestest.Value(`"s3cret"`), Schema: rulestest.Value(`{"secret":true}`)})
+	w.Set(o, model.Setting{Key: "plain", Value: rulestest.Value("1")})
+	count := func(show lookup.Show) int { return len(lookup.Settings(w.DB.Local(), o, show)) }
+	if a, b, c, d := count(lookup.Show{}), count(lookup.Show{SecretOnly: true}), count(lookup.Show{NoSecret: true}), count(lookup.Show{Key: "own"}); a != 3 || b != 2 || c != 1 || d != 1 {
+		t.Errorf("counts %d %d %d %d", a, b, c, d)
+	}
+	for _, s := range lookup.Settings(w.DB.Local(), o, lookup.Show{Obfuscate: true}) {
+		if strings.Contains(string(s.Value), "s3cret") {
+			t.Errorf("%s is shown", s.Key)
+		}
+	}
+	if _, err := lookup.GetSetting(w.DB.Local(), o, "pass", lookup.Show{NoSecret: true}); model.CodeOf(err) != model.NotFound {
+		t.Errorf("a secret setting was shown: %v", err)
+	}
+}
+
+func TestTree(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(rulestest.WebApp)
+	w.Host("h1", "web")
+	o := w.Owner(model.LevelOrganization, w.Org)
+	w.Set(o, model.Setting{Key: "port", Value: rulestest.Value("1")})
+	tree, err := lookup.Tree(w.DB.Local(), w.Org, lookup.Show{}, func(string, string) bool { return true })
+	if err != nil || len(tree.Settings) != 1 || tree.Environments[0].Hosts[0].Applications[0].Application != "web" {
+		t.Errorf("tree %+v %v", tree, err)
+	}
+}
+
+func TestDriverSecretsNeedNoParameter(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	const key = "libvirt.sshKey"
+	host := w.Owner(model.LevelHost, w.Host("h"))
+	w.Set(host, model.Setting{Key: key, Value: rulestest.Value(`"private"`), Schema: rulestest.Value(`{"secret": false}`)})
+	w.Do(func(tx *state.Tx) error {
+		one, err := lookup.GetSetting(tx, host, key, lookup.Show{Obfuscate: true})
+		public := lookup.Settings(tx, host, lookup.Show{NoSecret: true})
+		if string(one.Value) != lookup.Mask || len(public) > 0 || !lookup.SecretParameters(tx, w.Org)[key].Whole() {
+			t.Errorf("the key is not secret: %s, %v", one.Value, public)
+		}
+		return err
+	})
+	app := w.App(`{"name": "a", "parameters": [{"name": "Key", "key": "libvirt.sshKey"}]}`)
+	w.Refused(model.Invalid, "is a private key", func(tx *state.Tx) error {
+		_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Key", []byte(`{"value": "private"}`))
+		return err
+	})
+}
