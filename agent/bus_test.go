@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // startAgent enrols an agent over the bus and runs it until the test ends.
@@ -49,7 +50,7 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 func sendUntil(t *testing.T, o *agenttest.Orchestrator, order wire.Order, what string, cond func() bool) {
 	t.Helper()
 	var last time.Time
-	waitFor(t, what, func() bool {
+	poll.Until(t, what, func() bool {
 		if time.Since(last) > 100*time.Millisecond {
 			o.Send(order)
 			last = time.Now()
@@ -75,7 +76,7 @@ func TestRepliesArriveWhenConnectionsBreak(t *testing.T) {
 		}
 	}
 	o.MuteReceipts(false)
-	waitFor(t, "all replies and their receipts", func() bool {
+	poll.Until(t, "all replies and their receipts", func() bool {
 		for _, order := range orders {
 			if !o.Completed(order) {
 				return false
@@ -103,13 +104,13 @@ func TestRepliesAreResentWhenHubRestarts(t *testing.T) {
 	for n := 1; n <= 4; n++ {
 		order := o.Order(a.identity.Agent, n, act("files", "/x", "run"), apply("files", "/a", "1"), act("files", "/y", "run"))
 		o.Send(order)
-		waitFor(t, "the work to be done", func() bool { return files.actCount("run /y") == n })
+		poll.Until(t, "the work to be done", func() bool { return files.actCount("run /y") == n })
 		if len(o.Results(order.ID)) != 0 {
 			t.Log("a reply was fast; the next round may do better")
 		}
 		o.RestartHub() // loses the undelivered replies
-		waitFor(t, "every reply", func() bool { return o.Completed(order) })
-		waitFor(t, "the receipts", func() bool { return a.Counts().Results == 0 })
+		poll.Until(t, "every reply", func() bool { return o.Completed(order) })
+		poll.Until(t, "the receipts", func() bool { return a.Counts().Results == 0 })
 		o.Send(order) // a leader repeats an order if it lost the reply
 	}
 	for _, what := range []string{"run /x", "run /y"} {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // cancelOf returns the cancellation of an order: the same order without contents.
@@ -28,7 +29,7 @@ func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
 func (s *testAgent) checkCancelled(id string, acts int) {
 	s.t.Helper()
 	var out map[int]wire.StepResult
-	waitFor(s.t, "all replies", func() bool { out = s.outcome(id); return len(out) == 3 })
+	poll.Until(s.t, "all replies", func() bool { out = s.outcome(id); return len(out) == 3 })
 	for n, r := range out {
 		want := wire.StatusOK
 		if n >= acts {
@@ -104,7 +105,7 @@ func TestCancelEndsWaitForContents(t *testing.T) {
 	o := s.order(1, act("files", "/0", "run"), act("files", "/1", "run"), act("files", "/2", "run"))
 	o.Contents = nil
 	s.send(o)
-	waitFor(t, "the request", func() bool { return s.publisher.lastFetch() != nil })
+	poll.Until(t, "the request", func() bool { return s.publisher.lastFetch() != nil })
 	s.send(cancelOf(o))
 	s.checkCancelled(o.ID, 0)
 }

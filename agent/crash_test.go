@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // FakeDisk is a real disk until callsLeft calls were made. Every later call fails, as if the process had been
@@ -133,7 +134,7 @@ func killAt(t *testing.T, at int, torn bool) {
 	s.start()
 	deliverErr := s.agent.Deliver(s.sign(wire.KindOrder, s.org, o))
 	if deliverErr == nil {
-		waitFor(t, "the end of the first agent", func() bool {
+		poll.Until(t, "the end of the first agent", func() bool {
 			return journalBroken(s.agent)
 		})
 	}
@@ -208,7 +209,7 @@ func TestKilledDuringAnAction(t *testing.T) {
 			}
 			o := s.order(1, act("files", "/x", "run"), apply("files", "/after", "1"))
 			s.send(o)
-			waitFor(t, "the kill", func() bool { return journalBroken(s.agent) })
+			poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 			s.stop()
 			s.files.hook, s.disk = nil, nil
 			s.start()
@@ -246,7 +247,7 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 	}
 	service := wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: []byte(`{"running":true}`), Restart: []int{0}}
 	s.send(s.order(1, apply("files", "/a", "1"), service))
-	waitFor(t, "the kill", func() bool { return journalBroken(s.agent) })
+	poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 	s.stop()
 	s.files.hook, s.disk = nil, nil
 	s.start()

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // startProxy returns the address of an HTTP proxy for u:s3cret, which alone knows the name bus.invalid.
@@ -168,7 +169,7 @@ func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
 	done := make(chan error)
 	go func() { done <- a.Connect(t.Context(), s.Dir, d.URLs) }()
 	t.Cleanup(func() { <-done; a.Close() })
-	agenttest.Wait(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
+	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	d.Now = time.Now
 	for range 2 {
 		if got := firstFailure(t, d); got.Name != "" {

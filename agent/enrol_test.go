@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // logBuffer is a buffer for concurrent use.
@@ -83,7 +84,7 @@ func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
 	go func() {
 		done <- Enrol(ctx, s, EnrolOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: token})
 	}()
-	waitFor(t, "the refusal of the bus", func() bool { return log.has("does not present the CA that the token pins") })
+	poll.Until(t, "the refusal of the bus", func() bool { return log.has("does not present the CA that the token pins") })
 	cancel()
 	if err := <-done; err == nil || s.Identity != nil {
 		t.Errorf("enrolled by a bus that is not the pinned one: %v", err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestStepsRunInOrder(t *testing.T) {
@@ -229,7 +230,7 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 	s.send(o)
 	out, sequence := s.outcome("order-1"), s.sequence("order-1")
 	s.receipt(sequence)
-	waitFor(t, "the receipt", func() bool { return len(s.agent.journal.Outstanding()) == 0 })
+	poll.Until(t, "the receipt", func() bool { return len(s.agent.journal.Outstanding()) == 0 })
 	n := len(s.publisher.results())
 	s.stop()
 	s.start()
@@ -262,7 +263,7 @@ func TestMissingContentsAreRequested(t *testing.T) {
 	}
 	requested := func(want wire.Missing) {
 		t.Helper()
-		waitFor(t, "a request", func() bool {
+		poll.Until(t, "a request", func() bool {
 			f := s.publisher.lastFetch()
 			return f != nil && f.Order == o.ID && len(f.Missing) == 1 && f.Missing[0] == want
 		})

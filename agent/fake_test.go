@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // FakeCollection is a collection of values in memory: want {"value": v} sets the value of an id to v. It
@@ -432,27 +433,11 @@ func (s *testAgent) receipt(sequences ...uint64) {
 	}
 }
 
-// waitFor polls a condition until it holds. It fails the test after a minute.
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(60 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("timed out waiting for %s", what)
-		case <-tick.C:
-		}
-	}
-}
-
 // outcome waits for the result of an order and returns the outcomes of its steps.
 func (s *testAgent) outcome(id string) map[int]wire.StepResult {
 	s.t.Helper()
 	out := map[int]wire.StepResult{}
-	waitFor(s.t, "the result of "+id, func() bool {
+	poll.Until(s.t, "the result of "+id, func() bool {
 		for _, r := range s.publisher.results() {
 			if r.Order != id {
 				continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // ReadContent implements resource.ContentReader.
@@ -55,7 +56,7 @@ func (s *testAgent) sendQuery(q wire.Query) {
 // waitForAnswer waits for the answer to a query and opens it.
 func (s *testAgent) waitForAnswer(q wire.Query, key *ecdh.PrivateKey) wire.Answer {
 	s.t.Helper()
-	waitFor(s.t, "the answer to "+q.ID, func() bool { return len(s.publisher.answers(q.ID)) > 0 })
+	poll.Until(s.t, "the answer to "+q.ID, func() bool { return len(s.publisher.answers(q.ID)) > 0 })
 	a, err := wire.OpenAnswer(q, s.publisher.answers(q.ID)[0], key)
 	if err != nil {
 		s.t.Fatal(err)
@@ -208,7 +209,7 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 	}
 	// A repeated query is answered again: the first answer may have been lost.
 	s.sendQuery(first)
-	waitFor(t, "a second answer", func() bool { return len(s.publisher.answers(first.ID)) == 2 })
+	poll.Until(t, "a second answer", func() bool { return len(s.publisher.answers(first.ID)) == 2 })
 }
 
 func TestAnswerIsSentAfterReconnect(t *testing.T) {
@@ -220,7 +221,7 @@ func TestAnswerIsSentAfterReconnect(t *testing.T) {
 	s.publisher.mu.Unlock()
 	q, key := s.newQuery("q", wire.Question{Subject: wire.SubjectFile, Name: "/a", Limit: 1})
 	s.sendQuery(q)
-	waitFor(t, "a waiting answer", func() bool {
+	poll.Until(t, "a waiting answer", func() bool {
 		s.agent.queries.mu.Lock()
 		defer s.agent.queries.mu.Unlock()
 		return len(s.agent.queries.answers) == 1

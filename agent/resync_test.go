@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // resync sends a sync request and returns the answer.
@@ -16,7 +17,7 @@ func (s *testAgent) resync(epoch, above uint64) wire.SyncState {
 	if err := s.agent.Deliver(s.sign(wire.KindSyncRequest, s.org, q)); err != nil {
 		s.t.Fatalf("deliver: %v", err)
 	}
-	waitFor(s.t, "the sync state", func() bool { return len(s.publisher.syncStates()) > n })
+	poll.Until(s.t, "the sync state", func() bool { return len(s.publisher.syncStates()) > n })
 	return s.publisher.syncStates()[n]
 }
 

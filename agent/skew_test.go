@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // lateKeys looks up keys in an orchestrator that is created after its hub's policy.
@@ -102,7 +103,7 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 	go func() {
 		done <- Enrol(ctx, s, EnrolOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: o.Token, Name: "web1"})
 	}()
-	waitFor(t, "a log line about the clock", func() bool { return strings.Contains(log.String(), "clock") })
+	poll.Until(t, "a log line about the clock", func() bool { return strings.Contains(log.String(), "clock") })
 	cancel()
 	if err := <-done; err == nil {
 		t.Error("it enrolled by a clock that is a day wrong")

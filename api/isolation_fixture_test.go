@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const callerPassword = "caller's password"
@@ -249,23 +250,13 @@ func (w *twoOrganizations) identities() {
 func (w *twoOrganizations) settle(list []testCaller) {
 	w.t.Helper()
 	uses := 0
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
 	for _, p := range list {
 		if slices.Contains(p.headers, "X-ComodIT-AppKey") || slices.Contains(p.headers, "X-Comodit-Jwttoken") {
 			uses++
 		}
-		deadline := time.Now().Add(60 * time.Second)
-		for p.role != "anonymous" { // the first check of a password takes long
-			a := w.ask(p, "GET", "/organizations/", "")
-			if written := w.rowsLeft()["lastuse"]; a.Code == http.StatusOK && written >= uses {
-				break
-			}
-			if time.Now().After(deadline) {
-				w.t.Fatalf("%s is not known: %d %s", p.role, a.Code, a.Body)
-			}
-			<-tick.C
-		}
+		poll.Until(w.t, p.role+" to be known", func() bool {
+			return p.role == "anonymous" || w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses
+		})
 	}
 }
 

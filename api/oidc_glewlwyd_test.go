@@ -17,9 +17,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // glewlwyd is a real OpenID provider: Debian's package, with a new database.
@@ -178,7 +178,7 @@ func (g *glewlwyd) login(user, password string) *http.Client {
 		g.t.Fatal(err)
 	}
 	c := &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	poll(g.t, "the provider answers", func() bool {
+	poll.Until(g.t, "the provider answers", func() bool {
 		err = g.try(c, "POST", "/auth/", map[string]string{"username": user, "password": password})
 		return err == nil || !strings.Contains(err.Error(), "refused")
 	})
@@ -204,18 +204,4 @@ func (g *glewlwyd) approve(user, address string) url.Values {
 		g.t.Fatalf("the provider sends the browser to %v: %v", back, err)
 	}
 	return back.Query()
-}
-
-// poll waits for a condition.
-func poll(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for limit := time.After(time.Minute); !done(); {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("%s: not within a minute", what)
-		}
-	}
 }

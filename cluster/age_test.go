@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The age of an isolated node covers every write that it lacks.
@@ -27,7 +28,7 @@ func TestAgeIsAnUpperBound(t *testing.T) {
 		t.Fatal(err)
 	}
 	acknowledged := time.Now()
-	clustertest.WaitFor(t, "an age beyond a second", func() bool {
+	poll.Until(t, "an age beyond a second", func() bool {
 		since := time.Since(acknowledged)
 		age, ok := c.Node(f).Age()
 		if count(c.Node(f).Local(), "x") == 2 {
@@ -39,7 +40,7 @@ func TestAgeIsAnUpperBound(t *testing.T) {
 		return age > 1500*time.Millisecond
 	})
 	c.Heal()
-	clustertest.WaitFor(t, "a small age after the background refresh", func() bool {
+	poll.Until(t, "a small age after the background refresh", func() bool {
 		age, ok := c.Node(f).Age()
 		return ok && age < time.Second && count(c.Node(f).Local(), "x") == 2
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Under an established leader a new member gets its vote after Stabilisation, under a new leader at once.
@@ -24,7 +25,7 @@ func TestMemberVotesAfterStabilisation(t *testing.T) {
 		t.Fatal(err)
 	}
 	listens := false
-	clustertest.WaitFor(t, "a vote", func() bool {
+	poll.Until(t, "a vote", func() bool {
 		s, err := c.Node(0).Status(t.Context())
 		if err != nil || len(s.Members) != 2 {
 			return false
@@ -50,7 +51,7 @@ func TestDeadMembersAreRemovedWhileQuorumIsSafe(t *testing.T) {
 	first := c.FollowerIndex()
 	name := c.Node(first).Name()
 	c.Kill(first)
-	clustertest.WaitFor(t, "the dead one of four to be removed", func() bool { return len(c.Leader().Members()) == 3 })
+	poll.Until(t, "the dead one of four to be removed", func() bool { return len(c.Leader().Members()) == 3 })
 	for _, m := range c.Leader().Members() {
 		if m.Name == name {
 			t.Errorf("%s is a member still", name)
@@ -65,7 +66,7 @@ func TestDeadMembersAreRemovedWhileQuorumIsSafe(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	clustertest.WaitFor(t, "the status of one dead of three", func() bool {
+	poll.Until(t, "the status of one dead of three", func() bool {
 		s, err := c.Leader().Status(t.Context())
 		if err == nil && (s.Voters != 3 || s.Healthy) {
 			t.Fatalf("one dead of three: %+v", s)

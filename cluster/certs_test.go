@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cluster/transport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Time passes until the first certificates have expired, while the nodes run.
@@ -48,7 +49,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		}
 	}
 	pass(45 * time.Minute)
-	clustertest.WaitFor(t, "new certificates on all", func() bool {
+	poll.Until(t, "new certificates on all", func() bool {
 		now := expiries()
 		for name, at := range old {
 			if now[name].Sub(at) < 30*time.Minute {
@@ -198,7 +199,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 			follower = n
 		}
 	}
-	clustertest.WaitFor(t, "the follower to know of it", func() bool { return len(follower.Members()) == 2 })
+	poll.Until(t, "the follower to know of it", func() bool { return len(follower.Members()) == 2 })
 	for name, id := range map[string]*pki.Identity{"the former member": load(removed), "a node without a row": unknown, "a namesake": namesake} {
 		v := newTestClient(t, id)
 		for _, n := range []*cluster.Node{leader, follower} {

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Each node has another clock and leads once. Time never goes back when the leadership moves to a node whose
@@ -49,7 +50,7 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(i).Name()); err != nil {
 			t.Fatal(err)
 		}
-		clustertest.WaitFor(t, "the next leader", func() bool { return c.LeaderIndex() == i })
+		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() == i })
 		for j := range 3 { // they use the former leader's time until they contact the new one
 			if _, err := c.Node(j).View(t.Context()); err != nil {
 				t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // counter is a row for tests.
@@ -139,10 +140,10 @@ func testLeaderKilledUnderLoad(t *testing.T, store string) {
 		}
 		return sum
 	}
-	clustertest.WaitFor(t, "load", func() bool { return total() > 100 })
+	poll.Until(t, "load", func() bool { return total() > 100 })
 	c.Kill(l)
 	before := total()
-	clustertest.WaitFor(t, "load after the kill", func() bool { return total() > before+100 })
+	poll.Until(t, "load after the kill", func() bool { return total() > before+100 })
 	close(stop)
 	wg.Wait()
 	v, err := c.Node(c.FollowerIndex()).View(t.Context())
@@ -183,7 +184,7 @@ func TestIsolatedLeaderServesNothing(t *testing.T) {
 		})
 	}
 	var next *cluster.Node
-	clustertest.WaitFor(t, "another leader", func() bool { next = c.Leader(); return next != old })
+	poll.Until(t, "another leader", func() bool { next = c.Leader(); return next != old })
 	if err := next.Update(t.Context(), put("x", 3)); err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +236,7 @@ func TestDutiesAreFenced(t *testing.T) {
 	if _, err := first.View(t.Context()); !errors.Is(err, state.ErrFenced) {
 		t.Errorf("a duty of an earlier term read: %v", err)
 	}
-	clustertest.WaitFor(t, "the first duty's end", func() bool { return running.Load() == 1 })
+	poll.Until(t, "the first duty's end", func() bool { return running.Load() == 1 })
 	if err := second.Update(t.Context(), increment("x")); err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +246,7 @@ func TestDutiesAreFenced(t *testing.T) {
 	if err := c.Leader().TransferLeadership(t.Context(), was.Name()); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "the first leader to lead again", func() bool { return c.Leader() == was })
+	poll.Until(t, "the first leader to lead again", func() bool { return c.Leader() == was })
 	undo := cluster.Resume(first)
 	err := first.Update(t.Context(), increment("x"))
 	undo()
@@ -334,7 +335,7 @@ func TestRemoveAndLeave(t *testing.T) {
 	if err := c.Node(l).Leave(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "the end of its leadership", func() bool { return !c.Node(l).IsLeader() })
+	poll.Until(t, "the end of its leadership", func() bool { return !c.Node(l).IsLeader() })
 	c.Kill(l)
 	c.WaitVoters(1)
 	if err := c.Leader().Leave(t.Context(), false); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "only member") {
@@ -349,7 +350,7 @@ func TestStatusShowsDeadMembers(t *testing.T) {
 	c.Kill(f)
 	// On a busy machine the remaining two may hold an election meanwhile.
 	var s *cluster.Status
-	clustertest.WaitFor(t, "a leader and two that answer", func() bool {
+	poll.Until(t, "a leader and two that answer", func() bool {
 		var err error
 		if s, err = c.Node(c.FollowerIndex()).Status(t.Context()); err != nil {
 			t.Fatal(err)
@@ -387,7 +388,7 @@ func TestShutdownHandsOver(t *testing.T) {
 	if err := old.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "the next leader", func() bool { return c.Leader() != old })
+	poll.Until(t, "the next leader", func() bool { return c.Leader() != old })
 	if err := c.Leader().Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func putWide(name string, size int) func(*state.Tx) error {
@@ -103,7 +104,7 @@ func TestFullQueueRefusesWithRetryAfter(t *testing.T) {
 					}
 				})
 			}
-			clustertest.WaitFor(t, "refusals", func() bool { return refused.Load() > 50 })
+			poll.Until(t, "refusals", func() bool { return refused.Load() > 50 })
 			if time.Duration(pause.Load()) <= 0 {
 				t.Error("a refusal does not say when to come back")
 			}
@@ -160,7 +161,7 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 		wg.Wait()
 	}
 	release()
-	clustertest.WaitFor(t, "the log to move", func() bool { return n.Update(t.Context(), increment("x")) == nil })
+	poll.Until(t, "the log to move", func() bool { return n.Update(t.Context(), increment("x")) == nil })
 	v, err := n.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -203,12 +204,12 @@ func TestSmallCommitsOvertakeLargeOnes(t *testing.T) {
 			work(n, fmt.Sprint("big", i, k), 200<<10, &bigs)
 		}
 	}
-	clustertest.WaitFor(t, "the flood", func() bool { return bigs.Load() > 24 })
+	poll.Until(t, "the flood", func() bool { return bigs.Load() > 24 })
 	b := bigs.Load()
 	for i, n := range c.Nodes() {
 		work(n, fmt.Sprint("small", i), 100, &smalls)
 	}
-	clustertest.WaitFor(t, "small commits", func() bool { return smalls.Load() > 60 })
+	poll.Until(t, "small commits", func() bool { return smalls.Load() > 60 })
 	waves := float64(bigs.Load()-b) / 24 // in a shared queue, a small commit would wait for all 24 large ones
 	close(stop)
 	wg.Wait()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // snapshotIndex returns the index of the newest snapshot in a node's folder, or 0.
@@ -41,8 +42,8 @@ func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	clustertest.WaitFor(t, "a snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > 0 })
-	clustertest.WaitFor(t, "no growth to be left", func() bool { return cluster.LogGrowth(c.Node(0)) < 256<<10 })
+	poll.Until(t, "a snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > 0 })
+	poll.Until(t, "no growth to be left", func() bool { return cluster.LogGrowth(c.Node(0)) < 256<<10 })
 	first := snapshotIndex(t, c.DataDir(0))
 	if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(large, "last"), 1)); err != nil {
 		t.Fatal(err)
@@ -50,11 +51,11 @@ func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 	left := cluster.LogGrowth(c.Node(0))
 	c.Kill(0)
 	c.Restart(0)
-	clustertest.WaitFor(t, "the growth before the restart", func() bool { return cluster.LogGrowth(c.Node(0)) >= left/2 })
+	poll.Until(t, "the growth before the restart", func() bool { return cluster.LogGrowth(c.Node(0)) >= left/2 })
 	for i := range 4 {
 		if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(large, "again", i), i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	clustertest.WaitFor(t, "another snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > first })
+	poll.Until(t, "another snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > first })
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // They are deleted on all nodes; contents that a row refers to are kept.
@@ -35,7 +36,7 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "the content that no row names to go", func() bool {
+	poll.Until(t, "the content that no row names to go", func() bool {
 		for _, n := range c.Nodes() {
 			if there(n, lost) {
 				return false

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // smallDisk mounts a file system of a few MB.
@@ -84,7 +85,7 @@ func testFullDisk(t *testing.T, store string) {
 			if err := c.Leader().TransferLeadership(t.Context(), to); err != nil {
 				t.Fatal(err)
 			}
-			clustertest.WaitFor(t, to+" to lead", func() bool { return c.Leader().Name() == to })
+			poll.Until(t, to+" to lead", func() bool { return c.Leader().Name() == to })
 			ballast := fill(t, disk)
 			// A client of another node runs throughout; bbolt reuses free pages for a while.
 			acked := 0
@@ -144,7 +145,7 @@ func testFullDiskDuringElection(t *testing.T, store string) {
 	if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "node 0 to lead", func() bool { return c.LeaderIndex() == 0 })
+	poll.Until(t, "node 0 to lead", func() bool { return c.LeaderIndex() == 0 })
 	fill(t, disk)
 	for i := 0; ; i++ { // terms and votes need little space
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(2*(1-i%2)).Name()); err != nil {
@@ -375,7 +376,7 @@ func testLostLogIsRefused(t *testing.T, store string) {
 			t.Fatal(err)
 		}
 	}
-	clustertest.WaitFor(t, "the write on all", func() bool {
+	poll.Until(t, "the write on all", func() bool {
 		for _, n := range c.Nodes() {
 			if count(n.Local(), "acknowledged") != 4 {
 				return false

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // space is the free disk space of each node.
@@ -40,7 +41,7 @@ func keepWriting(t *testing.T, c *clustertest.Cluster) (acked func() int64, stop
 		wg.Go(func() { writeUntil(t, c, i, &counts[i], end) })
 	}
 	acked = func() int64 { return counts[0].Load() + counts[1].Load() + counts[2].Load() }
-	clustertest.WaitFor(t, "writes", func() bool { return acked() > 30 })
+	poll.Until(t, "writes", func() bool { return acked() > 30 })
 	return acked, sync.OnceFunc(func() {
 		close(end)
 		wg.Wait()
@@ -67,7 +68,7 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 	acked, stop := keepWriting(t, c)
 	l := c.LeaderIndex()
 	free[l].Store(60 << 20)
-	clustertest.WaitFor(t, "another leader", func() bool { return c.LeaderIndex() != l && !c.Node(l).IsLeader() })
+	poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != l && !c.Node(l).IsLeader() })
 	err := c.Node(l).Ready()
 	if model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), "nearly full: 61440 KiB of 20480 MiB are free") {
 		t.Errorf("the node with the full disk says of itself: %v", err)
@@ -82,9 +83,9 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 		}
 	}
 	before := acked()
-	clustertest.WaitFor(t, "writes on all nodes afterwards", func() bool { return acked() > before+30 })
+	poll.Until(t, "writes on all nodes afterwards", func() bool { return acked() > before+30 })
 	free[l].Store(1 << 30)
-	clustertest.WaitFor(t, "the node to be ready again", func() bool { return c.Node(l).Ready() == nil })
+	poll.Until(t, "the node to be ready again", func() bool { return c.Node(l).Ready() == nil })
 	stop()
 }
 
@@ -96,7 +97,7 @@ func TestLeaderStaysWhenEveryDiskIsNearlyFull(t *testing.T) {
 	for i := range free { // the leader last, so that no better node is left
 		at := (l + 1 + i) % 3
 		free[at].Store(1 << 20)
-		clustertest.WaitFor(t, "a full disk", func() bool { return c.Node(at).Ready() != nil })
+		poll.Until(t, "a full disk", func() bool { return c.Node(at).Ready() != nil })
 	}
 	for range 20 {
 		if err := c.Node((l+1)%3).Update(t.Context(), increment("x")); err != nil {
@@ -119,7 +120,7 @@ func TestLeaderChangesWhenDiskIsStuck(t *testing.T) {
 		l := c.LeaderIndex()
 		release := c.HoldDisk(l)
 		other := -1
-		clustertest.WaitFor(t, "a leader with a disk", func() bool {
+		poll.Until(t, "a leader with a disk", func() bool {
 			for i, n := range c.Nodes() {
 				if i != l && n.IsLeader() {
 					other = i
@@ -131,9 +132,9 @@ func TestLeaderChangesWhenDiskIsStuck(t *testing.T) {
 			t.Errorf("the node whose disk is stuck says of itself: %v", err)
 		}
 		before := acked()
-		clustertest.WaitFor(t, "writes on the others", func() bool { return acked() > before+30 })
+		poll.Until(t, "writes on the others", func() bool { return acked() > before+30 })
 		release()
-		clustertest.WaitFor(t, "the node to follow", func() bool { return !c.Node(l).IsLeader() && c.Node(l).Ready() == nil })
+		poll.Until(t, "the node to follow", func() bool { return !c.Node(l).IsLeader() && c.Node(l).Ready() == nil })
 		stop()
 	})
 }
@@ -145,7 +146,7 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 	acked, stop := keepWriting(t, c)
 	l := c.LeaderIndex()
 	c.SlowDisk(l, 300*time.Millisecond)
-	clustertest.WaitFor(t, "another leader", func() bool {
+	poll.Until(t, "another leader", func() bool {
 		for i, n := range c.Nodes() {
 			if i != l && n.IsLeader() {
 				return true
@@ -154,7 +155,7 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 		return false
 	})
 	before := acked()
-	clustertest.WaitFor(t, "writes afterwards", func() bool { return acked() > before+30 })
+	poll.Until(t, "writes afterwards", func() bool { return acked() > before+30 })
 	c.SlowDisk(l, 0)
 	stop()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The other nodes have election timeouts of an hour, so only the end of the leader's process makes them elect.
@@ -24,7 +25,7 @@ func TestElectionBeginsEarlyWhenLeaderProcessEnds(t *testing.T) {
 	}
 	term := c.Node(0).Store().Term()
 	c.Kill(0)
-	clustertest.WaitFor(t, "another term", func() bool { return c.Node(1).Store().Term() > term || c.Node(2).Store().Term() > term })
+	poll.Until(t, "another term", func() bool { return c.Node(1).Store().Term() > term || c.Node(2).Store().Term() > term })
 }
 
 func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
@@ -35,10 +36,10 @@ func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
 		if err := c.Node(was).TransferLeadership(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
-		clustertest.WaitFor(t, "the next leader", func() bool { return c.LeaderIndex() != was })
+		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() != was })
 	}
 	c.Kill(c.LeaderIndex())
-	clustertest.WaitFor(t, "5 elections in the status of each node", func() bool {
+	poll.Until(t, "5 elections in the status of each node", func() bool {
 		for _, n := range c.Nodes() {
 			if s, err := n.Status(t.Context()); err != nil || s.Elections < 5 {
 				return false

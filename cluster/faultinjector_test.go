@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // faultInjector injects faults between the clients and the cluster, to test the checker. The zero value injects
@@ -106,7 +107,7 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 	r := seedOf(t)
 	run := func(t *testing.T, l *load) int {
 		stop := l.run(r)
-		clustertest.WaitFor(t, "histories", func() bool {
+		poll.Until(t, "histories", func() bool {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			return len(l.all) > 2*liveObjects && (l.injector.fault == "" || l.injector.injected.Load() >= 5)

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/gossip"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // logBuffer stores the log.
@@ -67,7 +68,7 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 			t.Log(logs[0].text.String())
 		}
 	})
-	clustertest.WaitFor(t, "a log line about it", func() bool { return logs[0].count("another cluster") > 0 })
+	poll.Until(t, "a log line about it", func() bool { return logs[0].count("another cluster") > 0 })
 	sleep(t, time.Second)
 	if n := logs[0].count("another cluster"); n != 1 {
 		t.Errorf("it was logged %d times, expected once", n)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The keys are rotated twice while gossip runs, and one node is away both times.
@@ -18,7 +19,7 @@ func TestGossipKeysRotate(t *testing.T) {
 	seen := func(want int) {
 		t.Helper()
 		for _, n := range c.Nodes() {
-			clustertest.WaitFor(t, n.Name()+" to hear the others", func() bool { return len(n.AliveNodes()) == want })
+			poll.Until(t, n.Name()+" to hear the others", func() bool { return len(n.AliveNodes()) == want })
 		}
 	}
 	key := func(i int) []byte {
@@ -30,7 +31,7 @@ func TestGossipKeysRotate(t *testing.T) {
 	}
 	seen(3)
 	first := key(0)
-	clustertest.WaitFor(t, "the first rotation", func() bool { // waits until all members have the key
+	poll.Until(t, "the first rotation", func() bool { // waits until all members have the key
 		return c.Node(1).RotateGossipKey(t.Context()) == nil
 	})
 	for i := range 3 {
@@ -50,7 +51,7 @@ func TestGossipKeysRotate(t *testing.T) {
 	}
 	others := c.Nodes()
 	for _, n := range others {
-		clustertest.WaitFor(t, "the others to miss it", func() bool { return !slices.Contains(n.AliveNodes(), "node-"+string(rune('0'+away))) })
+		poll.Until(t, "the others to miss it", func() bool { return !slices.Contains(n.AliveNodes(), "node-"+string(rune('0'+away))) })
 	}
 	if now := key(away); !bytes.Equal(now, old) {
 		t.Fatal("the node that was away has the new key: this proves nothing")
@@ -74,7 +75,7 @@ func TestGossipKeysAreRotatedByAge(t *testing.T) {
 	ahead := fakeClock{}
 	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Now = ahead.now }))
 	path := filepath.Join(c.DataDir(0), "pki", "gossip-key")
-	clustertest.WaitFor(t, "the key in the rows", func() bool { return c.Node(0).RotateGossipKey(t.Context()) == nil })
+	poll.Until(t, "the key in the rows", func() bool { return c.Node(0).RotateGossipKey(t.Context()) == nil })
 	first, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +89,7 @@ func TestGossipKeysAreRotatedByAge(t *testing.T) {
 		t.Error("rotated before its time")
 	}
 	ahead.pass(2 * day)
-	clustertest.WaitFor(t, "a key of its own accord", func() bool {
+	poll.Until(t, "a key of its own accord", func() bool {
 		now, err := os.ReadFile(path)
 		return err == nil && !bytes.Equal(now, first)
 	})

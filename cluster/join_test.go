@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func open(t *testing.T, cfg cluster.Config) (*cluster.Node, error) {
@@ -136,7 +137,7 @@ func TestNodesBootstrapTogether(t *testing.T) {
 		}
 	}
 	waitForVoters(t, nodes[2], 3)
-	clustertest.WaitFor(t, "the secrets in the state", func() bool {
+	poll.Until(t, "the secrets in the state", func() bool {
 		_, err := nodes[1].CreateJoinToken(t.Context(), time.Hour)
 		return err == nil
 	})
@@ -339,7 +340,7 @@ func TestGarbageOnClusterPort(t *testing.T) {
 
 func waitForVoters(t *testing.T, n *cluster.Node, want int) {
 	t.Helper()
-	clustertest.WaitFor(t, strconv.Itoa(want)+" voters", func() bool {
+	poll.Until(t, strconv.Itoa(want)+" voters", func() bool {
 		s, err := n.Status(t.Context())
 		return err == nil && s.Voters == want && len(s.Members) == want
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // secretNote is a row that is encrypted with its owner's key.
@@ -61,7 +62,7 @@ func hasNote(n *cluster.Node, id string) bool {
 
 func waitKey(t *testing.T, c *clustertest.Cluster) string {
 	t.Helper()
-	clustertest.WaitFor(t, "a cluster key in use", func() bool { return state.ClusterKeysOf(c.Leader().Local()).Active != "" })
+	poll.Until(t, "a cluster key in use", func() bool { return state.ClusterKeysOf(c.Leader().Local()).Active != "" })
 	return state.ClusterKeysOf(c.Leader().Local()).Active
 }
 
@@ -130,7 +131,7 @@ func TestSecretsAreEncryptedOnDisk(t *testing.T) {
 				t.Errorf("secrets are in %v", shown)
 			}
 			c.Restart(0)
-			clustertest.WaitFor(t, "the note after the restart", func() bool { return hasNote(c.Node(0), "later") })
+			poll.Until(t, "the note after the restart", func() bool { return hasNote(c.Node(0), "later") })
 			update(t, c.Leader(), func(tx *state.Tx) error {
 				return state.Put(tx, &clustertest.Counter{Name: "in-clear-" + plainSecret})
 			})
@@ -174,7 +175,7 @@ func TestKeyRotation(t *testing.T) {
 	if second == first {
 		t.Fatal("the key in use is the old one")
 	}
-	clustertest.WaitFor(t, "the one that was away to have the key", func() bool { return c.Node(away).Ready() == nil && hasNote(c.Node(away), "n7") })
+	poll.Until(t, "the one that was away to have the key", func() bool { return c.Node(away).Ready() == nil && hasNote(c.Node(away), "n7") })
 
 	// Rotate both again, and stop the leader in the middle.
 	update(t, c.Leader(), func(tx *state.Tx) error {
@@ -182,11 +183,11 @@ func TestKeyRotation(t *testing.T) {
 		k.Asked = true
 		return state.PutClusterKeys(tx, k)
 	})
-	clustertest.WaitFor(t, "an old key of the organization to go", func() bool { return versions(c.Leader(), "acme") == 1 })
+	poll.Until(t, "an old key of the organization to go", func() bool { return versions(c.Leader(), "acme") == 1 })
 	update(t, c.Leader(), func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 	killed := c.LeaderIndex()
 	c.Kill(killed)
-	clustertest.WaitFor(t, "both rotations to end under another leader", func() bool {
+	poll.Until(t, "both rotations to end under another leader", func() bool {
 		for _, n := range c.Nodes() {
 			if n.IsLeader() {
 				k := state.ClusterKeysOf(n.Local())
@@ -203,7 +204,7 @@ func TestKeyRotation(t *testing.T) {
 	}
 	joined := c.Add()
 	for i := range 4 {
-		clustertest.WaitFor(t, fmt.Sprintf("node %d to read everything", i), func() bool {
+		poll.Until(t, fmt.Sprintf("node %d to read everything", i), func() bool {
 			return c.Node(i).Ready() == nil && hasNote(c.Node(i), "n299") && hasNote(c.Node(i), "w1")
 		})
 		st, err := os.Stat(cluster.ClusterKeyPath(c.DataDir(i)))
@@ -291,11 +292,11 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	}
 	update(t, to.Leader(), putNote("c", "acme"))
 	for i, n := range to.Nodes() {
-		clustertest.WaitFor(t, fmt.Sprintf("the notes on node %d of a cluster of another size", i), func() bool { return hasNote(n, "a") && hasNote(n, "c") })
+		poll.Until(t, fmt.Sprintf("the notes on node %d of a cluster of another size", i), func() bool { return hasNote(n, "a") && hasNote(n, "c") })
 	}
 	to.Kill(0)
 	to.Restart(0)
-	clustertest.WaitFor(t, "the notes after a restart", func() bool { return hasNote(to.Node(0), "a") && hasNote(to.Node(0), "c") })
+	poll.Until(t, "the notes after a restart", func() bool { return hasNote(to.Node(0), "a") && hasNote(to.Node(0), "c") })
 
 	// In its own cluster no key is needed, even after a rotation.
 	if err := from.Leader().RotateClusterKey(t.Context()); err != nil {
@@ -304,7 +305,7 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	if err := from.Leader().RestoreSnapshot(t.Context(), bytes.NewReader(saved.Bytes())); err != nil {
 		t.Fatal(err)
 	}
-	clustertest.WaitFor(t, "the note, wrapped with the key in use", func() bool {
+	poll.Until(t, "the note, wrapped with the key in use", func() bool {
 		return hasNote(from.Leader(), "a") && named(from.Leader()) == state.ClusterKeysOf(from.Leader().Local()).Active
 	})
 }
@@ -316,7 +317,7 @@ func TestDamagedKeyFile(t *testing.T) {
 	waitKey(t, c)
 	update(t, c.Leader(), putNote("a", "acme"))
 	i := c.FollowerIndex()
-	clustertest.WaitFor(t, "the note on the follower", func() bool { return hasNote(c.Node(i), "a") })
+	poll.Until(t, "the note on the follower", func() bool { return hasNote(c.Node(i), "a") })
 	c.Kill(i)
 	path := cluster.ClusterKeyPath(c.DataDir(i))
 	text, err := os.ReadFile(path)
@@ -339,7 +340,7 @@ func TestDamagedKeyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Restart(i)
-	clustertest.WaitFor(t, "the key from the others", func() bool { return c.Node(i).Ready() == nil && hasNote(c.Node(i), "a") })
+	poll.Until(t, "the key from the others", func() bool { return c.Node(i).Ready() == nil && hasNote(c.Node(i), "a") })
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, text) {
 		t.Errorf("the file is not what it was: %v", err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The node's clock is behind.
@@ -35,7 +36,7 @@ func TestLeaderHandsOverWhenTermCannotBeOpened(t *testing.T) {
 	if opened || tries < cluster.OpenTries {
 		t.Errorf("after %d tries: opened %t", tries, opened)
 	}
-	clustertest.WaitFor(t, "another leader", func() bool { i := c.LeaderIndex(); return i >= 0 && i != was })
+	poll.Until(t, "another leader", func() bool { i := c.LeaderIndex(); return i >= 0 && i != was })
 	if err := c.Node(was).Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // seeds returns a generator of seeds: MUSTER_SEED once, or random ones without end.
@@ -235,7 +236,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		end()
 		t.Logf("%s: %d sends lost, %d writes to disk late, %d writes meanwhile", f.name, c.DroppedMessages()-lost, c.SlowWrites()-late, l.writes()-before)
 	}
-	clustertest.WaitFor(t, "a write on each node after the last fault", func() bool {
+	poll.Until(t, "a write on each node after the last fault", func() bool {
 		for i := range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), opLimit)
 			err := c.Node(i).Update(ctx, increment("end"))

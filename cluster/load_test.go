@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // load runs clients that work on a few objects at a time, and records the histories.
@@ -208,7 +209,7 @@ func (l *load) checkHistories() (wrong int, report string) {
 func sameState(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	var prints []string
-	clustertest.WaitFor(t, "the same index on all nodes", func() bool {
+	poll.Until(t, "the same index on all nodes", func() bool {
 		indexes := map[uint64]bool{}
 		prints = nil
 		for range 2 { // repeated, in case an entry was applied meanwhile

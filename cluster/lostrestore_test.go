@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The leader of a restore dies when only one of four followers has the restored state, and the others continue
@@ -72,14 +73,14 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 	lone, epoch = (leader+1)%5, n.Store().Epoch()
 	done := make(chan error, 1)
 	go func() { done <- n.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
-	clustertest.WaitFor(t, "the restored state at the leader", func() bool { return n.Store().Epoch() > epoch || len(done) > 0 })
+	poll.Until(t, "the restored state at the leader", func() bool { return n.Store().Epoch() > epoch || len(done) > 0 })
 	for i := range 5 {
 		if i != leader && i != lone {
 			c.Cut(leader, i)
 			c.Cut(lone, i)
 		}
 	}
-	clustertest.WaitFor(t, "the restored state at one follower", func() bool {
+	poll.Until(t, "the restored state at one follower", func() bool {
 		return c.Node(lone).Store().Epoch() > epoch || len(done) > 0 || n.Err() != nil
 	})
 	c.Kill(leader)
@@ -110,7 +111,7 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 		}
 	}
 	theirs := -1
-	clustertest.WaitFor(t, "another leader", func() bool {
+	poll.Until(t, "another leader", func() bool {
 		for i := range 5 {
 			if n := c.Node(i); n != nil && i != lone && n.IsLeader() {
 				theirs = i
@@ -134,10 +135,10 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 		err := c.Node(lone).Err()
 		return err != nil && strings.Contains(err.Error(), "never committed") && strings.Contains(err.Error(), "let it join again")
 	}
-	clustertest.WaitFor(t, "the node with the restored state to stop with a reason", ended)
+	poll.Until(t, "the node with the restored state to stop with a reason", ended)
 	c.Kill(lone)
 	c.Restart(lone)
-	clustertest.WaitFor(t, "it to stop again after a restart", ended)
+	poll.Until(t, "it to stop again after a restart", ended)
 	c.Kill(lone)
 
 	name := fmt.Sprintf("node-%d", lone)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The removed node stops as soon as it knows that it was removed, while the leader's disk is slow and has other
@@ -104,6 +105,6 @@ func TestLeadershipIsNotTransferredToDeadMember(t *testing.T) {
 		if err := was.TransferLeadership(t.Context(), ""); err != nil {
 			t.Errorf("to any member: %v", err)
 		}
-		clustertest.WaitFor(t, "the other leader", func() bool { return c.Leader() != was })
+		poll.Until(t, "the other leader", func() bool { return c.Leader() != was })
 	}
 }

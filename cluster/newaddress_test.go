@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestNodeMovesToNewAddressWithGossip(t *testing.T) {
@@ -57,7 +58,7 @@ func testNodeMovesToNewAddress(t *testing.T, gossipAddr string) {
 	if moved.ClusterAddr() == nodes[1].ClusterAddr() {
 		t.Fatal("it is on the same port again: this proves nothing")
 	}
-	clustertest.WaitFor(t, "the new address", func() bool {
+	poll.Until(t, "the new address", func() bool {
 		s, err := nodes[2].Status(t.Context())
 		return err == nil && len(s.Members) == 3 && s.Members[1].ClusterAddr == moved.ClusterAddr() && s.Members[1].Alive
 	})
@@ -90,7 +91,7 @@ func TestMembersFindEachOtherWhenAllAddressesChange(t *testing.T) {
 			t.Errorf("node %d reads %v", i, err)
 		}
 	}
-	clustertest.WaitFor(t, "the new addresses", func() bool {
+	poll.Until(t, "the new addresses", func() bool {
 		for i, m := range c.Leader().Members() {
 			if m.ClusterAddr != c.Node(i).ClusterAddr() {
 				return false

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // A follower applies a write and shows it before the leader's state machine does. A later read on the leader
@@ -18,7 +19,7 @@ func TestReadsAreMonotonicAcrossNodes(t *testing.T) {
 	release := cluster.PauseApply(leader)
 	written := make(chan error, 1)
 	go func() { written <- follower.Update(t.Context(), increment("x")) }()
-	clustertest.WaitFor(t, "the write at the follower", func() bool { return count(follower.Local(), "x") == 1 })
+	poll.Until(t, "the write at the follower", func() bool { return count(follower.Local(), "x") == 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if v, err := leader.View(ctx); err == nil && count(v, "x") != 1 {

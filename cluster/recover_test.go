@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Two of three nodes are lost. The third continues alone with all its data in a new epoch, and others join it.
@@ -140,7 +141,7 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	key := waitKey(t, c)
 	update(t, c.Leader(), putNote("a", "acme"))
 	waitForSameState(t, c)
-	clustertest.WaitFor(t, "the key on all nodes", func() bool { return c.Node(0).Ready() == nil && c.Node(1).Ready() == nil && c.Node(2).Ready() == nil })
+	poll.Until(t, "the key on all nodes", func() bool { return c.Node(0).Ready() == nil && c.Node(1).Ready() == nil && c.Node(2).Ready() == nil })
 	for i := range 3 {
 		c.Kill(i)
 	}
@@ -187,7 +188,7 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 		t.Fatal(got, err)
 	}
 	c.Restart(1)
-	clustertest.WaitFor(t, "the note after the recovery", func() bool { return hasNote(c.Node(1), "a") })
+	poll.Until(t, "the note after the recovery", func() bool { return hasNote(c.Node(1), "a") })
 	if _, err := cluster.ImportKeys(dir, copied); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("of a running node: %v", err)
 	}

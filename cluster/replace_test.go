@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // writeUntil writes rows through a node until stop is closed and counts the acknowledged writes.
@@ -64,7 +65,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 			t.Fatal(err)
 		}
-		clustertest.WaitFor(t, "another leader", func() bool { return c.LeaderIndex() != late })
+		poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != late })
 	}
 	var acked [2]atomic.Int64
 	stop := make(chan struct{})
@@ -80,7 +81,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 		} else {
 			c.Kill(late)
 		}
-		clustertest.WaitFor(t, "writes without it, and a log that no longer has what it lacks", func() bool {
+		poll.Until(t, "writes without it, and a log that no longer has what it lacks", func() bool {
 			return total() > before+500 && newestSnapshot(t, c.DataDir(c.LeaderIndex())) > has+8
 		})
 		if cut {
@@ -112,7 +113,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 			}
 		}
 	}
-	clustertest.WaitFor(t, "the same state on all", func() bool {
+	poll.Until(t, "the same state on all", func() bool {
 		return c.Node(late).Store().AppliedIndex() == c.Node(0).Store().AppliedIndex()
 	})
 	if a, b := statetest.Digest(t, c.Node(0).Store()), statetest.Digest(t, c.Node(late).Store()); a != b {
@@ -154,7 +155,7 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 			t.Fatal(err)
 		}
-		clustertest.WaitFor(t, "another leader", func() bool { return c.LeaderIndex() != replaced })
+		poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != replaced })
 	}
 	c.Kill(replaced)
 	leader := c.Leader()

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // saveSnapshot returns a snapshot that one of the nodes has made.
@@ -32,7 +33,7 @@ func saveSnapshot(t *testing.T, n *cluster.Node) []byte {
 // waitForSameState waits until all nodes have the same state.
 func waitForSameState(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
-	clustertest.WaitFor(t, "the same state on all nodes", func() bool {
+	poll.Until(t, "the same state on all nodes", func() bool {
 		want := ""
 		for _, n := range c.Nodes() {
 			if want == "" {
@@ -155,7 +156,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	clustertest.WaitFor(t, "writes before the restore", func() bool { return during.Load() > 100 })
+	poll.Until(t, "writes before the restore", func() bool { return during.Load() > 100 })
 	ws := state.NewWatchSet()
 	watched := c.Node(1).Local()
 	count(watched.Watched(ws), "nothing ever writes this")
@@ -167,7 +168,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 	if err := ws.Wait(t.Context()); err != nil {
 		t.Errorf("who watched did not wake: %v", err)
 	}
-	clustertest.WaitFor(t, "writes after the restore", func() bool { return during.Load() > atCut+100 })
+	poll.Until(t, "writes after the restore", func() bool { return during.Load() > atCut+100 })
 	close(stop)
 	wg.Wait()
 	v, err := c.Leader().View(t.Context())
@@ -236,9 +237,9 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- lone.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
 		// The leader has the state; sending it to the others takes longer.
-		clustertest.WaitFor(t, "the restored state at the leader", func() bool { return lone.Store().Epoch() > epoch || len(done) > 0 })
+		poll.Until(t, "the restored state at the leader", func() bool { return lone.Store().Epoch() > epoch || len(done) > 0 })
 		c.Isolate(i)
-		clustertest.WaitFor(t, "the restore's end", func() bool { return len(done) > 0 || lone.Err() != nil })
+		poll.Until(t, "the restore's end", func() bool { return len(done) > 0 || lone.Err() != nil })
 		if lone.Err() != nil {
 			break
 		}
@@ -248,10 +249,10 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		}
 		c.WaitVoters(3)
 	}
-	clustertest.WaitFor(t, "the one that was cut off to end", func() bool { return lone.Err() != nil })
+	poll.Until(t, "the one that was cut off to end", func() bool { return lone.Err() != nil })
 	t.Logf("it ended with: %v", lone.Err())
 	other := (i + 1) % 3
-	clustertest.WaitFor(t, "another leader", func() bool { return c.Node(other).IsLeader() || c.Node((i+2)%3).IsLeader() })
+	poll.Until(t, "another leader", func() bool { return c.Node(other).IsLeader() || c.Node((i+2)%3).IsLeader() })
 	if err := c.Node(other).Update(t.Context(), increment("x")); err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +263,7 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 	c.Kill(i)
 	c.Heal()
 	c.Restart(i)
-	clustertest.WaitFor(t, "the isolated node to stop with a reason", func() bool {
+	poll.Until(t, "the isolated node to stop with a reason", func() bool {
 		if v, err := viewWithTimeout(t, c.Node(i)); err == nil {
 			t.Fatalf("it serves %d in epoch %d, while the others are in %d", count(v, "x"), v.Epoch(), epoch)
 		}

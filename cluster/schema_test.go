@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Three nodes are upgraded one at a time. A downgrade is refused.
@@ -36,7 +37,7 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 		c.Kill(i)
 		known[i].Store(int64(next))
 		c.Restart(i)
-		clustertest.WaitFor(t, "its row to say so", func() bool {
+		poll.Until(t, "its row to say so", func() bool {
 			m := c.Leader().Members()[i]
 			return m.Schema == next && m.Version == "2.0.0"
 		})
@@ -45,14 +46,14 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 		}
 	}
 	for _, n := range c.Nodes() {
-		clustertest.WaitFor(t, "the raised schema on "+n.Name(), func() bool { return state.SchemaOf(n.Local()) == uint32(next) })
+		poll.Until(t, "the raised schema on "+n.Name(), func() bool { return state.SchemaOf(n.Local()) == uint32(next) })
 	}
 	if err := c.Node(1).Update(t.Context(), put("x", 9)); err != nil {
 		t.Fatal(err)
 	}
 
 	// An older node can neither return nor join.
-	clustertest.WaitFor(t, "the schema in node.json", func() bool {
+	poll.Until(t, "the schema in node.json", func() bool {
 		b, err := os.ReadFile(filepath.Join(c.DataDir(2), "node.json"))
 		return err == nil && strings.Contains(string(b), fmt.Sprintf(`"schema":%d`, next))
 	})

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The leader, the requesting node or the voters are in a later term. Another node may then have led and
@@ -19,7 +20,7 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 	}
 	l, f := c.Leader(), c.Node(c.FollowerIndex())
 	term := l.Store().Term()
-	clustertest.WaitFor(t, "answers", func() bool { return l.ConfirmTerm(t.Context(), term, 2) == nil })
+	poll.Until(t, "answers", func() bool { return l.ConfirmTerm(t.Context(), term, 2) == nil })
 	if err := l.HandleReadIndex(t.Context(), term, f.Name(), term); err != nil {
 		t.Errorf("a follower of this term: %v", err)
 	}

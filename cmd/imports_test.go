@@ -91,8 +91,8 @@ func TestImportTable(t *testing.T) {
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
 			may = append(may, "internal/filetree")                                                                                                                 // imports only the model
 			may = append(may, "internal/collection", "internal/jsonschema", "internal/selector", "internal/typo")                                                  // check strings and values
-			if strings.HasSuffix(p, "test") {                                                                                                                      // what tests are made with may ask for ports
-				may = append(may, "internal/freeport")
+			if strings.HasSuffix(p, "test") {                                                                                                                      // test helpers may ask for ports and wait
+				may = append(may, "internal/freeport", "internal/poll")
 			}
 			for _, d := range deps {
 				if !under(d, r.pkg...) && !under(d, may...) {

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // warnings collects the messages of a log that are warnings or worse.
@@ -58,7 +59,7 @@ func (r *rig) withWarnings() *warnings {
 // waitForFault waits until the state has one broker with a fault, and the log one warning for each fault so far.
 func (r *rig) waitForFault(w *warnings, fault model.BrokerFault, logged int) model.BrokerProblem {
 	r.t.Helper()
-	r.eventually("a broker that is "+string(fault), func() bool {
+	poll.Until(r.t, "a broker that is "+string(fault), func() bool {
 		b := agents.Bus(r.db.Local())
 		return len(b.Problems) == 1 && b.Problems[0].Fault == fault && len(w.list()) >= logged
 	})
@@ -70,7 +71,7 @@ func (r *rig) waitForFault(w *warnings, fault model.BrokerFault, logged int) mod
 
 func (r *rig) waitForBrokers() {
 	r.t.Helper()
-	r.eventually("all brokers work", func() bool { return len(agents.Bus(r.db.Local()).Problems) == 0 })
+	poll.Until(r.t, "all brokers work", func() bool { return len(agents.Bus(r.db.Local()).Problems) == 0 })
 }
 
 func TestUnreachableHubIsReportedOnce(t *testing.T) {
@@ -103,7 +104,7 @@ func TestHangingHubIsReportedWhileOthersWork(t *testing.T) {
 		})}
 	}
 	w := r.withWarnings()
-	r.eventually("connections to both hubs", func() bool {
+	poll.Until(r.t, "connections to both hubs", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.connected == 2

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func (r *rig) cancel(id string) {
@@ -61,7 +62,7 @@ func TestCancelOfSentChange(t *testing.T) {
 	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError || !strings.HasPrefix(c.Tasks[2].Error, "cancelled") {
 		t.Errorf("after the agent has answered: %+v", c)
 	}
-	r.eventually("an order for the next change", func() bool { return r.getChange(second).Order != "" })
+	poll.Until(r.t, "an order for the next change", func() bool { return r.getChange(second).Order != "" })
 }
 
 // TestCancelWhileAgentIsDisconnected checks that an agent whose queue was lost gets the cancellation, not the
@@ -71,12 +72,12 @@ func TestCancelWhileAgentIsDisconnected(t *testing.T) {
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	id := r.queueChange(a, 1)
-	r.eventually("the order is in the state", func() bool { return r.getChange(id).Order != "" })
+	poll.Until(r.t, "the order is in the state", func() bool { return r.getChange(id).Order != "" })
 	r.cancel(id)
 	r.hub.Load().Kill()
 	r.startHub()
 	var o wire.Order
-	r.eventually("the agent's queue on the new hub", func() bool {
+	poll.Until(r.t, "the agent's queue on the new hub", func() bool {
 		s := a.dial(bus.AgentUser(a.id), a.key)
 		ds, err := s.Consume(r.ctx, bus.AgentQueue(a.id), 10)
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // copyMachine returns a stopped machine with a copy of the state directory of a stopped one.
@@ -61,7 +62,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 	c := copyMachine(m)
 	m.start()
 	c.start()
-	r.eventually("the copy to be noticed", copied)
+	poll.Until(r.t, "the copy to be noticed", copied)
 	change := m.queue("once")
 	if why := waits(); !strings.Contains(why, "two machines") {
 		t.Errorf("the change waits for %q", why)
@@ -74,7 +75,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 	}
 
 	c.start()
-	r.eventually("the copy to be noticed again", copied)
+	poll.Until(r.t, "the copy to be noticed again", copied)
 	change = m.queue("separated")
 	token := r.newToken(1)
 	r.update(func(tx *state.Tx) error { return orchestrate.Separate(tx, r.org, m.host, token.ID) })

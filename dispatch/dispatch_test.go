@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestOrdersAndReplies(t *testing.T) {
@@ -81,10 +82,10 @@ func TestOrderSurvivesLossOfHub(t *testing.T) {
 	a.enrol(r.newToken(0), "web1")
 	r.hub.Load().Kill()
 	id := r.queueChange(a, 1)
-	r.eventually("the order is in the state", func() bool { return r.getChange(id).Order != "" })
+	poll.Until(r.t, "the order is in the state", func() bool { return r.getChange(id).Order != "" })
 	r.startHub()
 	var o wire.Order
-	r.eventually("the agent's queue on the new hub", func() bool {
+	poll.Until(r.t, "the agent's queue on the new hub", func() bool {
 		s := a.dial(bus.AgentUser(a.id), a.key)
 		ds, err := s.Consume(r.ctx, bus.AgentQueue(a.id), 10)
 		if err != nil {
@@ -166,17 +167,17 @@ func TestPresence(t *testing.T) {
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v1", Started: started})
 	}
 	beat()
-	r.eventually("the agent is up", is(true, "v1"))
+	poll.Until(r.t, "the agent is up", is(true, "v1"))
 	index := r.db.Local().Index()
 	for range 5 {
 		beat()
 	}
-	r.eventually("the silent agent is down", is(false, ""))
+	poll.Until(r.t, "the silent agent is down", is(false, ""))
 	if got := r.db.Local().Index(); got != index+1 {
 		t.Errorf("%d commits for five heartbeats and one transition, want 1", got-index)
 	}
 	beat()
-	r.eventually("the agent is up again", is(true, ""))
+	poll.Until(r.t, "the agent is up again", is(true, ""))
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
-	r.eventually("the stopped agent is down", is(false, ""))
+	poll.Until(r.t, "the stopped agent is down", is(false, ""))
 }

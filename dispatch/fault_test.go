@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // hangingConn is a connection that hangs on request, like that to a frozen machine.
@@ -80,7 +81,7 @@ func timeOrdersBesideHangingHub(t *testing.T) time.Duration {
 		_, ds := a.connect()
 		agents, queues = append(agents, a), append(queues, ds)
 	}
-	r.eventually("the second link", second.Load)
+	poll.Until(r.t, "the second link", second.Load)
 	close(hang)
 	for _, a := range agents[:5] {
 		r.queueChange(a, 1)
@@ -121,7 +122,7 @@ func TestLargeOrdersTakeSeveralCommits(t *testing.T) {
 		ids = append(ids, r.queueLargeChange(a, 300))
 	}
 	r.startDispatch()
-	r.eventually("an order for each host", func() bool {
+	poll.Until(r.t, "an order for each host", func() bool {
 		for _, id := range ids {
 			if r.getChange(id).Order == "" {
 				return false
@@ -160,7 +161,7 @@ func TestFailingOrderDelaysNoOtherHost(t *testing.T) {
 	}
 	r.update(func(tx *state.Tx) error { state.Delete[model.AgentSync](tx, agents[1].id); return nil })
 	r.startDispatch()
-	r.eventually("the orders of the others", func() bool { return r.getChange(ids[0]).Order != "" && r.getChange(ids[2]).Order != "" })
+	poll.Until(r.t, "the orders of the others", func() bool { return r.getChange(ids[0]).Order != "" && r.getChange(ids[2]).Order != "" })
 }
 
 // failingStore fails its updates on request.
@@ -196,7 +197,7 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			f.tries.Store(0)
 			reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
 			a.send(s, wire.KindResult, bus.TopicReply, reply)
-			r.eventually("an attempt", func() bool { return f.tries.Load() > 0 })
+			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
 			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
 				began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
 				<-spin.C
@@ -307,16 +308,16 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 				p, _ := state.Get[model.Presence](r.db.Local(), a.id)
 				return p
 			}
-			r.eventually("the agent is up", func() bool { p := presence(); return p != nil && p.Up && p.Version == "v1" })
+			poll.Until(r.t, "the agent is up", func() bool { p := presence(); return p != nil && p.Up && p.Version == "v1" })
 			f.fail.Store(&failure)
 			f.tries.Store(0)
 			a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
-			r.eventually("an attempt", func() bool { return f.tries.Load() > 0 })
+			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
 			r.newTerm() // this one cannot record it either
-			r.eventually("an attempt of the next leader", func() bool { return f.tries.Load() > 1 })
+			poll.Until(r.t, "an attempt of the next leader", func() bool { return f.tries.Load() > 1 })
 			f.fail.Store(nil)
 			r.newTerm()
-			r.eventually("the agent is down", func() bool { return !presence().Up })
+			poll.Until(r.t, "the agent is down", func() bool { return !presence().Up })
 		})
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // diskStore makes one commit after the other, and counts them. Each takes as long as on a disk.
@@ -104,7 +105,7 @@ func checkDivertedAgentIsHeard(r *rig) {
 			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "excess", Started: started})
 		}
 		version := fmt.Sprint(i)
-		r.eventually("version "+version, func() bool {
+		poll.Until(r.t, "version "+version, func() bool {
 			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: version, Started: started})
 			p, _ := state.Get[model.Presence](r.db.Local(), a.id)
 			return p.Version == version
@@ -127,7 +128,7 @@ func testFlood(t *testing.T, r *rig) {
 	o, _ := bad.nextOrder(orders)
 	reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
 	bad.send(session, wire.KindResult, bus.TopicReply, reply)
-	r.eventually("the reply is recorded", func() bool { return r.getChange(change).Done })
+	poll.Until(r.t, "the reply is recorded", func() bool { return r.getChange(change).Done })
 
 	signed := bad.sign(wire.KindResult, reply)
 	replies := bad.flood(bus.TopicReply, func() []byte { return signed })
@@ -142,7 +143,7 @@ func testFlood(t *testing.T, r *rig) {
 	beat.enrol(r.newToken(1), "beat")
 	presence := beat.sign(wire.KindPresence, wire.Presence{Agent: beat.id, Version: "1", Started: time.Now()})
 	beats := beat.flood(bus.TopicPresence, func() []byte { return presence })
-	r.eventually("the floods have begun", func() bool { return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900 })
+	poll.Until(r.t, "the floods have begun", func() bool { return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900 })
 
 	session, orders = good.connect()
 	started := time.Now()
@@ -156,7 +157,7 @@ func testFlood(t *testing.T, r *rig) {
 		}
 		before := disk.commits.Load()
 		good.send(session, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(i+1), wire.StepResult{Status: wire.StatusOK}))
-		r.eventually("a change of another agent", func() bool { return r.getChange(change).Done })
+		poll.Until(r.t, "a change of another agent", func() bool { return r.getChange(change).Done })
 		if n := disk.commits.Load() - before; n > 200 {
 			t.Errorf("the reply waited for %d commits", n)
 		}
@@ -165,7 +166,7 @@ func testFlood(t *testing.T, r *rig) {
 		t.Error("the other agent counts as down")
 	}
 	agent, _ := state.Get[model.Agent](r.db.Local(), beat.id)
-	r.eventually("the host's log says so", func() bool {
+	poll.Until(r.t, "the host's log says so", func() bool {
 		said := false
 		state.ReadLog(r.db.Local(), model.AgentLogOf(r.org), state.LogRange{}, func(l state.LogRecord) bool {
 			said = said || strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID)
@@ -195,7 +196,7 @@ func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
 	}
 	var n atomic.Int64
 	sent := r.newAgent().floodAs(bus.EnrolUser(used.ID), used.PrivateKey(), bus.ExchangeEnrol, bus.KeyEnrol, func() []byte { return requests[int(n.Add(1))%len(requests)] })
-	r.eventually("the flood has begun", func() bool { return sent.Load() > 2000 })
+	poll.Until(r.t, "the flood has begun", func() bool { return sent.Load() > 2000 })
 	for i := range 3 {
 		if _, refusal := r.newAgent().enrol(r.newToken(1), fmt.Sprint("other", i)); refusal != "" {
 			t.Error(refusal)
@@ -216,7 +217,7 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 	}
 	session, _ = good.connect()
 	good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: good.id, Version: "7", Started: time.Now()})
-	r.eventually("the other agent's version is recorded", func() bool {
+	poll.Until(r.t, "the other agent's version is recorded", func() bool {
 		p, _ := state.Get[model.Presence](r.db.Local(), good.id)
 		return p.Version == "7"
 	})
@@ -243,7 +244,7 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 		})
 	}
 	r.newTerm()
-	r.eventually("all agents count as down", func() bool {
+	poll.Until(r.t, "all agents count as down", func() bool {
 		return !slices.ContainsFunc(state.Keys[model.Agent](r.db.Local(), model.AllAgents), func(id string) bool {
 			p, _ := state.Get[model.Presence](r.db.Local(), id)
 			return p.Up

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // TestRepliesLostWithHubAreSentAgain kills a hub that has confirmed replies which no dispatcher has read. The
@@ -36,7 +37,7 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 		t.Fatalf("a reply was recorded before the hub was killed: %+v", c)
 	}
 	var again *bus.Session
-	r.eventually("the agent's queue on the empty hub", func() bool {
+	poll.Until(r.t, "the agent's queue on the empty hub", func() bool {
 		again = a.dial(bus.AgentUser(a.id), a.key)
 		next, err := again.Consume(r.ctx, bus.AgentQueue(a.id), 10)
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // machine runs a real agent. Its scripts count their runs, and the counts outlive the agent.
@@ -120,7 +121,7 @@ func newRestoreRig(t *testing.T) (*rig, *machine) {
 	a, _ := state.Get[model.Agent](r.db.Local(), m.id)
 	m.host = a.HostID
 	m.start()
-	r.eventually("the agent's journal in the state", func() bool {
+	poll.Until(r.t, "the agent's journal in the state", func() bool {
 		l, ok := state.Get[model.AgentSync](r.db.Local(), m.id)
 		return ok && l.Journal != ""
 	})
@@ -175,7 +176,7 @@ func (m *machine) queue(scripts ...string) string {
 // waitDone waits until a change is done and returns it.
 func (m *machine) waitDone(id string) *model.Change {
 	m.r.t.Helper()
-	m.r.eventually("change "+id+" to be done", func() bool { c := m.r.getChange(id); return c != nil && c.Done })
+	poll.Until(m.r.t, "change "+id+" to be done", func() bool { c := m.r.getChange(id); return c != nil && c.Done })
 	return m.r.getChange(id)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
@@ -18,7 +19,7 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 	session, deliveries := a.connect()
 	answerTo := func(digest string) (p wire.Policy) {
 		connected := time.Now()
-		r.eventually("a policy", func() bool {
+		poll.Until(r.t, "a policy", func() bool {
 			hb := wire.Presence{Agent: welcome.Agent, Connected: connected, Policy: wire.PolicyStatus{Digest: digest, Awaited: true}}
 			a.send(session, wire.KindPresence, bus.TopicPresence, hb)
 			select {

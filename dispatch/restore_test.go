@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // TestRestoreRecordsFinishedChanges restores a snapshot from before the agent ran the open changes. Their
@@ -56,7 +57,7 @@ func TestRestoreRunsChangesNeverReceived(t *testing.T) {
 	r, m := newRestoreRig(t)
 	m.stop()
 	out := m.queue("out")
-	r.eventually("an order", func() bool { return r.getChange(out).Order != "" })
+	poll.Until(r.t, "an order", func() bool { return r.getChange(out).Order != "" })
 	old := r.getChange(out).Order
 	waiting := m.queue("waiting")
 	snapshot := r.db.Save(t)
@@ -85,9 +86,9 @@ func TestRestoreDuringChange(t *testing.T) {
 	snapshot := r.db.Save(t)
 	goOn := m.block("slow")
 	r.startDispatch()
-	r.eventually("the script to start", func() bool { return m.hasStarted("slow") })
+	poll.Until(r.t, "the script to start", func() bool { return m.hasStarted("slow") })
 	r.restore(snapshot)
-	r.eventually("the agent's sync state", m.inSync)
+	poll.Until(r.t, "the agent's sync state", m.inSync)
 	c := r.getChange(id)
 	if c.Done || c.Order == "" || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
 		t.Errorf("while it runs: %+v", c)
@@ -114,11 +115,11 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 	m.waitDone(done)
 	goOn := m.block("slow")
 	slow := m.queue("slow", "last")
-	r.eventually("the script to start", func() bool { return m.hasStarted("slow") })
+	poll.Until(r.t, "the script to start", func() bool { return m.hasStarted("slow") })
 	before, _ := state.Get[model.AgentSync](r.db.Local(), m.id)
 	num := r.getChange(slow).OrderNum
 	r.restore(snapshot)
-	r.eventually("the agent's sync state", m.inSync)
+	poll.Until(r.t, "the agent's sync state", m.inSync)
 	c := r.getChange(done)
 	if c == nil || !c.Done || len(c.Tasks) != 2 || c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") {
 		t.Errorf("the finished change: %+v", c)
@@ -155,7 +156,7 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 	r.startDispatch()
 	m.waitDone(id)
 	m.stop()
-	r.eventually("the agent to be down", func() bool {
+	poll.Until(r.t, "the agent to be down", func() bool {
 		p, _ := state.Get[model.Presence](r.db.Local(), m.id)
 		return !p.Up
 	})
@@ -299,7 +300,7 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 	o, _ := a.nextOrder(ds)
 	r.restore(snapshot)
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
-	r.eventually("the host to say why it waits", func() bool {
+	poll.Until(r.t, "the host to say why it waits", func() bool {
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "0.1", Started: time.Unix(1, 0)})
 		return strings.Contains(agents.WaitsFor(r.db.Local(), row.HostID), "waiting for its report")
 	})

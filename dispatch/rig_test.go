@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // within limits each wait of these tests.
@@ -209,22 +210,6 @@ func (r *rig) newTerm() {
 	r.startDispatch()
 }
 
-func (r *rig) eventually(what string, cond func() bool) {
-	r.t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.After(within); ; {
-		if cond() {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			r.t.Fatalf("waited %s for: %s", within, what)
-		}
-	}
-}
-
 // newToken creates an enrolment token.
 func (r *rig) newToken(uses int) wire.EnrolToken {
 	r.t.Helper()
@@ -266,7 +251,7 @@ func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 		a.r.t.Fatal(err)
 	}
 	var s *bus.Session
-	a.r.eventually("a session of "+user, func() bool {
+	poll.Until(a.r.t, "a session of "+user, func() bool {
 		if s, err = c.Dial(a.r.ctx); err != nil {
 			a.r.t.Logf("dial as %s: %v", user, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func (a *FakeAgent) box() *wire.Box {
@@ -53,7 +54,7 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Inventory: wire.NativeDigests{Facts: digest[:16]}})
 	a.sendDocument(s, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
-	r.eventually("the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
+	poll.Until(r.t, "the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
 
 	var run inventory.Run
 	r.update(func(tx *state.Tx) (err error) {
@@ -67,7 +68,7 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 		t.Errorf("request %+v, want the digest %s", c, digest)
 	}
 	a.sendDocument(s, wire.Document{Run: run.ID, Command: "facts", Digest: digest})
-	r.eventually("the end of the run", func() bool {
+	poll.Until(r.t, "the end of the run", func() bool {
 		row, _ := state.Get[model.RunRow](r.db.Local(), run.ID)
 		return row.State == model.RunDone
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // member is a raft node with an in-memory log and transport.
@@ -61,22 +62,6 @@ func (m *member) stop(t *testing.T) {
 	t.Helper()
 	if err := m.raft.Shutdown().Error(); err != nil {
 		t.Errorf("stop %s: %v", m.id, err)
-	}
-}
-
-// eventually waits until holds returns true.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("not in time: %s", what)
-		}
 	}
 }
 
@@ -172,7 +157,7 @@ func TestThreeNodesAgree(t *testing.T) {
 		t.Fatal(err)
 	}
 	var leader, lost *member
-	eventually(t, "a leader", func() bool {
+	poll.Until(t, "a leader", func() bool {
 		for _, m := range members {
 			if m.raft.State() == raft.Leader {
 				leader = m
@@ -205,7 +190,7 @@ func TestThreeNodesAgree(t *testing.T) {
 		}
 		return true
 	}
-	eventually(t, "the lost node caught up", same)
+	poll.Until(t, "the lost node caught up", same)
 	checkSame(t, members, leader)
 	restartAll(t, members, leader, connect)
 }
@@ -230,7 +215,7 @@ func restartAll(t *testing.T, members []*member, leader *member, connect func(*m
 	for _, m := range members {
 		connect(m)
 	}
-	eventually(t, "the log is replayed", func() bool { return leader.st.AppliedIndex() >= at })
+	poll.Until(t, "the log is replayed", func() bool { return leader.st.AppliedIndex() >= at })
 	if got := statetest.Digest(t, leader.st); got != want {
 		t.Errorf("after the restart %s, before %s", got, want)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Orchestrator is one organization and its hub.
@@ -127,7 +128,7 @@ func (o *Orchestrator) RestartHub() {
 	o.mu.Unlock()
 	o.current().Kill()
 	o.startHub()
-	Wait(o.t, "the orchestrator to reconnect", func() bool {
+	poll.Until(o.t, "the orchestrator to reconnect", func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		return o.session != old

@@ -18,13 +18,14 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // WaitForAgent waits until an agent is enrolled and returns its id.
 func (o *Orchestrator) WaitForAgent() string {
 	o.t.Helper()
 	var id string
-	Wait(o.t, "an agent's enrolment", func() bool {
+	poll.Until(o.t, "an agent's enrolment", func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		for id = range o.agents {
@@ -98,7 +99,7 @@ func (o *Orchestrator) Send(order wire.Order) {
 func (o *Orchestrator) SendUntil(order wire.Order, what string, cond func() bool) {
 	o.t.Helper()
 	var last time.Time
-	Wait(o.t, what, func() bool {
+	poll.Until(o.t, what, func() bool {
 		if time.Since(last) > 200*time.Millisecond {
 			o.Send(order)
 			last = time.Now()
@@ -131,22 +132,6 @@ func (o *Orchestrator) Presence() []wire.Presence {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.presence)
-}
-
-// Wait polls a condition until it holds, and fails the test after a minute.
-func Wait(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(60 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("timed out waiting for %s", what)
-		case <-tick.C:
-		}
-	}
 }
 
 // certificates creates a CA and the hub's certificate, whose chain includes the CA.

@@ -13,23 +13,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/poll"
 )
-
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(60 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("not within 60 s: %s", what)
-		case <-tick.C:
-		}
-	}
-}
 
 func script(t *testing.T, dir, text string) {
 	t.Helper()
@@ -100,13 +85,13 @@ func TestCancelKillsProcessGroup(t *testing.T) {
 		_, err := m.Run(ctx, sys.Command{Argv: []string{"/s"}})
 		ended <- err
 	}()
-	eventually(t, "the script has a child", func() bool { _, err := os.Stat(dir + "/child"); return err == nil })
+	poll.Until(t, "the script has a child", func() bool { _, err := os.Stat(dir + "/child"); return err == nil })
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %v", err)
 	}
 	pid := strings.TrimSpace(read(t, dir+"/child"))
-	eventually(t, "the child of the script is dead", func() bool { return !alive(pid) })
+	poll.Until(t, "the child of the script is dead", func() bool { return !alive(pid) })
 }
 
 func TestRunReturnsWhenBackgroundProcessHoldsOutput(t *testing.T) {
@@ -162,16 +147,16 @@ func TestProgramDiesWithAgent(t *testing.T) {
 			if err := agent.Start(); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the program runs", func() bool { _, err := os.Stat(dir + "/pid"); return err == nil })
+			poll.Until(t, "the program runs", func() bool { _, err := os.Stat(dir + "/pid"); return err == nil })
 			pid := strings.TrimSpace(read(t, dir+"/pid"))
 			_ = agent.Process.Kill()
 			_ = agent.Wait()
 			if outlives {
 				put(t, dir+"/go", "", 0o644)
-				eventually(t, "the program ends by itself", func() bool { _, err := os.Stat(dir + "/done"); return err == nil })
+				poll.Until(t, "the program ends by itself", func() bool { _, err := os.Stat(dir + "/done"); return err == nil })
 				return
 			}
-			eventually(t, "the program is dead", func() bool { return !alive(pid) })
+			poll.Until(t, "the program is dead", func() bool { return !alive(pid) })
 		})
 	}
 }

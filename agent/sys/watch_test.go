@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 type seen struct {
@@ -49,7 +50,7 @@ func watch(t *testing.T, m *sys.Machine, names ...string) *seen {
 func (s *seen) waitForSilence(t *testing.T) {
 	t.Helper()
 	last, since := -1, time.Now()
-	eventually(t, "silence", func() bool {
+	poll.Until(t, "silence", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		total := 0
@@ -68,7 +69,7 @@ func (s *seen) repeatUntilSeen(t *testing.T, name string, do func()) {
 	t.Helper()
 	do()
 	before := s.count(name)
-	eventually(t, "a change of "+name, func() bool {
+	poll.Until(t, "a change of "+name, func() bool {
 		if s.count(name) > before {
 			return true
 		}
@@ -98,7 +99,7 @@ func TestWatchSeesEveryKindOfChange(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, step.what+" is seen", func() bool { return s.count("/etc/f") > before })
+		poll.Until(t, step.what+" is seen", func() bool { return s.count("/etc/f") > before })
 	}
 	put(t, dir+"/etc/other", "2", 0o644)
 	if s.count("/etc/other") != 0 || s.count("/etc/quiet") != 0 {
@@ -113,7 +114,7 @@ func TestWatchFollowsRecreatedDirectories(t *testing.T) {
 	for round := range 3 {
 		before := s.count("/a/b/f")
 		put(t, dir+"/a/b/f", "1", 0o644)
-		eventually(t, "the file in new directories is seen", func() bool { return s.count("/a/b/f") > before })
+		poll.Until(t, "the file in new directories is seen", func() bool { return s.count("/a/b/f") > before })
 		s.repeatUntilSeen(t, "/a/b/f", func() { put(t, dir+"/a/b/f", "2", 0o644) })
 		s.waitForSilence(t)
 		before = s.count("/a/b/f")
@@ -124,7 +125,7 @@ func TestWatchFollowsRecreatedDirectories(t *testing.T) {
 		} else if err := os.RemoveAll(dir + "/a"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the end of the directory is seen", func() bool { return s.count("/a/b/f") > before })
+		poll.Until(t, "the end of the directory is seen", func() bool { return s.count("/a/b/f") > before })
 	}
 }
 
@@ -166,7 +167,7 @@ func TestWatchFollowsReplacedDirectoriesAndLinks(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, step.what+" is seen", func() bool { return s.count(step.name) > before })
+		poll.Until(t, step.what+" is seen", func() bool { return s.count(step.name) > before })
 		for _, name := range []string{"/a/b/f", "/other/b/f", "/srv/current/conf/f"} {
 			s.waitForSilence(t)
 			if _, err := os.Stat(dir + name); err != nil {
@@ -174,7 +175,7 @@ func TestWatchFollowsReplacedDirectoriesAndLinks(t *testing.T) {
 			}
 			before := s.count(name)
 			put(t, dir+name, "3", 0o644)
-			eventually(t, "after "+step.what+", a change of "+name+" is seen", func() bool { return s.count(name) > before })
+			poll.Until(t, "after "+step.what+", a change of "+name+" is seen", func() bool { return s.count(name) > before })
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Timeout is the timeout of each wait.
@@ -111,7 +112,7 @@ func (c *Cluster) start(i int) {
 		addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 	}
 	var ln net.Listener
-	WaitFor(c.t, "the port "+addr, func() (free bool) { // another test's process may use it for a moment
+	poll.Until(c.t, "the port "+addr, func() (free bool) { // another test's process may use it for a moment
 		var err error
 		ln, err = net.Listen("tcp", addr)
 		return err == nil
@@ -211,7 +212,7 @@ func (c *Cluster) Nodes() []*cluster.Node {
 func (c *Cluster) LeaderIndex() int {
 	c.t.Helper()
 	leader := -1
-	WaitFor(c.t, "a leader", func() bool {
+	poll.Until(c.t, "a leader", func() bool {
 		leader = -1
 		var term uint64
 		for i := range c.nodes {
@@ -243,7 +244,7 @@ func (c *Cluster) FollowerIndex() int {
 // WaitVoters waits until every running node reports n voters and n members, and knows the leader.
 func (c *Cluster) WaitVoters(n int) {
 	c.t.Helper()
-	WaitFor(c.t, fmt.Sprintf("%d voters", n), func() bool {
+	poll.Until(c.t, fmt.Sprintf("%d voters", n), func() bool {
 		leader := c.Leader().Name()
 		for _, node := range c.Nodes() {
 			s, err := node.Status(c.t.Context())
@@ -298,20 +299,3 @@ func (c *Cluster) RestartElsewhere(i int) { c.t.Helper(); c.nodes[i].addr = ""; 
 
 // DataDir returns a node's data folder.
 func (c *Cluster) DataDir(i int) string { return c.nodes[i].cfg.DataDir }
-
-// WaitFor polls a condition and fails the test if it does not hold within Timeout.
-func WaitFor(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.After(Timeout); ; {
-		if cond() {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("waited %s for %s", Timeout, what)
-		}
-	}
-}

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/muster-hq/muster/agent/agenttest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // trial is the folder of an application and a root to apply it to.
@@ -157,7 +157,7 @@ func TestHandlersRunOnceForEachChange(t *testing.T) {
 func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
 	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b", "#!/bin/sh\necho b >>log\ntest -e began && exit\n: >began\nexec sleep 120\n")
 	p := start(t, "apply", r.app, "--root", r.root)
-	agenttest.Wait(t, "the second action", func() bool { _, err := os.Stat(filepath.Join(r.root, "began")); return err == nil })
+	poll.Until(t, "the second action", func() bool { _, err := os.Stat(filepath.Join(r.root, "began")); return err == nil })
 	r.run("apply", 1, "another muster-agent apply")
 	p.end(syscall.SIGKILL)
 	r.run("apply", 4, "failed /b: interrupted")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // file returns a step that writes and watches a file.
@@ -125,7 +126,7 @@ func TestDriftReachesTheOrchestrator(t *testing.T) {
 			t.Fatal(err)
 		}
 		begun := time.Now()
-		agenttest.Wait(t, "the alert", func() bool { return len(o.Alerts()) > before })
+		poll.Until(t, "the alert", func() bool { return len(o.Alerts()) > before })
 		best = min(best, time.Since(begun))
 		if a := o.Alerts()[before]; a.Compliant || a.Collection != "files" || a.Resource != "/motd" || a.Origin.Application != "app" {
 			t.Errorf("%+v", a)

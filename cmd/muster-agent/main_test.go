@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/agenttest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // runAsAgent is the environment variable that makes the test binary run the agent as a real process.
@@ -152,11 +153,11 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	if code := second.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(second.out.String(), "in use by another agent") {
 		t.Errorf("a second agent on the same directory ended with %d: %s", code, second.out)
 	}
-	agenttest.Wait(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
+	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	if code := p.end(syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM ended the agent with %d", code)
 	}
-	agenttest.Wait(t, "the goodbye", func() bool { ps := o.Presence(); return ps[len(ps)-1].Stopping })
+	poll.Until(t, "the goodbye", func() bool { ps := o.Presence(); return ps[len(ps)-1].Stopping })
 	code, stdout, _ := run(t, "status", "--state", state)
 	if code != 0 || !strings.Contains(stdout, "Acme") || !strings.Contains(stdout, o.WaitForAgent()) {
 		t.Errorf("status: %d %s", code, stdout)
@@ -173,7 +174,7 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	// The token file is no longer needed.
 	start(t, "run", "--bus", o.URL, "--token-file", "/nowhere", "--state", state)
 	n := len(o.Presence())
-	agenttest.Wait(t, "a heartbeat of the second start", func() bool { return len(o.Presence()) > n })
+	poll.Until(t, "a heartbeat of the second start", func() bool { return len(o.Presence()) > n })
 }
 
 // TestAgentsSpreadOverTheBusAddresses starts agents with the same list.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The budgets of docs/explanation/design.md section 7.
@@ -67,14 +68,14 @@ func BenchmarkIdleMemory(b *testing.B) {
 		steps = append(steps, file(b, fmt.Sprintf("/f%d", i), strings.Repeat(fmt.Sprint(i, "\n"), 500)))
 	}
 	order := o.Order(o.WaitForAgent(), 1, steps...)
-	agenttest.Wait(b, "the agent on the bus", func() bool {
+	poll.Until(b, "the agent on the bus", func() bool {
 		if len(o.Presence()) == 0 {
 			return false
 		}
 		o.Send(order)
 		return true
 	})
-	agenttest.Wait(b, "200 files", func() bool { return o.Completed(order) })
+	poll.Until(b, "200 files", func() bool { return o.Completed(order) })
 	waitIdle(8 * time.Second) // until the last Watch has started and garbage was collected
 	before, idle := cpu(b, p.cmd.Process.Pid), 10*time.Second
 	waitIdle(idle)

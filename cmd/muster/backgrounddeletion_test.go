@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // stalls makes leaders stall in the middle of a deletion.
@@ -117,7 +118,7 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	killed := r.nodes.LeaderIndex()
 	r.kill(killed)
 	for _, n := range r.nodes.Nodes() {
-		clustertest.WaitFor(t, "the end of the deletion on "+n.Name(), func() bool { return !orchestrate.DeletionPending(n.Local()) })
+		poll.Until(t, "the end of the deletion on "+n.Name(), func() bool { return !orchestrate.DeletionPending(n.Local()) })
 		if rows, hosts := rowsAbout(t, n.Local(), org); len(rows) > 0 || hosts != 1 {
 			t.Errorf("%s: left are %v, and %d hosts in all", n.Name(), rows, hosts)
 		}

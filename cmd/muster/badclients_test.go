@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // badClients repeatedly connect to ports, and misbehave in different ways.
@@ -188,7 +190,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	defer s.wg.Wait()
 	defer cancel()
 	s.connectToAll(ctx, first, gossip)
-	eventually(t, "connections to every port", func() bool {
+	poll.Until(t, "connections to every port", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, addr := range []string{first.http, first.cluster, first.bus, gossip} {
@@ -218,7 +220,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	fourth := newNode(t, "n4", "--join", first.cluster, "--token-file", token).start() // joins at a port with many connections
 	fourth.waitLogin(pw)
 	after := first.status(pw)
-	eventually(t, "a leader and all members", func() bool {
+	poll.Until(t, "a leader and all members", func() bool {
 		after = first.status(pw)
 		return after.Leader != "" && after.Tolerance == 1 && len(after.Members) == 4
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // devInfo is the content of dev.json.
@@ -34,7 +35,7 @@ func startDev(t *testing.T, dir string, more ...string) (*program, devInfo) {
 	t.Helper()
 	p := begin(t, append([]string{"dev", "--data", dir}, more...)...)
 	file := filepath.Join(dir, "dev.json")
-	eventually(t, "dev.json", func() bool {
+	poll.Until(t, "dev.json", func() bool {
 		select {
 		case <-p.ended:
 			t.Fatalf("it ended with %d:\n%s", p.code, p.stderr.String())
@@ -44,7 +45,7 @@ func startDev(t *testing.T, dir string, more ...string) (*program, devInfo) {
 		return err == nil
 	})
 	info := devInfoOf(t, file)
-	eventually(t, "its instructions", func() bool { return strings.Contains(p.stdout.String(), "Ctrl-C stops it.") })
+	poll.Until(t, "its instructions", func() bool { return strings.Contains(p.stdout.String(), "Ctrl-C stops it.") })
 	return p, info
 }
 
@@ -187,7 +188,7 @@ func waitHost(t *testing.T, n *node, info devInfo, name string) {
 		t.Fatal(err)
 	}
 	p := map[string]string{"org": info.Organization, "env": info.Environment, "host": name}
-	eventually(t, name+" to be READY", func() bool {
+	poll.Until(t, name+" to be READY", func() bool {
 		var h model.Host
 		var i model.Instance
 		return c.Call(t.Context(), client.Op{Name: "hosts.show", Params: p}, &h) == nil && h.State == model.HostReady &&
@@ -268,7 +269,7 @@ func TestDevStopsDuringStart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
 	p := begin(t, "dev", "--nodes", "3", "--data", dir, "--http", "127.0.0.1:0")
-	eventually(t, "the first node's folder", func() bool {
+	poll.Until(t, "the first node's folder", func() bool {
 		_, err := os.Stat(filepath.Join(dir, "n1", "cluster", "node.json"))
 		return err == nil
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // repository is the path of the repository's root.
@@ -104,7 +105,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 		}
 		config := textFile(t, "muster.yaml", strings.ReplaceAll(b.Text, "/etc/muster/", dir+"/"))
 		n := newNode(t, "n1", "--config", config).start()
-		eventually(t, fmt.Sprintf("a node with the settings of %s", b), func() bool {
+		poll.Until(t, fmt.Sprintf("a node with the settings of %s", b), func() bool {
 			select {
 			case <-n.ended:
 				t.Fatalf("%s: the node ended with %d:\n%s", b, n.code, n.stderr.String())

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // apiCluster is a cluster in this process whose nodes serve the REST API and can be killed.
@@ -170,11 +171,11 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 	}
 	for range kills {
 		before := wrote[0].Load()
-		clustertest.WaitFor(t, "writes before a kill", func() bool { return wrote[0].Load() > before+20 })
+		poll.Until(t, "writes before a kill", func() bool { return wrote[0].Load() > before+20 })
 		i := r.nodes.LeaderIndex()
 		r.kill(i)
 		at := wrote[0].Load()
-		clustertest.WaitFor(t, "writes without the old leader", func() bool { return wrote[0].Load() > at+20 })
+		poll.Until(t, "writes without the old leader", func() bool { return wrote[0].Load() > at+20 })
 		r.restart(i)
 	}
 	close(stop)
@@ -205,7 +206,7 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	r := newAPICluster(t, 3)
 	ctx := t.Context()
-	clustertest.WaitFor(t, "a cluster that returns events", func() bool {
+	poll.Until(t, "a cluster that returns events", func() bool {
 		_, err := r.client(0).Events(ctx, "", "now", 0)
 		return err == nil
 	})
@@ -266,7 +267,7 @@ func TestOnlyStaleReadsWithoutLeader(t *testing.T) {
 	h := a.Handler()
 	r.api[lone].Store(&h)
 	once := func(c *client.Config) { c.RetryFor = 0 }
-	clustertest.WaitFor(t, "the administrator on the node", func() bool {
+	poll.Until(t, "the administrator on the node", func() bool {
 		return r.client(lone, once).Call(ctx, client.Op{Name: "organizations.list"}, nil) == nil
 	})
 	r.nodes.Isolate(lone)

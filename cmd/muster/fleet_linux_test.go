@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
@@ -45,7 +47,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 		m.must("host.instance.set", map[string]any{}, nil)
 	}
 	for _, count := range []int{10, 30, 50} {
-		eventually(t, "the hosts to report their packages", func() bool { return len(names("web* state:in-sync package:nginx")) >= count })
+		poll.Until(t, "the hosts to report their packages", func() bool { return len(names("web* state:in-sync package:nginx")) >= count })
 	}
 	want := names("web* document.packages.openssh-server:1:9.2p1-2") // the others have 1:10.0p1-7, which is less as a text
 	if got := names("web* package.openssh-server<9.8"); !slices.Equal(got, want) || len(got) == 0 || len(got) == 50 {
@@ -58,7 +60,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
+	poll.Until(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
 	out := do("drift")
 	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("host", "count", "--by", "package.openssl"))
 	for _, want := range append(old, "site.conf differs on 11 hosts", "mode 0600 instead of 0644") {
@@ -69,5 +71,5 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	if rows, err := csv.NewReader(strings.NewReader(do("compliance", "list", "-q", "web0*", "-o", "csv"))).ReadAll(); err != nil || len(rows) != 1+10 {
 		t.Errorf("the drift as CSV is %q, %v", rows, err)
 	}
-	eventually(t, "an event for each drifted host", func() bool { return strings.Count(do("events"), "drifted: site.conf drifted") >= len(old) })
+	poll.Until(t, "an event for each drifted host", func() bool { return strings.Count(do("events"), "drifted: site.conf drifted") >= len(old) })
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/simulate"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // farmVariable is the environment variable that makes the test binary run `muster server`. It contains the address of the farm.
@@ -279,7 +280,7 @@ func restartInTurn(t *testing.T, all []*process, sig syscall.Signal, c *comodit,
 			t.Errorf("%s ended with %v", p.name, err)
 		}
 		p.run()
-		eventually(t, "all to be healthy again", func() bool {
+		poll.Until(t, "all to be healthy again", func() bool {
 			_, _, code := clusterHealth(t, all)
 			return code == exitDone && p.probe("/readyz") == 200
 		})

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // golden is one command of the published client, with arguments separated by |, and a text that its output must contain. ""
@@ -316,7 +318,7 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 		}
 	})
 	file := filepath.Join(dir, "dev.json")
-	eventually(t, "dev.json", func() bool { _, err := os.Stat(file); return err == nil })
+	poll.Until(t, "dev.json", func() bool { _, err := os.Stat(file); return err == nil })
 	info = devInfoOf(t, file)
 	return info, info.Admin.PasswordFile
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestRunningServerJoins(t *testing.T) {
@@ -138,7 +139,7 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.start()
-	eventually(t, "an answer", func() bool { return c.Call(t.Context(), client.Op{Name: "cluster.show"}, nil) == nil })
+	poll.Until(t, "an answer", func() bool { return c.Call(t.Context(), client.Op{Name: "cluster.show"}, nil) == nil })
 	for _, path := range []string{aside, pw} {
 		if _, err := os.Stat(path); !os.IsNotExist(err) {
 			t.Errorf("%s still exists: %v", path, err)

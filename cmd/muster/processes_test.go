@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // process is `muster server` in its own process.
@@ -130,7 +131,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	until := func(want int, what string) string {
 		t.Helper()
 		var out, errs string
-		eventually(t, fmt.Sprintf("status %d: %s", want, what), func() bool {
+		poll.Until(t, fmt.Sprintf("status %d: %s", want, what), func() bool {
 			var code int
 			out, errs, code = clusterHealth(t, all)
 			return code == want
@@ -146,7 +147,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	for _, form := range []string{"json", "yaml"} {
 		var st spec.ClusterStatus
 		var out string
-		eventually(t, "a healthy cluster as "+form, func() bool { // a busy machine may hold an election
+		poll.Until(t, "a healthy cluster as "+form, func() bool { // a busy machine may hold an election
 			var code int
 			out, _, code = clusterHealth(t, all, "-o", form)
 			return code == exitDone
@@ -158,7 +159,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 			t.Errorf("the status is %+v", st)
 		}
 	}
-	eventually(t, "all to be alive and ready, and one leader", func() bool {
+	poll.Until(t, "all to be alive and ready, and one leader", func() bool {
 		leaders := 0
 		for _, p := range all {
 			if p.probe("/livez") != 200 || p.probe("/readyz") != 200 {
@@ -178,7 +179,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	if out := until(exitFailed, "no leader"); !strings.Contains(out, "the cluster has no leader") {
 		t.Errorf("the reason is missing:\n%s", out)
 	}
-	eventually(t, "the last node to be not ready", func() bool { return all[2].probe("/readyz") == 503 })
+	poll.Until(t, "the last node to be not ready", func() bool { return all[2].probe("/readyz") == 503 })
 	if all[2].probe("/livez") != 200 || all[2].probe("/leaderz") != 503 {
 		t.Errorf("without a leader: livez %d, leaderz %d", all[2].probe("/livez"), all[2].probe("/leaderz"))
 	}
@@ -236,7 +237,7 @@ func haproxy(t *testing.T, all []*process, repeats bool) string {
 			t.Logf("haproxy said:\n%s", log)
 		}
 	})
-	eventually(t, "haproxy", func() bool {
+	poll.Until(t, "haproxy", func() bool {
 		resp, err := http.Get("http://" + addr + "/readyz")
 		if err != nil {
 			return false
@@ -262,7 +263,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 	again := func(p *process) {
 		before := wrote.Load()
 		p.run()
-		eventually(t, "all to be healthy again", func() bool {
+		poll.Until(t, "all to be healthy again", func() bool {
 			_, _, code := clusterHealth(t, all)
 			return code == exitDone && p.probe("/readyz") == 200 && wrote.Load() > before+20
 		})
@@ -312,7 +313,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 	})
 	under("killed", haproxy(t, all, true), func() {
 		before := wrote.Load()
-		eventually(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
+		poll.Until(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
 		i := slices.IndexFunc(all, func(p *process) bool { return p.probe("/leaderz") == 200 })
 		if i < 0 {
 			i = 0 // a busy machine may hold an election

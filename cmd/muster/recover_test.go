@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Two of three servers are killed under load, and the third one is recovered. It serves every write that it had, in a new
@@ -51,11 +52,11 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "writes", func() bool { return wrote.Load() > 50 })
+	poll.Until(t, "writes", func() bool { return wrote.Load() > 50 })
 	for _, p := range all[1:] {
 		_ = p.end(syscall.SIGKILL)
 	}
-	eventually(t, "n1 to have no leader", func() bool { return last.probe("/leaderz") != 200 && last.probe("/readyz") == 503 })
+	poll.Until(t, "n1 to have no leader", func() bool { return last.probe("/leaderz") != 200 && last.probe("/readyz") == 503 })
 	cancel()
 	wg.Wait()
 	_ = last.end(syscall.SIGKILL)

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // waitTimeout is the timeout of each wait, long enough for a busy machine.
@@ -134,21 +135,6 @@ func muster(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	return p.stdout.String(), p.stderr.String(), code
 }
 
-// eventually polls cond and fails the test if it does not hold within waitTimeout.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	limit := time.After(waitTimeout)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("waited %s for %s", waitTimeout, what)
-		}
-	}
-}
-
 // testPorts returns addresses with free ports.
 func testPorts(t *testing.T, n int) []string {
 	t.Helper()
@@ -228,7 +214,7 @@ func (n *node) login(passwordFile string) error {
 
 func (n *node) waitLogin(passwordFile string) {
 	n.t.Helper()
-	eventually(n.t, n.name+" to accept the administrator", func() bool {
+	poll.Until(n.t, n.name+" to accept the administrator", func() bool {
 		select {
 		case <-n.ended:
 			n.t.Fatalf("%s ended with %d:\n%s", n.name, n.code, n.stderr.String())
@@ -258,7 +244,7 @@ func (n *node) status(passwordFile string) spec.ClusterStatus {
 	n.t.Helper()
 	var st spec.ClusterStatus
 	var out string
-	eventually(n.t, n.name+" to report a leader", func() bool {
+	poll.Until(n.t, n.name+" to report a leader", func() bool {
 		var errs string
 		var code int
 		out, errs, code = muster(n.t, n.as(passwordFile, "cluster", "status", "-o", "json")...)
@@ -280,7 +266,7 @@ func (n *node) status(passwordFile string) spec.ClusterStatus {
 // waitVoters waits until the cluster that the node belongs to has n voters.
 func (n *node) waitVoters(passwordFile string, want int) {
 	n.t.Helper()
-	eventually(n.t, strconv.Itoa(want)+" voters", func() bool {
+	poll.Until(n.t, strconv.Itoa(want)+" voters", func() bool {
 		c, err := n.client(passwordFile)
 		if err != nil {
 			return false

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Snapshots are written at a short interval. The oldest are deleted, files of other nodes are kept, and the status shows
@@ -32,7 +34,7 @@ func TestScheduledSnapshots(t *testing.T) {
 		return files
 	}
 	first := ""
-	eventually(t, "a snapshot", func() bool {
+	poll.Until(t, "a snapshot", func() bool {
 		for _, f := range mine() {
 			if f != old {
 				first = f
@@ -40,12 +42,12 @@ func TestScheduledSnapshots(t *testing.T) {
 		}
 		return first != ""
 	})
-	eventually(t, "the deletion of the oldest", func() bool {
+	poll.Until(t, "the deletion of the oldest", func() bool {
 		_, err1 := os.Stat(old)
 		_, err2 := os.Stat(first)
 		return os.IsNotExist(err1) && os.IsNotExist(err2)
 	})
-	eventually(t, "the status to show it", func() bool {
+	poll.Until(t, "the status to show it", func() bool {
 		b := n.status(n.passwordFile()).Backup
 		return b != nil && b.Error == "" && strings.HasPrefix(b.File, dir) && b.Bytes > 0
 	})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestServerCreatesClusterInEmptyFolder(t *testing.T) {
@@ -125,7 +126,7 @@ func TestThreeNodesJoin(t *testing.T) {
 	}
 	nodes[1].waitLogin(pw)
 	var st spec.ClusterStatus
-	eventually(t, "another leader", func() bool { st = nodes[1].status(pw); return st.Leader != "n1" })
+	poll.Until(t, "another leader", func() bool { st = nodes[1].status(pw); return st.Leader != "n1" })
 	if st.Term <= term {
 		t.Errorf("after n1 stopped the status is %+v, the term was %d", st, term)
 	}
@@ -137,7 +138,7 @@ func TestThreeNodesJoin(t *testing.T) {
 // makeLeader transfers the leadership to a node. It tries again if an election interferes.
 func (n *node) makeLeader(pw, name string) {
 	n.t.Helper()
-	eventually(n.t, name+" to lead", func() bool {
+	poll.Until(n.t, name+" to lead", func() bool {
 		if n.status(pw).Leader == name {
 			return true
 		}
@@ -174,7 +175,7 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 		n.start()
 	}
 	var pw string
-	eventually(t, "one node to have created the administrator", func() bool {
+	poll.Until(t, "one node to have created the administrator", func() bool {
 		for _, n := range nodes {
 			select {
 			case <-n.ended:
@@ -190,7 +191,7 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 	for _, n := range nodes {
 		n.waitLogin(pw)
 		if n.passwordFile() != pw {
-			eventually(t, n.name+" to delete its own password", func() bool {
+			poll.Until(t, n.name+" to delete its own password", func() bool {
 				_, err := os.Stat(n.passwordFile())
 				return os.IsNotExist(err)
 			})
@@ -221,7 +222,7 @@ func TestServerWithConfigFileOnly(t *testing.T) {
 func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
 	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
 	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1,127.0.0.1:2", "--token-file", secret).start()
-	eventually(t, "an answer", func() bool {
+	poll.Until(t, "an answer", func() bool {
 		res, err := http.Get("http://" + n.http + "/readyz")
 		if err != nil {
 			return false

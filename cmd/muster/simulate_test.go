@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // machineTest is a host of `muster dev --simulate`.
@@ -44,7 +45,7 @@ func (m *machineTest) becomes(host model.HostState, machine model.InstanceState,
 			m.t.Logf("host %s, instance %+v", h.State, i)
 		}
 	}()
-	eventually(m.t, string(host)+" and "+string(machine), func() bool {
+	poll.Until(m.t, string(host)+" and "+string(machine), func() bool {
 		h, i = model.Host{}, model.Instance{}
 		if m.call("hosts.show", nil, &h) != nil || m.call("host.instance.show", nil, &i) != nil {
 			return false
@@ -101,7 +102,7 @@ func TestDevSimulates(t *testing.T) {
 	if err := m.call("host.instance.show", nil, nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the instance after its deletion: %v", err)
 	}
-	eventually(t, "the machine to be destroyed", func() bool {
+	poll.Until(t, "the machine to be destroyed", func() bool {
 		left, _ := filepath.Glob(filepath.Join(dir, "machines", "*", "machine.json"))
 		var list json.RawMessage
 		return len(left) == 0 && m.call("machines.list", nil, &list) == nil && strings.Contains(string(list), `"count":0`)
@@ -178,7 +179,7 @@ func (m *machineTest) commands(info devInfo) {
 	}
 	do("host", "start", "h2", "--wait")
 	do("host", "destroy", "h2")
-	eventually(m.t, "the machine to be destroyed", func() bool { return org("machine", "list", "-o", "name") == "" })
+	poll.Until(m.t, "the machine to be destroyed", func() bool { return org("machine", "list", "-o", "name") == "" })
 	do("host", "provision", "h2", "--property", "ip.eth0=192.0.2.7", "--wait")
 	if out := do("instance", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
 		m.t.Errorf("a machine that was attached: %s", out)

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // manyWatchers returns the number of blocking queries: fewer with -short, which the race detector runs with.
@@ -133,7 +134,7 @@ func TestTenThousandWatchers(t *testing.T) {
 
 	before := inUse()
 	woke := startWatchers(t, ln.Addr().String(), key.Token, fmt.Sprintf("%d-%d", node.Local().Epoch(), node.Local().Index()), strconv.Itoa(watchers))
-	eventually(t, "all to wait", func() bool { return waiting.Load() == int64(watchers) && store.views.Load() == int64(watchers) })
+	poll.Until(t, "all to wait", func() bool { return waiting.Load() == int64(watchers) && store.views.Load() == int64(watchers) })
 	t.Logf("%d watchers take %.1f KiB each", watchers, float64(inUse()-before)/float64(watchers)/1024)
 
 	for i := range 5 {

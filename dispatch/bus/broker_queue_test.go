@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // queue declares a queue with a generated name.
@@ -118,7 +119,7 @@ func testAcks(t *testing.T, b *broker) {
 	}
 	must(t, ch.Cancel("tag", false))
 	must(t, ch.Nack(0, true, true)) // all unacknowledged messages
-	eventually(t, "both messages are ready again", func() bool {
+	poll.Until(t, "both messages are ready again", func() bool {
 		info, err := ch.QueueDeclarePassive(q, false, false, false, false, nil)
 		must(t, err)
 		return info.Messages == 2 && info.Consumers == 0
@@ -223,7 +224,7 @@ func testBounds(t *testing.T, b *broker) {
 	wantBodies(t, drain(t, ch, q), "b", "c")
 	q = queue(t, ch, amqp.Table{"x-message-ttl": int64(50)})
 	publish(t, ch, "", q, "a")
-	eventually(t, "the message expires", func() bool {
+	poll.Until(t, "the message expires", func() bool {
 		info, err := ch.QueueDeclarePassive(q, false, false, false, false, nil)
 		must(t, err)
 		return info.Messages == 0
@@ -233,7 +234,7 @@ func testBounds(t *testing.T, b *broker) {
 	must(t, err)
 	c.Wait()
 	publish(t, ch, "", q, "stays")
-	eventually(t, "only the message with an expiration expires", func() bool {
+	poll.Until(t, "only the message with an expiration expires", func() bool {
 		info, err := ch.QueueDeclarePassive(q, false, false, false, false, nil)
 		must(t, err)
 		return info.Messages == 1
@@ -248,7 +249,7 @@ func testExclusive(t *testing.T, b *broker) {
 	must(t, err)
 	wantCode(t, consumeRaw(rawChannel(t, other), "excl.q"), 405)
 	must(t, owner.Close())
-	eventually(t, "the queue is deleted with its connection", func() bool {
+	poll.Until(t, "the queue is deleted with its connection", func() bool {
 		ch, err := other.Channel()
 		must(t, err)
 		_, err = ch.QueueDeclarePassive("excl.q", false, false, true, false, nil)
@@ -351,7 +352,7 @@ func testProperties(t *testing.T, b *broker) {
 	}
 	must(t, ch.PublishWithContext(t.Context(), "", q, false, false, want))
 	var d amqp.Delivery
-	eventually(t, "the message is there", func() bool {
+	poll.Until(t, "the message is there", func() bool {
 		var ok bool
 		var err error
 		d, ok, err = ch.Get(q, true)

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // broker is the broker under test.
@@ -259,21 +260,6 @@ func wantNothing[T any](t *testing.T, from <-chan T) {
 	}
 }
 
-// eventually waits until cond is true.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(60 * time.Second)
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within 60 s: %s", what)
-		}
-	}
-}
-
 func wantCode(t *testing.T, err error, code int) {
 	t.Helper()
 	var e *amqp.Error
@@ -388,7 +374,7 @@ func testEnrolment(t *testing.T, b *broker) {
 		must(t, answer.Ack())
 	}
 	must(t, first.Close())
-	eventually(t, "the reply queue is deleted with its connection", func() bool {
+	poll.Until(t, "the reply queue is deleted with its connection", func() bool {
 		return errors.Is(o.Publish(t.Context(), "", bus.EnrolReplyQueue(token.id, "a0"), true, nil), bus.ErrReturned)
 	})
 }
@@ -484,7 +470,7 @@ func testSupervised(t *testing.T, b *broker) {
 	}()
 	first := receive(t, sessions)
 	if b.rabbit { // its list of connections lags behind
-		eventually(t, "closed", func() bool { b.disconnect(t, a.user); return first.Err() != nil })
+		poll.Until(t, "closed", func() bool { b.disconnect(t, a.user); return first.Err() != nil })
 	} else {
 		b.disconnect(t, a.user)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestDeclareAgentQueues(t *testing.T) {
@@ -117,7 +118,7 @@ func TestConsumeEnds(t *testing.T) {
 	for range from {
 		continue
 	}
-	eventually(t, "four messages are ready again", func() bool { s := h.Stats(); return s.Ready == 4 && s.Unacked == 0 && s.Consumers == 0 })
+	poll.Until(t, "four messages are ready again", func() bool { s := h.Stats(); return s.Ready == 4 && s.Unacked == 0 && s.Consumers == 0 })
 	from, err = o.Consume(t.Context(), bus.AgentQueue("ends1"), 10)
 	must(t, err)
 	var bodies []string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestParseUser(t *testing.T) {
@@ -198,7 +199,7 @@ func TestRunRetriesRefusedLogin(t *testing.T) {
 	go func() {
 		ended <- c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil })
 	}()
-	eventually(t, "some refused logins", func() bool { return h.Stats().LoginsRefused > 2 })
+	poll.Until(t, "some refused logins", func() bool { return h.Stats().LoginsRefused > 2 })
 	b.keys.mu.Lock()
 	b.keys.agents[a.id] = pub
 	b.keys.mu.Unlock()

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // topology declares the exchanges and a queue for messages from agents and enrolling machines.
@@ -81,7 +82,7 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 		t.Errorf("%d queues", declared)
 	}
 	must(t, c.Close())
-	eventually(t, "no queues", func() bool { return h.Stats().Queues == 0 })
+	poll.Until(t, "no queues", func() bool { return h.Stats().Queues == 0 })
 	if _, err := channel(t, dial(t, h.agents, "enrol.2")).QueueDeclare("enrol.2.m", false, false, true, false, nil); err != nil {
 		t.Errorf("a machine that enrols afterwards: %v", err)
 	}
@@ -118,7 +119,7 @@ func TestQueueLimitsCountHeaders(t *testing.T) {
 		t.Errorf("unacknowledged messages do not count: %+v", s)
 	}
 	must(t, last.Ack(true))
-	eventually(t, "room again", func() bool { return h.Stats().Unacked == 0 })
+	poll.Until(t, "room again", func() bool { return h.Stats().Unacked == 0 })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Headers: headers})
 	receive(t, deliveries)
 }
@@ -168,7 +169,7 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 	if e := receive(t, closed); e.Code != 506 || !strings.Contains(e.Reason, "memory") {
 		t.Errorf("closed with %v", e)
 	}
-	eventually(t, "the connection has ended", func() bool { return !h.Connected("agent.1") })
+	poll.Until(t, "the connection has ended", func() bool { return !h.Connected("agent.1") })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Body: make([]byte, 1000)})
 	if h.Stats().Ready != 1 {
 		t.Errorf("the memory of the connection still counts: %+v", h.Stats())
@@ -190,7 +191,7 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 			done <- struct{}{}
 		}()
 	}
-	eventually(t, "the first 100 methods", func() bool { return h.Stats().Published >= 80 })
+	poll.Until(t, "the first 100 methods", func() bool { return h.Stats().Published >= 80 })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.2")), "2", 30, amqp.Publishing{})
 	for range 4 {
 		receive(t, done)
@@ -209,7 +210,7 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 	agentQueue(t, o, "1")
 	must(t, o.PublishWithContext(t.Context(), bus.ExchangeOrders, "1", true, false, amqp.Publishing{Body: make([]byte, 1<<20)}))
 	ch := channel(t, dial(t, h.agents, "agent.1"))
-	eventually(t, "the message is queued", func() bool { return h.Stats().Ready == 1 })
+	poll.Until(t, "the message is queued", func() bool { return h.Stats().Ready == 1 })
 	began := time.Now()
 	for range 25 {
 		m, ok, err := ch.Get(bus.AgentQueue("1"), false)
@@ -240,7 +241,7 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	if logged.IsClosed() {
 		t.Error("a connection that had logged in gave way")
 	}
-	eventually(t, "the oldest silent connections are closed", func() bool { return h.Stats().Connections <= 1+bounds.SilentConnections })
+	poll.Until(t, "the oldest silent connections are closed", func() bool { return h.Stats().Connections <= 1+bounds.SilentConnections })
 }
 
 // TestLoginsOfOneAddressDelayNoOther sends logins from two addresses of the loopback network.
@@ -266,7 +267,7 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 			done.Add(1)
 		})
 	}
-	eventually(t, "the first logins", func() bool { return done.Load() >= 5 })
+	poll.Until(t, "the first logins", func() bool { return done.Load() >= 5 })
 	before := done.Load()
 	must(t, login("127.0.0.2", "agent.other"))
 	if n := done.Load() - before; n > 20 {
@@ -301,5 +302,5 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	if errors.As(err, &timeout) && timeout.Timeout() {
 		t.Error("the connection was kept")
 	}
-	eventually(t, "disconnected", func() bool { return !h.Connected("agent.1") })
+	poll.Until(t, "disconnected", func() bool { return !h.Connected("agent.1") })
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // fakeAuth accepts the password "right".
@@ -72,20 +73,6 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(60 * time.Second)
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within 60 s: %s", what)
-		}
 	}
 }
 
@@ -153,7 +140,7 @@ func TestConnectedAndDisconnect(t *testing.T) {
 	if e := receive(t, closed); e.Code != amqp.ConnectionForced {
 		t.Errorf("closed with %v", e)
 	}
-	eventually(t, "gone", func() bool { return !h.Connected("agent.1") && h.Stats().Connections == 0 })
+	poll.Until(t, "gone", func() bool { return !h.Connected("agent.1") && h.Stats().Connections == 0 })
 	if n := h.Disconnect("agent.1"); n != 0 {
 		t.Errorf("%d disconnected again", n)
 	}
@@ -248,7 +235,7 @@ func TestTLS(t *testing.T) {
 	if _, err := dialErr(h.agents, "agent.1", amqp.Config{Dial: amqp.DefaultDial(time.Minute)}); err == nil {
 		t.Error("a connection without TLS was accepted")
 	}
-	eventually(t, "no connections", func() bool { return h.Stats().Connections == 0 })
+	poll.Until(t, "no connections", func() bool { return h.Stats().Connections == 0 })
 }
 
 // TestSlowReader checks that a peer that does not read is disconnected, and delays no others.
@@ -279,7 +266,7 @@ func TestSlowReader(t *testing.T) {
 			t.Fatal("not confirmed")
 		}
 	}
-	eventually(t, "the slow reader is disconnected", func() bool { return !h.Connected("agent.1") })
+	poll.Until(t, "the slow reader is disconnected", func() bool { return !h.Connected("agent.1") })
 	if s := h.Stats(); s.Ready > 32 || s.Dropped == 0 {
 		t.Errorf("%+v", s)
 	}

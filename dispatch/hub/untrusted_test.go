@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // TestMalformedInputEndsConnection also checks that other connections are not affected.
@@ -66,7 +67,7 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 	if _, err := other.QueueDeclare("enrol.1.a", false, false, true, false, nil); err != nil {
 		t.Errorf("another connection was affected: %v", err)
 	}
-	eventually(t, "only the other connection is left", func() bool { return h.Stats().Connections == 1 })
+	poll.Until(t, "only the other connection is left", func() bool { return h.Stats().Connections == 1 })
 }
 
 // nested returns n nested field tables.
@@ -92,7 +93,7 @@ func TestLimits(t *testing.T) {
 	if _, err := dialErr(h.agents, "enrol.1", amqp.Config{}); err == nil {
 		t.Error("a third connection of one user")
 	}
-	eventually(t, "the third connection is closed", func() bool { return h.Stats().Connections == 2 })
+	poll.Until(t, "the third connection is closed", func() bool { return h.Stats().Connections == 2 })
 	third := dial(t, h.agents, "enrol.2")
 	if _, err := dialErr(h.agents, "enrol.3", amqp.Config{}); err == nil {
 		t.Error("a fourth connection")
@@ -146,7 +147,7 @@ func TestSilentPeerIsDropped(t *testing.T) {
 	must(t, err)
 	defer func() { _ = c.Close() }()
 	mute.mute()
-	eventually(t, "disconnected", func() bool { return !h.Connected("agent.1") })
+	poll.Until(t, "disconnected", func() bool { return !h.Connected("agent.1") })
 }
 
 // muted is a connection whose writes can be discarded, like one that is half open.

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // hanging creates organizations with webhooks whose receiver never answers. It returns their ids, and how many requests hang.
@@ -71,10 +72,10 @@ func TestHangingReceiversDoNotDelayOtherOrganizations(t *testing.T) {
 	busy, open := r.hanging(1, 40)
 	r.environments(busy[0], 5)
 	most := int32(limits.Default().DeliveriesAtOnce)
-	r.until("as many requests as may hang", func() bool { return open.Load() == most })
+	poll.Until(r.t, "as many requests as may hang", func() bool { return open.Load() == most })
 	began := time.Now()
 	r.environment("one")
-	r.until("the event of the quiet organization", func() bool { return len(r.arrivals()) == 1 })
+	poll.Until(r.t, "the event of the quiet organization", func() bool { return len(r.arrivals()) == 1 })
 	if took := time.Since(began); took > sendTimeout/2 {
 		t.Errorf("the event took %s", took)
 	}
@@ -92,7 +93,7 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 	r.set(func() { r.status = http.StatusServiceUnavailable })
 	r.hook("environment.*")
 	r.environments(r.org, 5)
-	r.until("failed attempts", func() bool {
+	poll.Until(r.t, "failed attempts", func() bool {
 		failed := 0
 		for _, d := range r.waiting() {
 			failed += d.Attempts
@@ -103,7 +104,7 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 	r.set(func() { r.now, r.status, r.got = r.now.Add(time.Hour), http.StatusOK, nil })
 	r.environment("new")
 	stop = r.lead()
-	r.until("all", func() bool { return len(r.waiting()) == 0 })
+	poll.Until(r.t, "all", func() bool { return len(r.waiting()) == 0 })
 	stop()
 	newest := r.arrivals()[0]
 	old := map[string]bool{}
@@ -149,7 +150,7 @@ func TestWaitingDeliveriesAreBounded(t *testing.T) {
 	r.environments(busy[0], most/100+10)
 	r.hook("environment.*")
 	r.environment("one")
-	r.until("the event of the quiet organization", func() bool { return len(r.arrivals()) == 1 })
+	poll.Until(r.t, "the event of the quiet organization", func() bool { return len(r.arrivals()) == 1 })
 	stop()
 	ofBusy := slices.DeleteFunc(r.waiting(), func(d *model.Delivery) bool { return d.OrgID != busy[0] })
 	if n := len(ofBusy); n > most+100 || n < most/2 {

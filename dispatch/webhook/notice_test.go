@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // fakeMailer keeps the mails that it gets.
@@ -142,7 +143,7 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	r.channel("invalid", `{"colour": "red"}`, model.NoticeError)
 	r.jobsFail(3)
 	r.advanceClock(time.Minute)
-	r.until("a first attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 1 && w == 3 && h != nil })
+	poll.Until(r.t, "a first attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 1 && w == 3 && h != nil })
 	first := m.all()[0]
 	if first.to != "ops@example.org night@example.org" || strings.Count(first.text, "no such host") != 3 || !strings.Contains(first.text, first.id) {
 		t.Errorf("the mail: %+v", first)
@@ -152,7 +153,7 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	}
 	m.failWith(nil)
 	r.advanceClock(time.Minute)
-	r.until("a second attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 2 && w == 0 && h == nil })
+	poll.Until(r.t, "a second attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 2 && w == 0 && h == nil })
 	if again := m.all()[1]; again != first {
 		t.Errorf("second mail: %+v, first: %+v", again, first)
 	}
@@ -181,10 +182,10 @@ func TestChannelTest(t *testing.T) {
 	r.startDuty(nil)
 	try := func() { r.do(func(tx *state.Tx) error { return notify.TestChannel(tx, r.org, "chat") }) }
 	try()
-	r.until("a failed test", func() bool { _, h := r.channelHealth("chat"); return h != nil })
+	poll.Until(r.t, "a failed test", func() bool { _, h := r.channelHealth("chat"); return h != nil })
 	for range 6 {
 		r.advanceClock(25 * time.Hour)
-		r.until("another attempt", func() bool {
+		poll.Until(r.t, "another attempt", func() bool {
 			w, h := r.channelHealth("chat")
 			v, err := r.db.View(t.Context())
 			if err != nil {
@@ -199,13 +200,13 @@ func TestChannelTest(t *testing.T) {
 		t.Fatalf("after six days: %+v", h)
 	}
 	r.jobsFail(1)
-	r.until("no pending notices for a disabled channel", func() bool { w, _ := r.channelHealth("chat"); return w == 0 })
+	poll.Until(r.t, "no pending notices for a disabled channel", func() bool { w, _ := r.channelHealth("chat"); return w == 0 })
 	mu.Lock()
 	status = http.StatusOK
 	mu.Unlock()
 	r.advanceClock(time.Minute)
 	try()
-	r.until("a successful test", func() bool { w, h := r.channelHealth("chat"); return w == 0 && h == nil })
+	poll.Until(r.t, "a successful test", func() bool { w, h := r.channelHealth("chat"); return w == 0 && h == nil })
 	mu.Lock()
 	defer mu.Unlock()
 	if got.Organization != "acme" || len(got.Notices) != 1 || got.Notices[0].ActionType != model.NoticeTest || !strings.Contains(got.Text, "test") {

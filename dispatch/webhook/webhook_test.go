@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // rig is a store with an organization, and a server that receives its webhooks.
@@ -125,20 +126,6 @@ func (r *rig) lead() (stop func()) {
 	}
 }
 
-func (r *rig) until(what string, ok func() bool) {
-	r.t.Helper()
-	end := time.After(time.Minute)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-end:
-			r.t.Fatalf("timed out: %s; requests: %+v", what, r.arrivals())
-		}
-	}
-}
-
 func (r *rig) waiting() []*model.Delivery {
 	return state.List[model.Delivery](r.db.Local(), model.AllDeliveries)
 }
@@ -146,7 +133,7 @@ func (r *rig) waiting() []*model.Delivery {
 // waitForMark waits until the duty has written its first mark. Events from then on are sent.
 func (r *rig) waitForMark() {
 	r.t.Helper()
-	r.until("the mark", func() bool { _, ok := state.Get[model.EventMark](r.db.Local(), model.EventMarkKey); return ok })
+	poll.Until(r.t, "the mark", func() bool { _, ok := state.Get[model.EventMark](r.db.Local(), model.EventMarkKey); return ok })
 }
 
 func (r *rig) logLines(log string) string {
@@ -171,7 +158,7 @@ func TestEventsAreSent(t *testing.T) {
 		return err
 	})
 	r.environment("two")
-	r.until("two requests", func() bool { return len(r.arrivals()) >= 2 && len(r.waiting()) == 0 })
+	poll.Until(r.t, "two requests", func() bool { return len(r.arrivals()) >= 2 && len(r.waiting()) == 0 })
 	stop()
 	got := r.arrivals()
 	if len(got) != 2 || got[0].id == got[1].id {
@@ -208,7 +195,7 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 	})
 	r.do(func(tx *state.Tx) error { state.Delete[model.ComplianceRow](tx, drift.Key()); return nil })
 	defer r.lead()()
-	r.until("a request", func() bool { return len(r.arrivals()) > 0 })
+	poll.Until(r.t, "a request", func() bool { return len(r.arrivals()) > 0 })
 	if got := r.arrivals()[0].note; got != (model.EventNote{Environment: "Dev", Host: "web1", Sync: drift.Sync, Message: drift.Message}) {
 		t.Errorf("%+v", got)
 	}
@@ -219,24 +206,24 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 	stop := r.lead()
 	r.waitForMark()
 	r.hook("*")
-	r.until("the webhook's own event", func() bool { return len(r.arrivals()) == 1 && len(r.waiting()) == 0 })
+	poll.Until(r.t, "the webhook's own event", func() bool { return len(r.arrivals()) == 1 && len(r.waiting()) == 0 })
 	r.set(func() { r.status = http.StatusServiceUnavailable })
 	r.environment("one")
 	failed := func(n int) func() bool {
 		return func() bool { w := r.waiting(); return len(w) == 1 && w[0].Attempts == n }
 	}
-	r.until("a failed attempt", failed(1))
+	poll.Until(r.t, "a failed attempt", failed(1))
 	stop()
 	r.set(func() { r.now = r.now.Add(10 * time.Second) })
 	stop = r.lead()
-	r.until("a second attempt", failed(2))
+	poll.Until(r.t, "a second attempt", failed(2))
 	if h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID()); !ok || h.Disabled || !strings.Contains(h.Error, "503") {
 		t.Errorf("health %+v", h)
 	}
 	stop()
 	r.set(func() { r.now, r.status = r.now.Add(time.Minute), http.StatusOK })
 	stop = r.lead()
-	r.until("the delivery", func() bool { return len(r.waiting()) == 0 })
+	poll.Until(r.t, "the delivery", func() bool { return len(r.waiting()) == 0 })
 	stop()
 	got := r.arrivals()
 	if len(got) != 4 || got[1].id != got[2].id || got[2].id != got[3].id || got[0].id == got[1].id {
@@ -255,14 +242,14 @@ func TestCutOffAttemptIsSentAgain(t *testing.T) {
 	r.set(func() { r.hold = hold })
 	r.hook("environment.*")
 	r.environment("one")
-	r.until("a request", func() bool { return len(r.arrivals()) == 1 })
+	poll.Until(r.t, "a request", func() bool { return len(r.arrivals()) == 1 })
 	stop()
 	close(hold)
 	if w := r.waiting(); len(w) != 1 || w[0].Attempts != 0 {
 		t.Fatalf("waiting %+v", w)
 	}
 	stop = r.lead()
-	r.until("the delivery", func() bool { return len(r.waiting()) == 0 })
+	poll.Until(r.t, "the delivery", func() bool { return len(r.waiting()) == 0 })
 	stop()
 	if got := r.arrivals(); len(got) != 2 || got[0].id != got[1].id {
 		t.Errorf("%+v", got)
@@ -277,11 +264,11 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 	r.set(func() { r.status = http.StatusGone })
 	r.hook("environment.*")
 	r.environment("one")
-	r.until("a failed attempt", func() bool { w := r.waiting(); return len(w) == 1 && w[0].Attempts == 1 })
+	poll.Until(r.t, "a failed attempt", func() bool { w := r.waiting(); return len(w) == 1 && w[0].Attempts == 1 })
 	stop()
 	r.set(func() { r.now = r.now.Add(6 * 24 * time.Hour) })
 	stop = r.lead()
-	r.until("the webhook is disabled, without pending deliveries", func() bool {
+	poll.Until(r.t, "the webhook is disabled, without pending deliveries", func() bool {
 		h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID())
 		return ok && h.Disabled && len(r.waiting()) == 0
 	})
@@ -294,7 +281,7 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 		return err
 	})
 	r.environment("two")
-	r.until("the next event is sent", func() bool { return len(r.arrivals()) == 3 && len(r.waiting()) == 0 })
+	poll.Until(r.t, "the next event is sent", func() bool { return len(r.arrivals()) == 3 && len(r.waiting()) == 0 })
 	stop()
 }
 
@@ -309,9 +296,9 @@ func TestLostEventsAreReported(t *testing.T) {
 	})
 	r.environment("one")
 	stop = r.lead()
-	r.until("a notice", func() bool {
+	poll.Until(r.t, "a notice", func() bool {
 		return strings.Contains(r.logLines(model.NotificationLogOf(r.org)), "events were dropped")
 	})
-	r.until("the remaining event is sent", func() bool { return len(r.arrivals()) == 1 && len(r.waiting()) == 0 })
+	poll.Until(r.t, "the remaining event is sent", func() bool { return len(r.arrivals()) == 1 && len(r.waiting()) == 0 })
 	stop()
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Subject is a driver with what it needs to make machines.
@@ -83,18 +84,15 @@ func (s Subject) made(t *testing.T, key, host string) drivers.Machine {
 // becomes waits for a state of a machine.
 func (s Subject) becomes(t *testing.T, key, handle string, want drivers.State) {
 	t.Helper()
-	limit, tick := time.After(s.Patience), time.NewTicker(20*time.Millisecond)
-	defer tick.Stop()
-	for {
-		m, err := s.Driver.Status(t.Context(), s.call(key, handle))
-		if err == nil && m.State == want {
-			return
+	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want), s.Patience, func(ctx context.Context) (bool, error) {
+		m, err := s.Driver.Status(ctx, s.call(key, handle))
+		if err == nil && m.State != want {
+			err = fmt.Errorf("it is %s", m.State)
 		}
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("machine %s is %s (%v) after %s, not %s", key, m.State, err, s.Patience, want)
-		}
+		return true, err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/drivertest"
 	"github.com/muster-hq/muster/drivers/simulate"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func open(t *testing.T, o *agenttest.Orchestrator, dir string) *simulate.Driver {
@@ -55,7 +56,7 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 		found, _ := filepath.Glob(filepath.Join(dir, "*", "state", "identity.json"))
 		return len(found) > 0
 	}
-	agenttest.Wait(t, "the machine's agent to enrol", enrolled)
+	poll.Until(t, "the machine's agent to enrol", enrolled)
 	first.Close()
 	second := open(t, o, dir)
 	for key, want := range map[string]drivers.State{"on": drivers.Running, "off": drivers.Stopped} {

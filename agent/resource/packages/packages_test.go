@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 var (
@@ -223,20 +224,10 @@ func agentKilled(t *testing.T, c *packages.Collection) {
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.NewTimer(60 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if _, err := os.Stat("/root/slow"); err == nil {
-			break
-		}
-		select {
-		case <-deadline.C:
-			t.Fatal("the installation did not begin within 60 s")
-		case <-tick.C:
-		}
-	}
+	poll.Until(t, "the installation to begin", func() bool {
+		_, err := os.Stat("/root/slow")
+		return err == nil
+	})
 	if err := agent.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

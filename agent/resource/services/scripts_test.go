@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // beforeStart makes a start wait while /run/hold exists, and fail while /run/broken exists.
@@ -72,7 +73,7 @@ func TestOpenRC(t *testing.T) {
 		s := newService(t, c, "watched", openRCScript+"supervisor=supervise-daemon\nrespawn_delay=600\n")
 		s.apply(t, wantOn)
 		shell(t, "kill -9 "+s.pid(t))
-		eventually(t, "a transitional state", func() bool { return s.check(t).Settle > 0 })
+		poll.Until(t, "a transitional state", func() bool { return s.check(t).Settle > 0 })
 		s.apply(t, wantOn)
 		s.pid(t)
 	})
@@ -161,7 +162,7 @@ func newService(t *testing.T, c *services.Collection, name, script string) servi
 // pid waits until exactly one daemon runs.
 func (s service) pid(t *testing.T) (pid string) {
 	t.Helper()
-	eventually(t, "one daemon", func() bool {
+	poll.Until(t, "one daemon", func() bool {
 		pid = shell(t, "pidof "+s.name+"d || :")
 		return len(strings.Fields(pid)) == 1
 	})
@@ -247,10 +248,10 @@ func (s service) killed(t *testing.T) {
 	defer stop()
 	var seen atomic.Bool
 	wg.Go(func() { _ = s.c.Watch(ctx, []string{s.name}, func(string) { seen.Store(true) }) })
-	eventually(t, "a pidfd of the daemon", func() bool { return shell(t, `grep -lsx "Pid:.`+pid+`" /proc/$PPID/fdinfo/* || :`) != "" })
+	poll.Until(t, "a pidfd of the daemon", func() bool { return shell(t, `grep -lsx "Pid:.`+pid+`" /proc/$PPID/fdinfo/* || :`) != "" })
 	shell(t, "kill -9 "+pid)
-	eventually(t, "an event", seen.Load)
-	eventually(t, "drift", func() bool {
+	poll.Until(t, "an event", seen.Load)
+	poll.Until(t, "drift", func() bool {
 		d := s.check(t)
 		return d.Observed["running"] == false && d.Settle == 0
 	})
@@ -264,7 +265,7 @@ func (s service) slowRestart(t *testing.T) {
 	if err := restart.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the start", func() bool { return os.Remove("/run/held") == nil })
+	poll.Until(t, "the start", func() bool { return os.Remove("/run/held") == nil })
 	if d := s.check(t); d.Empty() || d.Settle == 0 {
 		t.Errorf("Check during a restart = %+v, want a transitional state", d)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 var (
@@ -126,7 +127,7 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	go func() {
 		ended <- c.Watch(t.Context(), []string{"systemd-journald"}, func(id string) { changes <- id })
 	}()
-	eventually(t, "an event for a restart", func() bool { g.MustRun(t, "systemctl", "restart", "systemd-journald"); return len(changes) > 0 })
+	poll.Until(t, "an event for a restart", func() bool { g.MustRun(t, "systemctl", "restart", "systemd-journald"); return len(changes) > 0 })
 	g.MustRun(t, "systemctl", "stop", "dbus.socket", "dbus.service")
 	select {
 	case err := <-ended:
@@ -312,20 +313,20 @@ func watches(t *testing.T, c *services.Collection) {
 	go func() {
 		ended <- c.Watch(ctx, []string{"demo", "real", "not-yet"}, func(id string) { mu.Lock(); defer mu.Unlock(); count[id]++ })
 	}()
-	eventually(t, "an event for a stop", func() bool { systemctl(t, "restart", "demo"); return of("demo") > 0 })
+	poll.Until(t, "an event for a stop", func() bool { systemctl(t, "restart", "demo"); return of("demo") > 0 })
 	before, other := of("demo"), of("real")
 	pid := strings.TrimPrefix(systemctl(t, "show", "-p", "MainPID", "demo"), "MainPID=")
 	if err := exec.Command("kill", "-9", pid).Run(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "an event for a killed process", func() bool { return of("demo") > before })
+	poll.Until(t, "an event for a killed process", func() bool { return of("demo") > before })
 	if of("real") != other {
 		t.Error("event for a unit that did not change")
 	}
 	before = of("not-yet")
 	unitFile(t, "not-yet.service", demo)
 	systemctl(t, "enable", "--now", "not-yet")
-	eventually(t, "an event for a new unit", func() bool { return of("not-yet") > before })
+	poll.Until(t, "an event for a new unit", func() bool { return of("not-yet") > before })
 	cancel()
 	if err := <-ended; err != nil {
 		t.Errorf("Watch = %v", err)
@@ -340,19 +341,4 @@ func endsWithContext(t *testing.T, c *services.Collection) {
 		t.Errorf("Apply = %v", err)
 	}
 	systemctl(t, "stop", "slow")
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(60 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("not within 60 s: %s", what)
-		case <-tick.C:
-		}
-	}
 }

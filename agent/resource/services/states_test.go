@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // stateRow is a row of the table of states. Its scripts have the unit's name in $U, and the definitions of prelude.
@@ -137,7 +138,7 @@ func (r stateRow) sh(t *testing.T, script string) {
 
 func (r stateRow) test(t *testing.T, c *services.Collection, attribute string) {
 	r.sh(t, r.setup)
-	eventually(t, "the state "+r.state, func() bool {
+	poll.Until(t, "the state "+r.state, func() bool {
 		s, err := c.Read(t.Context(), r.name)
 		if err == nil && s["present"] == false { // systemd notices new files by the time of their directory, which is coarse
 			systemctl(t, "daemon-reload")

@@ -1,6 +1,8 @@
 package system
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -14,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 type host = resourcetest.Host
@@ -100,10 +103,13 @@ func contents(names ...string) func(*testing.T) string {
 
 func waitForContent(t *testing.T, name, want string) {
 	t.Helper()
-	deadline, tick := time.Now().Add(150*time.Second), time.Tick(20*time.Millisecond)
-	for got := ""; got != want; got = contents(name)(t) {
-		if (<-tick).After(deadline) {
-			t.Fatalf("%s has %q, want %q", name, got, want)
+	err := poll.Wait(t.Context(), fmt.Sprintf("%q in %s", want, name), 150*time.Second, func(context.Context) (bool, error) {
+		if got := contents(name)(t); got != want {
+			return false, fmt.Errorf("it has %q", got)
 		}
+		return true, nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

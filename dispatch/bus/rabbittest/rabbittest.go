@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // binDir contains Debian's programs. Those on the PATH are wrappers that change the user.
@@ -189,21 +190,17 @@ func (b *Broker) stop(t testing.TB, cmd *exec.Cmd, exited <-chan struct{}, epmd 
 	}
 }
 
-// await waits until cond is true. It fails the test after a minute, or if the server exits.
+// await waits until cond is true. It fails the test if the server exits.
 func await(t testing.TB, what string, gone <-chan struct{}, cond func() bool) {
 	t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(time.Minute)
-	for !cond() {
+	poll.Until(t, what, func() bool {
 		select {
-		case <-tick.C:
 		case <-gone:
 			t.Fatalf("RabbitMQ exited before: %s", what)
-		case <-deadline:
-			t.Fatalf("timed out: %s", what)
+		default:
 		}
-	}
+		return cond()
+	})
 }
 
 // Ctl runs rabbitmqctl and returns its output.

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The limits are those of docs/explanation/design.md, section 7.
@@ -104,7 +105,7 @@ func startHost(ctx context.Context, r *run, s *site.Site, name string, count, ap
 	if h.agent, err = s.StartAgent(site.AgentConfig{Host: name, TokenFile: token}); err != nil {
 		return nil, err
 	}
-	err = site.WaitFor(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
 		var host model.Host
 		err := h.client.Call(ctx, client.Op{Name: "hosts.show", Params: h.params}, &host)
 		return host.State == model.HostReady, err
@@ -173,7 +174,7 @@ func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memo
 	if err := errors.Join(err, h.files.damage(1)); err != nil {
 		return 0, 0, err
 	}
-	return memory, processor, site.WaitFor(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
+	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
 		es, err := client.List[model.ComplianceError](ctx, h.client, client.Op{Name: "host.compliance.list", Params: h.params})
 		return len(es) == 1 && es[0].Name == fileName(0), err
 	})

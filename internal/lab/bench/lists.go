@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/lab/fleetseed"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -118,7 +119,7 @@ func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Cli
 
 // waitUntilSettled waits until only the agents that run are online, and there are no more events.
 func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connected int) error {
-	return site.WaitFor(ctx, "the fleet to settle", 10*time.Minute, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, "the fleet to settle", 10*time.Minute, func(ctx context.Context) (bool, error) {
 		events, err := admin.Events(ctx, fleetOrg, "now", 3*time.Second)
 		if err != nil || events.Count > 0 {
 			return false, err

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Peer is a system of three nodes on this machine, with default settings, that the load generator can use.
@@ -175,7 +176,7 @@ type etcdStatus struct {
 // Leader waits until each node answers a linearizable read and all report the same leader.
 func (p *Etcd) Leader(ctx context.Context) (int, error) {
 	leader := -1
-	err := site.WaitFor(ctx, "etcd to serve on all nodes", etcdLimit, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(ctx, "etcd to serve on all nodes", etcdLimit, func(ctx context.Context) (bool, error) {
 		leader = -1
 		named := map[string]bool{}
 		for i := range p.urls {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -180,7 +181,7 @@ func (f *fleet) clear(ctx context.Context) error {
 
 // planned waits until no planning is pending.
 func (f *fleet) planned(ctx context.Context) error {
-	return site.WaitFor(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
 		left, err := client.List[model.PendingPlan](ctx, f.clients[0], client.Op{Name: "plans.list", Params: in()})
 		return err == nil && len(left) == 0, err
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/lab/fleetseed"
-	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // hostsAtOnce is how many hosts are created in one commit.
@@ -23,7 +23,7 @@ func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
 	if err := fleetseed.EditSite(ctx, f.site, f.bin, func(store state.Updater) error { return fill(ctx, store, f.hosts) }); err != nil {
 		return err
 	}
-	return site.WaitFor(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (bool, error) {
 		err := admin.Call(ctx, client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(f.hosts-1))}, nil)
 		return err == nil, err
 	})

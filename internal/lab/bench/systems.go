@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // system is three nodes, each in a process of its own. The clients run in the leader's process, so that only
@@ -42,10 +44,12 @@ func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 			return nil, err
 		}
 		s.nodes = append(s.nodes, c)
-		err = poll(ctx, fmt.Sprintf("%d voters", i+1), func() (bool, error) {
+		err = poll.Wait(ctx, fmt.Sprintf("%d voters", i+1), startLimit, func(context.Context) (bool, error) {
 			var st nodeState
-			err := s.nodes[0].call(ctx, "state", nil, &st)
-			return st.Voters == i+1, err
+			if err := s.nodes[0].call(ctx, "state", nil, &st); err != nil {
+				return false, poll.Permanent(err)
+			}
+			return st.Voters == i+1, nil
 		})
 		if err != nil {
 			return nil, err
@@ -82,11 +86,11 @@ func startBare(ctx context.Context, r *run) (_ *system, err error) {
 // load lets clients commit on the leader.
 func (s *system) load(ctx context.Context, a loadArgs) (res loadResult, err error) {
 	leader := -1
-	err = poll(ctx, "a leader of "+s.name, func() (bool, error) {
+	err = poll.Wait(ctx, "a leader of "+s.name, startLimit, func(context.Context) (bool, error) {
 		for i, c := range s.nodes {
 			var st nodeState
 			if err := c.call(ctx, "state", nil, &st); err != nil {
-				return false, err
+				return false, poll.Permanent(err)
 			}
 			if st.Leader {
 				leader = i
@@ -106,22 +110,4 @@ func (s *system) stop() error {
 		errs = append(errs, c.end())
 	}
 	return errors.Join(errs...)
-}
-
-// poll waits until a condition holds.
-func poll(ctx context.Context, what string, cond func() (bool, error)) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("no %s within %s", what, startLimit))
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if ok, err := cond(); ok || err != nil {
-			return err
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
 }

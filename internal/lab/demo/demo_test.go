@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestMain(m *testing.M) {
@@ -93,15 +94,14 @@ func runningProcesses(t *testing.T, dir string) []string {
 // waitForExit waits until no process that uses a folder is running.
 func waitForExit(t *testing.T, dir string) {
 	t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(60 * time.Second)
-	for left := runningProcesses(t, dir); len(left) > 0; left = runningProcesses(t, dir) {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("still running:\n%s", strings.Join(left, "\n"))
+	err := poll.Wait(context.Background(), "the processes to exit", poll.Timeout, func(context.Context) (bool, error) {
+		if left := runningProcesses(t, dir); len(left) > 0 {
+			return false, fmt.Errorf("still running:\n%s", strings.Join(left, "\n"))
 		}
+		return true, nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -237,15 +237,9 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	limit := time.After(2 * time.Minute)
-	for !strings.Contains(out.String(), " 4. ") {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("it did not reach step 4:\n%s", &out)
-		}
+	reached := func(context.Context) (bool, error) { return strings.Contains(out.String(), " 4. "), nil }
+	if err := poll.Wait(t.Context(), "step 4", poll.Timeout, reached); err != nil {
+		t.Fatalf("%v:\n%s", err, &out)
 	}
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
@@ -255,7 +249,7 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 		if err == nil {
 			t.Error("it ended with status 0 before it was done")
 		}
-	case <-limit:
+	case <-time.After(poll.Timeout):
 		_ = cmd.Process.Kill()
 		t.Fatalf("it did not stop:\n%s", &out)
 	}

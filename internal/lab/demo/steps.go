@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -129,10 +130,10 @@ func (d *demo) startAgents(ctx context.Context) (string, error) {
 
 // waitState waits until a host has a state. It fails at once if the agent has exited.
 func (d *demo) waitState(ctx context.Context, a *site.Agent, want model.HostState) error {
-	return site.WaitFor(ctx, a.Host+" to be "+string(want), d.waitTimeout, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, a.Host+" to be "+string(want), d.waitTimeout, func(ctx context.Context) (bool, error) {
 		select {
 		case <-a.Done():
-			return false, site.Permanent(fmt.Errorf("the agent of %s exited:\n%s", a.Host, a.Tail()))
+			return false, poll.Permanent(fmt.Errorf("the agent of %s exited:\n%s", a.Host, a.Tail()))
 		default:
 		}
 		var h model.Host
@@ -249,7 +250,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 	}
 	at := time.Now()
 	var found model.ComplianceError
-	err := site.WaitFor(ctx, "the compliance error", d.waitTimeout, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(ctx, "the compliance error", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		if err != nil || len(es) == 0 {
 			return false, err
@@ -288,7 +289,7 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 	if err := d.waitForChanges(ctx, 0, a, before[0]); err != nil {
 		return "", err
 	}
-	err = site.WaitFor(ctx, "the compliance error to disappear", d.waitTimeout, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(ctx, "the compliance error to disappear", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		return err == nil && len(es) == 0, err
 	})
@@ -321,7 +322,7 @@ func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) e
 		return err
 	}
 	set := client.Op{Name: op, Level: "environment", Params: d.site.Params("key", "greeting"), Body: map[string]string{"key": "greeting", "value": greeting}}
-	err = site.WaitFor(ctx, "the setting to be accepted", d.waitTimeout, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(ctx, "the setting to be accepted", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		err := d.call(ctx, node, set, nil)
 		return err == nil, err
 	})

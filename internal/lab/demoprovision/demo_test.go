@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -75,12 +76,10 @@ func (r *rig) sh(script string, want ...string) string {
 // until repeats a script until it succeeds and prints the texts.
 func (r *rig) until(script string, want ...string) {
 	r.t.Helper()
-	for end, tick := time.Now().Add(timeout), time.Tick(time.Second); ; <-tick {
-		if _, err := r.try(script, want...); err == nil || time.Now().After(end) {
-			r.must(err)
-			return
-		}
-	}
+	r.must(poll.Wait(context.Background(), script, timeout, func(context.Context) (bool, error) {
+		_, err := r.try(script, want...)
+		return true, err
+	}))
 }
 
 // write writes a file into the folder in which scripts run.

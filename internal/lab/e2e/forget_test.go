@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // TestForgottenMachineReturnsWithNewToken replaces the token of a running agent after its host was forgotten.
@@ -21,7 +22,7 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	}
 	r.waitState("web1", model.HostReady)
 	r.muster("host", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
-	err = site.WaitFor(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
+	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
 		return strings.Contains(a.Tail(), "give the agent a new enrolment token"), nil
 	})
 	if err != nil {

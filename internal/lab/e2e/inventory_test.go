@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted texts.
@@ -47,7 +48,7 @@ func (r *rig) expectMuster(node, status int, line string, wanted ...string) stri
 // awaitMuster repeats a command line until it prints the wanted texts.
 func (r *rig) awaitMuster(node int, line string, wanted ...string) {
 	r.t.Helper()
-	err := site.WaitFor(r.ctx, line, 2*limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, line, 2*limit, func(context.Context) (bool, error) {
 		_, err := r.tryMuster(node, 0, line, wanted...)
 		return err == nil, err
 	})

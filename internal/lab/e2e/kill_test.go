@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // scripts is the number of scripts that a change writes and runs.
@@ -156,11 +157,11 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 func (r *killRig) waitForRandomMoment() string {
 	r.t.Helper()
 	n, more := r.rnd.IntN(scripts), time.Duration(r.rnd.IntN(8000))*time.Microsecond
-	err := site.WaitFor(r.ctx, "the change to begin", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "the change to begin", limit, func(context.Context) (bool, error) {
 		if n == 0 {
 			return true, nil
 		}
-		tick := time.NewTicker(time.Millisecond) // shorter than in WaitFor, since a step takes a few milliseconds
+		tick := time.NewTicker(time.Millisecond) // shorter than in poll.Wait, since a step takes a few milliseconds
 		defer tick.Stop()
 		for range 1000 {
 			if got := r.lines(); got[r.expectedLine(strconv.Itoa(n-1))] > 0 {
@@ -278,7 +279,7 @@ func (r *killRig) killNode(i int) func() {
 func (r *killRig) killNodeOfAgent() func() func() {
 	r.t.Helper()
 	var i int
-	err := site.WaitFor(r.ctx, "the agent's connection", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "the agent's connection", limit, func(context.Context) (bool, error) {
 		n, ok, err := connectedTo(r.agent.Pid(), r.site.Nodes)
 		i = n
 		return ok, err

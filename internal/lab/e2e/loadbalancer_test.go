@@ -24,6 +24,7 @@ import (
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -322,7 +323,7 @@ func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.ComplianceE
 		r.t.Fatal(err)
 	}
 	op := client.Op{Name: "host.compliance.show", Params: r.params("host", lbHost, "app", lbApp, "type", kind, "id", name)}
-	err = site.WaitFor(r.ctx, "the compliance error of "+name, limit, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(r.ctx, "the compliance error of "+name, limit, func(ctx context.Context) (bool, error) {
 		err := c.Call(ctx, op, &e)
 		return err == nil, err
 	})
@@ -458,7 +459,7 @@ func (r *lbRig) badResources() {
 // reboot checks that nginx and the agent start at boot and work.
 func (r *lbRig) reboot() {
 	r.guest.Reboot(r.t)
-	err := site.WaitFor(r.ctx, "nginx after the reboot", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "nginx after the reboot", limit, func(context.Context) (bool, error) {
 		text, err := r.get()
 		return text == "second", err
 	})

@@ -30,6 +30,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const mailPassword = "only-for-this-mail-server"
@@ -177,7 +178,7 @@ func (m *mailHost) start() {
 	if err := m.cmd.Start(); err != nil {
 		m.t.Fatal(err)
 	}
-	err := site.WaitFor(m.t.Context(), "the mail server", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(m.t.Context(), "the mail server", limit, func(context.Context) (bool, error) {
 		c, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(m.port)))
 		if err != nil {
 			return false, err
@@ -233,7 +234,7 @@ func (m *mailHost) messages(words string) (out []message) {
 func (m *mailHost) waitForMessage(words string) message {
 	m.t.Helper()
 	var got []message
-	err := site.WaitFor(m.t.Context(), "a message with "+words, 2*limit, func(context.Context) (bool, error) {
+	err := poll.Wait(m.t.Context(), "a message with "+words, 2*limit, func(context.Context) (bool, error) {
 		got = m.messages(words)
 		return len(got) > 0, nil
 	})
@@ -315,7 +316,7 @@ func (r *rig) register(name, address string) (status int, text string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	err = site.WaitFor(r.ctx, "the rate limit to allow a registration", limit, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(r.ctx, "the rate limit to allow a registration", limit, func(ctx context.Context) (bool, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.site.Nodes[0].API()+"/account/_register", bytes.NewReader(body))
 		if err != nil {
 			return false, err
@@ -374,7 +375,7 @@ func (r *rig) checkHeader(l message, to string) {
 // waitForFailedDelivery waits until a delivery to the channel has failed.
 func (r *rig) waitForFailedDelivery(channel string) {
 	r.t.Helper()
-	err := site.WaitFor(r.ctx, "a delivery that fails", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "a delivery that fails", limit, func(context.Context) (bool, error) {
 		var l struct{ Items []struct{ Error string } }
 		r.call(client.Op{Name: "notifications.deliveries.list", Params: r.params("chan", channel)}, &l)
 		return slices.ContainsFunc(l.Items, func(d struct{ Error string }) bool { return d.Error != "" }), nil

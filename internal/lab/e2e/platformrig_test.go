@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // platformRig is a site that runs on a hypervisor.
@@ -129,7 +130,7 @@ func (r *platformRig) addHost(name, platform string, distribution any) {
 // waitInstance waits until the state or a text of a host's instance contains part.
 func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
 	r.t.Helper()
-	err := site.WaitFor(r.ctx, host+" to show "+part, limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, host+" to show "+part, limit, func(context.Context) (bool, error) {
 		i = model.Instance{}
 		r.call(client.Op{Name: "host.instance.show", Params: r.params("host", host)}, &i)
 		return strings.Contains(string(i.State)+i.Waiting+i.Error, part), nil
@@ -172,12 +173,12 @@ func (r *platformRig) waitForWork(what string, done func([]model.Machine) bool) 
 	r.t.Helper()
 	var work struct{ Items []model.Machine }
 	tick := time.Tick(200 * time.Millisecond) // listing hundreds more often would slow the work down
-	err := site.WaitFor(r.ctx, what, 3*limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, what, 3*limit, func(context.Context) (bool, error) {
 		<-tick
 		work.Items = nil
 		r.call(client.Op{Name: "machines.list", Params: r.params()}, &work)
 		if n := slices.IndexFunc(work.Items, func(m model.Machine) bool { return m.Failed }); n >= 0 {
-			return false, site.Permanent(errors.New(work.Items[n].Error))
+			return false, poll.Permanent(errors.New(work.Items[n].Error))
 		}
 		return done(work.Items), nil
 	})

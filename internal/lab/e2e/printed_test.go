@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // rabbitConfig is tested by TestPrintedRabbitMQConfigurationStarts.
@@ -115,7 +116,7 @@ func (r *printedRig) write(name, text string) {
 // wait waits until a command succeeds in the guest.
 func (r *printedRig) wait(what, command string) {
 	r.t.Helper()
-	err := site.WaitFor(r.t.Context(), what, limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.t.Context(), what, limit, func(context.Context) (bool, error) {
 		cmd := r.guest.Command("bash", "-c", command)
 		cmd.Env = append(cmd.Env, "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password")
 		return cmd.Run() == nil, nil

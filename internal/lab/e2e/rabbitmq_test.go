@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // queryMachine reads a file and a sensor of the machine through the broker.
@@ -88,7 +89,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	}
 	r.round++
 	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(r.round))
-	if err := site.WaitFor(r.ctx, "the first line", limit, func(context.Context) (bool, error) { return count() > 0, nil }); err != nil {
+	if err := poll.Wait(r.ctx, "the first line", limit, func(context.Context) (bool, error) { return count() > 0, nil }); err != nil {
 		t.Fatal(err)
 	}
 	b.Ctl(t, "stop_app")
@@ -141,7 +142,7 @@ func (r *killRig) cancelChanges() {
 	line := func(round, step int) int { return r.lines()[fmt.Sprintf("%d %d", round, step)] }
 	wait := func(what string, ok func() bool) {
 		r.t.Helper()
-		if err := site.WaitFor(r.ctx, what, limit, func(context.Context) (bool, error) { return ok(), nil }); err != nil {
+		if err := poll.Wait(r.ctx, what, limit, func(context.Context) (bool, error) { return ok(), nil }); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // muster runs the command-line client against the first node, as the administrator.
@@ -106,7 +107,7 @@ func (r *rig) checkWaitReason(host string) {
 func (r *rig) waitForChangeCount(host string, n int) []client.Change {
 	r.t.Helper()
 	var all []client.Change
-	err := site.WaitFor(r.ctx, "the changes of "+host+" to be reported", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "the changes of "+host+" to be reported", limit, func(context.Context) (bool, error) {
 		all = r.waitForChanges(host)
 		return len(all) >= n, nil
 	})

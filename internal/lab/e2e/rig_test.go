@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // limit bounds each wait.
@@ -92,7 +93,7 @@ func (r *rig) params(more ...string) map[string]string { return r.site.Params(mo
 func (r *rig) callAnyNode(op client.Op, out any) error {
 	var last error
 	maybeDone := false
-	return site.WaitFor(r.ctx, op.Name, limit, func(ctx context.Context) (bool, error) {
+	return poll.Wait(r.ctx, op.Name, limit, func(ctx context.Context) (bool, error) {
 		for i := range r.site.Nodes {
 			c, err := r.site.Client(i)
 			if err == nil {
@@ -169,7 +170,7 @@ func (r *rig) set(level, op string, params map[string]string, key string, value 
 func (r *rig) waitForChanges(host string) []client.Change {
 	r.t.Helper()
 	var all []client.Change
-	err := site.WaitFor(r.ctx, "the changes of "+host+" to end", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "the changes of "+host+" to end", limit, func(context.Context) (bool, error) {
 		all = nil
 		var l struct{ Items []client.Change }
 		op := client.Op{Name: "host.changes.list", Params: r.params("host", host), Query: map[string][]string{"show_processed": {"true"}}}
@@ -196,7 +197,7 @@ func (r *rig) waitForChanges(host string) []client.Change {
 // waitState waits until a host has a state.
 func (r *rig) waitState(host string, want model.HostState) {
 	r.t.Helper()
-	err := site.WaitFor(r.ctx, host+" to be "+string(want), limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, host+" to be "+string(want), limit, func(context.Context) (bool, error) {
 		var h model.Host
 		for _, a := range r.site.Agents {
 			select {

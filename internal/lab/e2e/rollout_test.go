@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one host of
@@ -101,7 +102,7 @@ func (r rolloutRig) runs() []string {
 }
 
 func (r rolloutRig) waitUntil(what string, cond func() bool) {
-	if err := site.WaitFor(r.ctx, what, 3*limit, func(context.Context) (bool, error) { return cond(), nil }); err != nil {
+	if err := poll.Wait(r.ctx, what, 3*limit, func(context.Context) (bool, error) { return cond(), nil }); err != nil {
 		r.t.Fatal(err)
 	}
 }

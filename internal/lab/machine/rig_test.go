@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
@@ -214,16 +215,11 @@ func (r *rig) contains(text string, parts ...string) {
 	}
 }
 
-// wait repeats check until it returns nil. Checks start programs, so there are at most four a second.
+// wait repeats check until it returns nil.
 func (r *rig) wait(what string, check func() error) {
 	r.t.Helper()
-	tick, deadline := time.Tick(250*time.Millisecond), time.After(limit)
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-tick:
-		case <-deadline:
-			r.t.Fatalf("waited %s for %s: %v", limit, what, err)
-		}
+	if err := poll.Wait(context.Background(), what, limit, func(context.Context) (bool, error) { return true, check() }); err != nil {
+		r.t.Fatal(err)
 	}
 }
 

@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const limit = 12 * time.Minute // of each wait
@@ -211,13 +212,8 @@ func (r *rig) final(err error, parts ...string) {
 // wait repeats check until it returns nil.
 func (r *rig) wait(check func() error) {
 	r.t.Helper()
-	tick, deadline := time.Tick(400*time.Millisecond), time.After(limit)
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-tick:
-		case <-deadline:
-			r.t.Fatalf("after %s: %v", limit, err)
-		}
+	if err := poll.Wait(context.Background(), "a check to pass", limit, func(context.Context) (bool, error) { return true, check() }); err != nil {
+		r.t.Fatal(err)
 	}
 }
 

@@ -1,8 +1,6 @@
 package site
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -163,44 +161,6 @@ func (p *Process) Tail() string {
 		b = b[len(b)-3000:]
 	}
 	return string(b)
-}
-
-// permanentError ends WaitFor.
-type permanentError struct{ error }
-
-func (f permanentError) Unwrap() error { return f.error }
-
-// Permanent marks an error of a condition as one that ends WaitFor at once.
-func Permanent(err error) error { return permanentError{err} }
-
-// WaitFor calls cond every 20 ms until it returns true or an error made by Permanent. The error of WaitFor
-// names what was waited for and the last error of cond.
-func WaitFor(ctx context.Context, what string, limit time.Duration, cond func(ctx context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	ticker := time.NewTicker(20 * time.Millisecond)
-	defer ticker.Stop()
-	var last error
-	for {
-		ok, err := cond(ctx)
-		if ok && err == nil {
-			return nil
-		}
-		if errors.As(err, new(permanentError)) {
-			return fmt.Errorf("waiting for %s: %w", what, err)
-		}
-		if err != nil && ctx.Err() == nil {
-			last = err
-		}
-		select {
-		case <-ctx.Done():
-			if last != nil {
-				return fmt.Errorf("waited %s for %s: %w", limit, what, last)
-			}
-			return fmt.Errorf("waited %s for %s", limit, what)
-		case <-ticker.C:
-		}
-	}
 }
 
 // Running reports whether the process was started and has not ended.

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Config describes the installation.
@@ -186,10 +187,10 @@ func (s *Site) startAll(ctx context.Context) error {
 // WaitReady waits until node i answers a linearizable read.
 func (s *Site) WaitReady(ctx context.Context, i int) error {
 	n := s.Nodes[i]
-	return WaitFor(ctx, n.Name+" to be ready", startLimit, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, n.Name+" to be ready", startLimit, func(ctx context.Context) (bool, error) {
 		select {
 		case <-n.Done():
-			return false, Permanent(fmt.Errorf("%s ended:\n%s", n.Name, n.Tail()))
+			return false, poll.Permanent(fmt.Errorf("%s ended:\n%s", n.Name, n.Tail()))
 		default:
 		}
 		c, err := s.Client(i)
@@ -203,7 +204,7 @@ func (s *Site) WaitReady(ctx context.Context, i int) error {
 
 // WaitVoters waits until the cluster has n voters.
 func (s *Site) WaitVoters(ctx context.Context, n int) error {
-	return WaitFor(ctx, strconv.Itoa(n)+" voters", startLimit, func(ctx context.Context) (bool, error) {
+	return poll.Wait(ctx, strconv.Itoa(n)+" voters", startLimit, func(ctx context.Context) (bool, error) {
 		st, err := s.Status(ctx)
 		if err != nil {
 			return false, err
@@ -254,7 +255,7 @@ func (s *Site) Status(ctx context.Context) (spec.ClusterStatus, error) {
 // Leader returns the index of the leader.
 func (s *Site) Leader(ctx context.Context) (int, error) {
 	leader := -1
-	err := WaitFor(ctx, "a leader", startLimit, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(ctx, "a leader", startLimit, func(ctx context.Context) (bool, error) {
 		st, err := s.Status(ctx)
 		if err != nil {
 			return false, err

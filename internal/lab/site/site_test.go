@@ -2,12 +2,13 @@ package site
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func sh(t *testing.T, script string) *Process {
@@ -27,7 +28,7 @@ func start(t *testing.T, p *Process) {
 // waitForOutput waits until a process has written a word.
 func waitForOutput(t *testing.T, p *Process, word string) {
 	t.Helper()
-	err := WaitFor(t.Context(), word, 60*time.Second, func(context.Context) (bool, error) { return strings.Contains(p.Tail(), word), nil })
+	err := poll.Wait(t.Context(), word, 60*time.Second, func(context.Context) (bool, error) { return strings.Contains(p.Tail(), word), nil })
 	if err != nil {
 		t.Fatalf("%v; the output is %q", err, p.Tail())
 	}
@@ -80,29 +81,6 @@ func TestTailReturnsEndOfOutput(t *testing.T) {
 	<-p.Done()
 	if tail := p.Tail(); len(tail) > 3000 || !strings.HasSuffix(tail, "line 999\n") {
 		t.Errorf("the tail has %d bytes and ends in %q", len(tail), tail[max(0, len(tail)-20):])
-	}
-}
-
-func TestWaitFor(t *testing.T) {
-	broken := errors.New("broken")
-	tries := 0
-	err := WaitFor(t.Context(), "the third try", time.Minute, func(context.Context) (bool, error) { tries++; return tries == 3, nil })
-	if err != nil || tries != 3 {
-		t.Errorf("%v after %d tries", err, tries)
-	}
-	err = WaitFor(t.Context(), "the impossible", 50*time.Millisecond, func(context.Context) (bool, error) { return false, broken })
-	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "for the impossible") {
-		t.Errorf("after the limit: %v", err)
-	}
-	at := time.Now()
-	err = WaitFor(t.Context(), "the impossible", time.Minute, func(context.Context) (bool, error) { return false, Permanent(broken) })
-	if !errors.Is(err, broken) || time.Since(at) > 50*time.Second {
-		t.Errorf("permanent error: %v after %s", err, time.Since(at))
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := WaitFor(ctx, "the impossible", time.Minute, func(context.Context) (bool, error) { return false, nil }); err == nil {
-		t.Error("no error after the context was cancelled")
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // limit bounds each wait, also on a busy machine.
@@ -282,7 +283,7 @@ func (l *lab) clientOf(cfg client.Config) *client.Client {
 // waitFor waits until cond returns true, and fails the test after limit.
 func (l *lab) waitFor(what string, cond func(ctx context.Context) (bool, error)) {
 	l.t.Helper()
-	if err := site.WaitFor(l.t.Context(), what, limit, cond); err != nil {
+	if err := poll.Wait(l.t.Context(), what, limit, cond); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -353,7 +354,7 @@ func (l *lab) retryCall(c *client.Client, op client.Op, out any) {
 		err := c.Call(ctx, op, out)
 		code := model.CodeOf(err)
 		if code == model.Invalid {
-			return false, site.Permanent(err)
+			return false, poll.Permanent(err)
 		}
 		if out == nil && code == model.Conflict {
 			return true, nil

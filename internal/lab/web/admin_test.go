@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // shownSecret returns the first value that the open dialog offers to copy.
@@ -183,7 +184,7 @@ func register(s *Server, nodes *site.Site) {
 	p.See("Confirm your account")
 	token := regexp.MustCompile(`waits for its confirmation.*token(?:=|":)"?([^"\s]+)`)
 	var found [][]byte
-	Eventually(s.t, "the token in the log", func() bool {
+	poll.Until(s.t, "the token in the log", func() bool {
 		log, _ := os.ReadFile(nodes.Nodes[0].Log)
 		found = token.FindSubmatch(log)
 		return found != nil

@@ -15,6 +15,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // The attacker's page is on another site, and then on another port of the same site, to which SameSite does not apply.
@@ -36,7 +37,7 @@ func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 		p.faults = nil
 		p.mu.Unlock()
 		p.Eval(`document.body.append(Object.assign(document.createElement("iframe"), {src: "` + p.Origin + `/"}))`)
-		Eventually(t, "the refusal of the frame", func() bool {
+		poll.Until(t, "the refusal of the frame", func() bool {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			return slices.ContainsFunc(p.faults, func(fault string) bool { return strings.Contains(fault, "frame-ancestors") })

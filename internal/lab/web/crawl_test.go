@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // crawl follows the links from the open page, and calls check on one screen for each path, or with deep for each set of parameters.
@@ -118,7 +120,7 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 		// On a busy machine a screen can seem settled before it is complete, so it is visited again.
 		matches := func(address string) bool { return strings.HasSuffix(address, end) }
 		addresses := slices.Clone(visited)
-		Eventually(t, "the text on a screen "+end, func() bool {
+		poll.Until(t, "the text on a screen "+end, func() bool {
 			for _, address := range addresses {
 				if matches(address) && !slices.ContainsFunc(withText, matches) {
 					p.Visit(address)

@@ -131,12 +131,6 @@ func timeout() time.Duration {
 	return 2 * time.Minute
 }
 
-// Eventually waits until a condition holds.
-func Eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	must(t, site.WaitFor(t.Context(), what, timeout(), func(context.Context) (bool, error) { return holds(), nil }))
-}
-
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {

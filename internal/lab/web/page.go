@@ -23,7 +23,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 //go:embed probe.js
@@ -194,7 +194,7 @@ func (p *Page) Settle() {
 		defer p.mu.Unlock()
 		return len(p.loading) == 0
 	}
-	Eventually(p.t, "the modules of the screen", func() bool {
+	poll.Until(p.t, "the modules of the screen", func() bool {
 		before := loaded()
 		p.Wait("probe.settled()")
 		return before && loaded()
@@ -225,7 +225,7 @@ func call(function string, args ...string) string {
 // Wait waits until an expression is truthy, also across reloads.
 func (p *Page) Wait(expression string) {
 	p.t.Helper()
-	err := site.WaitFor(p.Ctx, expression, timeout(), func(context.Context) (bool, error) {
+	err := poll.Wait(p.Ctx, expression, timeout(), func(context.Context) (bool, error) {
 		value, err := p.eval("Boolean(await (" + expression + "))")
 		return value == "true", err
 	})

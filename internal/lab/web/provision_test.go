@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
@@ -151,7 +152,7 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 
 func waitForListener(t *testing.T, address string) {
 	t.Helper()
-	Eventually(t, address, func() bool {
+	poll.Until(t, address, func() bool {
 		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Server is an installation, as one user of one test sees it. In paths of the API, {O} is the organization and {E} its environment
@@ -85,9 +86,9 @@ func (l *Lab) startDev(args ...string) (s *Server, stop func(), err error) {
 		API   string
 		Admin map[string]string
 	}
-	err = site.WaitFor(context.Background(), "muster dev", 2*time.Minute, func(context.Context) (bool, error) {
+	err = poll.Wait(context.Background(), "muster dev", 2*time.Minute, func(context.Context) (bool, error) {
 		if !process.Running() {
-			return false, site.Permanent(fmt.Errorf("it has ended: %s", process.Tail()))
+			return false, poll.Permanent(fmt.Errorf("it has ended: %s", process.Tail()))
 		}
 		text, err := os.ReadFile(filepath.Join(s.Dir, "dev.json"))
 		return err == nil && json.Unmarshal(text, &info) == nil, nil
@@ -162,7 +163,7 @@ func (s *Server) Upload(path, content string) {
 // WaitFor waits until the answer to a GET contains a text.
 func (s *Server) WaitFor(path, text string) {
 	s.t.Helper()
-	Eventually(s.t, text+" in "+path, func() bool {
+	poll.Until(s.t, text+" in "+path, func() bool {
 		_, answer := s.Try("GET", path, nil)
 		return strings.Contains(answer, text)
 	})

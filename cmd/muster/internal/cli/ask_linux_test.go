@@ -7,9 +7,10 @@ import (
 	"io"
 	"os"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // Ctrl-C cancels the question for a password, and restores the echo of the terminal.
@@ -57,21 +58,11 @@ func TestCancelPassword(t *testing.T) {
 // awaitEcho waits until the terminal's echo is on or off.
 func awaitEcho(t *testing.T, terminal *os.File, want bool) {
 	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	late := time.After(time.Minute)
-	for {
+	poll.Until(t, fmt.Sprintf("the terminal's echo to be %v", want), func() bool {
 		state, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if (state.Lflag&unix.ECHO != 0) == want {
-			return
-		}
-		select {
-		case <-late:
-			t.Fatalf("the terminal shows what is typed: %v", !want)
-		case <-tick.C:
-		}
-	}
+		return (state.Lflag&unix.ECHO != 0) == want
+	})
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // editor sets a shell script as the editor. Its argument is the file.
@@ -84,7 +86,7 @@ func TestEditConflict(t *testing.T) {
 		_, errs, code := sh.run("environment edit Dev")
 		done <- result{errs, code}
 	}()
-	eventually(t, "the editor runs", func() bool { _, err := os.Stat(gate); return err == nil })
+	poll.Until(t, "the editor runs", func() bool { _, err := os.Stat(gate); return err == nil })
 	sh.ok("environment update Dev --description theirs")
 	if err := os.Remove(gate); err != nil {
 		t.Fatal(err)

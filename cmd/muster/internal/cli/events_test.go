@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestEventsCommand(t *testing.T) {
@@ -48,9 +49,9 @@ func TestEventsFollow(t *testing.T) {
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- root.ExecuteContext(ctx) }()
-	eventually(t, "the events that there are", func() bool { return strings.Contains(out.String(), "host.created") })
+	poll.Until(t, "the events that there are", func() bool { return strings.Contains(out.String(), "host.created") })
 	sh.ok("environment create Late")
-	eventually(t, "the event that came", func() bool { return strings.Count(out.String(), "environment.created") == 2 })
+	poll.Until(t, "the event that came", func() bool { return strings.Count(out.String(), "environment.created") == 2 })
 	cancel()
 	if err := <-done; err != nil {
 		t.Errorf("stopped by hand: %v, %s", err, errs.String())
