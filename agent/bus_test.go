@@ -61,6 +61,7 @@ func sendUntil(t *testing.T, o *agenttest.Orchestrator, order wire.Order, what s
 
 // Connections are cut repeatedly and receipts come late. Every reply arrives and no step runs twice.
 func TestRepliesArriveWhenConnectionsBreak(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	files := newFake("files")
 	a := startAgent(t, o, files)
@@ -91,6 +92,7 @@ func TestRepliesArriveWhenConnectionsBreak(t *testing.T) {
 
 // The hub confirms replies and dies before it delivers them. The agent sends them again and repeats no step.
 func TestRepliesAreResentWhenHubRestarts(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t, func(c *hub.Config) {
 		c.Fault = func(exchange, key string) []time.Duration {
 			if exchange == bus.ExchangeAgents && strings.HasSuffix(key, ".reply") {
@@ -122,6 +124,7 @@ func TestRepliesAreResentWhenHubRestarts(t *testing.T) {
 
 // The bus also delays and reorders messages.
 func TestStepsRunOnceWhenBusLosesAndRepeatsMessages(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	var mu sync.Mutex

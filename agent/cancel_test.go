@@ -50,6 +50,7 @@ func (s *testAgent) checkCancelled(id string, acts int) {
 
 // Repeated copies of the order and its cancellation change nothing.
 func TestCancelFinishesRunningStepAndSkipsTheRest(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	entered, gate := blockActions(s.files)
 	s.start()
@@ -73,6 +74,7 @@ func TestCancelFinishesRunningStepAndSkipsTheRest(t *testing.T) {
 }
 
 func TestCancelArrivesBeforeOrder(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	o := s.order(1, act("files", "/0", "run"), act("files", "/1", "run"), act("files", "/2", "run"))
@@ -83,6 +85,7 @@ func TestCancelArrivesBeforeOrder(t *testing.T) {
 }
 
 func TestCancelSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	entered, gate := blockActions(s.files)
 	s.start()
@@ -100,6 +103,7 @@ func TestCancelSurvivesRestart(t *testing.T) {
 
 // TestCancelEndsWaitForContents cancels an order that cannot begin, since its catalog has not arrived.
 func TestCancelEndsWaitForContents(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	o := s.order(1, act("files", "/0", "run"), act("files", "/1", "run"), act("files", "/2", "run"))

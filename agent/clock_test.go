@@ -9,6 +9,7 @@ import (
 )
 
 func TestClockAdvancesAcrossRestart(t *testing.T) {
+	t.Parallel()
 	boot, since := "one", time.Hour
 	fake := func() (string, time.Duration) { return boot, since }
 	c := newClock(journal.Seen{}, fake)
@@ -39,6 +40,7 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 }
 
 func TestBootTime(t *testing.T) {
+	t.Parallel()
 	id, a := sys.BootID(), sys.SinceBoot()
 	_, b := sys.BootID(), sys.SinceBoot()
 	if id == "" || a <= 0 || b < a {

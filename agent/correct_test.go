@@ -147,6 +147,7 @@ func (s *enforcing) expectAlerts(want ...string) {
 }
 
 func TestCorrectionsBackOffAndEndWhenDriftKeepsComingBack(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		for _, wait := range []time.Duration{0, 8 * time.Second, 18 * time.Second} {
 			s.files.set("/a", "2")
@@ -171,6 +172,7 @@ func TestCorrectionsBackOffAndEndWhenDriftKeepsComingBack(t *testing.T) {
 }
 
 func TestFailingCorrectionIsGivenUpUntilReapplyOrNewRule(t *testing.T) {
+	t.Parallel()
 	for _, rearm := range []func(s *enforcing){
 		func(s *enforcing) { s.reapply(2) },
 		func(s *enforcing) { s.deliver(s.policy(func(r *wire.Rules) { r.Applications[0][1].Attempts = 2 })) },
@@ -192,6 +194,7 @@ func TestFailingCorrectionIsGivenUpUntilReapplyOrNewRule(t *testing.T) {
 }
 
 func TestCorrectionsWaitForTransitionsAndKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.files.set("/b", "2")
 		s.files.set("/a", "transitional")
@@ -202,6 +205,7 @@ func TestCorrectionsWaitForTransitionsAndKeepTheirOrder(t *testing.T) {
 }
 
 func TestRestartAfterCorrectionSurvivesStopOfAgent(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		cancel := s.cancel
 		s.onApply(func(string) error { cancel(); return nil })
@@ -214,6 +218,7 @@ func TestRestartAfterCorrectionSurvivesStopOfAgent(t *testing.T) {
 }
 
 func TestNothingIsCorrectedDuringAnOrder(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.onApply(func(id string) error {
 			if id == "/slow" {
@@ -228,6 +233,7 @@ func TestNothingIsCorrectedDuringAnOrder(t *testing.T) {
 }
 
 func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		p := s.pause(3 * time.Minute)
 		s.deliver(p)
@@ -250,6 +256,7 @@ func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
 }
 
 func TestReplayedForeignAndForgedPoliciesDoNotEndAPause(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		old := s.policy(func(*wire.Rules) {})
 		s.deliver(s.pause(time.Hour))
@@ -269,6 +276,7 @@ func TestReplayedForeignAndForgedPoliciesDoNotEndAPause(t *testing.T) {
 }
 
 func TestCorrectionsAwaitCurrentPolicyAfterStart(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		queued := s.policy(func(*wire.Rules) {})
 		s.restart()
@@ -282,6 +290,7 @@ func TestCorrectionsAwaitCurrentPolicyAfterStart(t *testing.T) {
 }
 
 func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.deliver(s.policy(func(r *wire.Rules) {
 			r.Applications = append(r.Applications, []wire.RuleGroup{{Collection: "files", Resources: []string{"/a"}}})
@@ -296,6 +305,7 @@ func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
 }
 
 func TestCoupledResourceIsNotCorrectedWhileAnExemptOneDiffers(t *testing.T) {
+	t.Parallel()
 	for _, exempt := range []func(r *wire.Rules){
 		func(r *wire.Rules) { r.Applications[0][1].Rule = wire.Rule{} },
 		func(r *wire.Rules) { r.Suspended = []wire.Suspension{{Collection: "files", Resource: "/b"}} },
@@ -317,6 +327,7 @@ func TestCoupledResourceIsNotCorrectedWhileAnExemptOneDiffers(t *testing.T) {
 }
 
 func TestLocalPauseIsReportedAndIgnoresTheWallClock(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		p := localPause{Length: time.Minute, By: "root", Reason: "new\ndisks"}
 		p.Begun.Time = time.Now().Add(-24 * time.Hour)
@@ -332,6 +343,7 @@ func TestLocalPauseIsReportedAndIgnoresTheWallClock(t *testing.T) {
 }
 
 func TestDamagedStateStopsCorrections(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{policyFile, correctionsFile, pauseFile} {
 		withEnforcement(t, func(s *enforcing) {
 			s.stop()
@@ -347,6 +359,7 @@ func TestDamagedStateStopsCorrections(t *testing.T) {
 }
 
 func TestFailedRestartIsDriftUntilTheServiceRestarts(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		var repaired atomic.Bool
 		s.services.mu.Lock()
@@ -369,6 +382,7 @@ func TestFailedRestartIsDriftUntilTheServiceRestarts(t *testing.T) {
 }
 
 func TestBreakingConnectionsDoNotStopCorrections(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.files.set("/a", "2")
 		for range 12 {
@@ -385,6 +399,7 @@ func (s *enforcing) markRisky() {
 }
 
 func TestPauseDoesNotMoveRestartOutOfItsTrial(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.markRisky()
 		s.onApply(func(string) error { return Pause(s.dir, time.Hour, "root", "") })
@@ -394,6 +409,7 @@ func TestPauseDoesNotMoveRestartOutOfItsTrial(t *testing.T) {
 }
 
 func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.markRisky()
 		cancel := s.cancel
@@ -408,6 +424,7 @@ func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
 }
 
 func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		s.deliver(s.policy(func(r *wire.Rules) {
 			plain := wire.RuleGroup{Rule: r.Applications[0][1].Rule, Collection: "files", Resources: []string{"/b"}}
@@ -423,6 +440,7 @@ func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
 }
 
 func TestBusTestDoesNotWaitForBackOff(t *testing.T) {
+	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		begun := time.Now()
 		s.agent.link.setFailure(errFake)

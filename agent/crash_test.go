@@ -104,6 +104,7 @@ func twentySteps() []wire.Step {
 // it. No script may run twice, every step must be reported, and only an action that had started may be reported
 // as interrupted.
 func TestKilledAtEveryWrite(t *testing.T) {
+	t.Parallel()
 	probe := newTestAgent(t)
 	disk := &FakeDisk{callsLeft: 1 << 30}
 	probe.disk = disk
@@ -182,6 +183,7 @@ func journalBroken(a *Agent) bool {
 }
 
 func TestKilledDuringAnAction(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		done func(string, resource.Action, int64) (bool, error)
 		want wire.Status
@@ -231,6 +233,7 @@ func TestKilledDuringAnAction(t *testing.T) {
 // The file was written, but the outcome was not journaled. The next agent finds the file as wanted and must
 // restart the service nevertheless.
 func TestKilledBetweenFileAndRestart(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.services.running["nginx"] = true
 	disk := &FakeDisk{callsLeft: 1 << 30}
@@ -258,6 +261,7 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 }
 
 func TestOrderWaitsWhenDiskIsFull(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	disk := &FakeDisk{callsLeft: 1 << 30}
 	s.disk = disk
@@ -289,6 +293,7 @@ func TestOrderWaitsWhenDiskIsFull(t *testing.T) {
 }
 
 func TestStopFinishesRunningStep(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	begun, release := make(chan struct{}), make(chan struct{})
@@ -325,6 +330,7 @@ func TestStopFinishesRunningStep(t *testing.T) {
 
 // The journal breaks while no order is running.
 func TestRunEndsWhenJournalBreaks(t *testing.T) {
+	t.Parallel()
 	for name, provoke := range map[string]func(s *testAgent) error{
 		"an order": func(s *testAgent) error {
 			return s.agent.Deliver(s.sign(wire.KindOrder, s.org, s.order(1, act("files", "/x", "run"))))

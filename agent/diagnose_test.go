@@ -156,6 +156,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 
 // The bus remembers the highest login counter, which follows the clock.
 func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	s, d := enrolForDiagnosis(t, o, "amqps://bus.invalid", "http://u:s3cret@"+startProxy(t, o.URL))
 	d.Now = clockAhead(2 * time.Hour)

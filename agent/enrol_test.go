@@ -47,6 +47,7 @@ func openState(t *testing.T, dir string) *State {
 }
 
 func TestEnrol(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	dir := filepath.Join(t.TempDir(), "new", "state")
 	s := openState(t, dir)
@@ -73,6 +74,7 @@ func TestEnrol(t *testing.T) {
 }
 
 func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	s := openState(t, t.TempDir())
 	token := o.Token
@@ -92,6 +94,7 @@ func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
 }
 
 func TestEnrolmentAnswersAreVerified(t *testing.T) {
+	t.Parallel()
 	org, other := fakeKey(1), fakeKey(3)
 	token := wire.EnrolToken{ID: "t1", Seed: make([]byte, ed25519.SeedSize), Key: org.Public().(ed25519.PublicKey)}
 	welcome := wire.Welcome{Agent: "a1", Key: token.Key}
@@ -126,6 +129,7 @@ func TestEnrolmentAnswersAreVerified(t *testing.T) {
 }
 
 func TestOpenState(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := openState(t, dir)
 	if _, err := OpenState(dir); !errors.Is(err, ErrInUse) {
@@ -173,6 +177,7 @@ func TestOpenState(t *testing.T) {
 }
 
 func TestFacts(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(root, "etc"), 0o755); err != nil {
 		t.Fatal(err)
@@ -189,6 +194,7 @@ func TestFacts(t *testing.T) {
 
 // An agent that reused its old keys would get orders below its old fence, or run old orders again.
 func TestLostIdentityMakesNewAgent(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := openState(t, dir)
 	first := s.AgentID()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestStepsRunInOrder(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	s.send(s.order(1, apply("files", "/a", "1"), apply("files", "/a", "1"), act("files", "/run", "run")))
@@ -32,6 +33,7 @@ func TestStepsRunInOrder(t *testing.T) {
 }
 
 func TestStepsAreSkippedAfterFailure(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.files.hook = func(call, id string) error {
 		if call == "apply" && id == "/panics" {
@@ -68,6 +70,7 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 }
 
 func TestStepTimesOut(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	s.agent.stepTimeout = time.Millisecond
@@ -85,6 +88,7 @@ func TestStepTimesOut(t *testing.T) {
 }
 
 func TestServiceRestartsWhenFileChanged(t *testing.T) {
+	t.Parallel()
 	service := func() wire.Step {
 		st := wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: json.RawMessage(`{"running":true}`)}
 		st.Restart = []int{0, 1}
@@ -127,6 +131,7 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 // A change fails between the file and its service. The retry finds the file as wanted and must restart the
 // service.
 func TestRestartStaysDueAfterFailedChange(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.services.running["nginx"] = true
 	s.start()
@@ -149,6 +154,7 @@ func TestRestartStaysDueAfterFailedChange(t *testing.T) {
 }
 
 func TestInvalidMessagesAreDropped(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	s.send(s.order(5, apply("files", "/a", "1")))
@@ -198,6 +204,7 @@ func TestInvalidMessagesAreDropped(t *testing.T) {
 
 // An order expires by the highest time that the organization has signed, not by the machine's wall clock.
 func TestExpiryUsesOrganizationClock(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	past := s.order(1, apply("files", "/a", "1"))
@@ -224,6 +231,7 @@ func TestExpiryUsesOrganizationClock(t *testing.T) {
 }
 
 func TestRepeatedOrderResendsResult(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	o := s.order(1, apply("files", "/a", "1"), act("files", "/x", "run"))
@@ -245,6 +253,7 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 
 // TestMissingContentsAreRequested checks that an order begins once its catalog and files have arrived, in parts and after losses.
 func TestMissingContentsAreRequested(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	file := wire.WholeContent([]byte(strings.Repeat("text ", 1000)))
@@ -292,6 +301,7 @@ func TestMissingContentsAreRequested(t *testing.T) {
 
 // TestClosedOrderEnds closes an order whose contents the orchestrator no longer has.
 func TestClosedOrderEnds(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	o := s.order(1, apply("files", "/a", "1"), apply("files", "/b", "1"))

@@ -7,6 +7,7 @@ import (
 )
 
 func TestAddresses(t *testing.T) {
+	t.Parallel()
 	own, err := net.Interfaces()
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 )
 
 func TestKeysAreUsedOnTheirMachineOnly(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	s, _ := enrolForDiagnosis(t, o, o.URL, bus.ProxyNone)
 	root := t.TempDir()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestProblemLastsUntilItsWriteSucceedsOrIsGivenUp(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var p problems
 		full := errors.New("no\nspace" + strings.Repeat("é", 1000))

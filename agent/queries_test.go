@@ -65,6 +65,7 @@ func (s *testAgent) waitForAnswer(q wire.Query, key *ecdh.PrivateKey) wire.Answe
 }
 
 func TestQueriesAreAnswered(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.files.values["/etc/motd"] = "hello"
 	s.services.running["nginx"] = true
@@ -105,6 +106,7 @@ func TestQueriesAreAnswered(t *testing.T) {
 }
 
 func TestHostSensors(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	for name := range sensors() {
@@ -120,6 +122,7 @@ func TestHostSensors(t *testing.T) {
 
 // Queries for another agent, with a wrong signature or expired are dropped without reading anything.
 func TestInvalidQueriesAreDropped(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.files.values["/a"] = "x"
 	reads := 0
@@ -162,6 +165,7 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 
 // A query that is delivered again while it is being answered counts once.
 func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.files.values["/a"] = "x"
 	gate := make(chan struct{})
@@ -213,6 +217,7 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 }
 
 func TestAnswerIsSentAfterReconnect(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.files.values["/a"] = "x"
 	s.start()

@@ -33,6 +33,7 @@ func outcomes(st wire.SyncState) map[string]string {
 // The agent has finished the first order, is running the second and has not started the third. After it
 // answered, it refuses orders of earlier epochs.
 func TestSyncState(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	first := s.order(1, apply("files", "/a", "1"), act("files", "/b", "run"))
@@ -88,6 +89,7 @@ func TestSyncState(t *testing.T) {
 }
 
 func TestInvalidResyncGetsNoAnswer(t *testing.T) {
+	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
 	s.resync(5, 0)
@@ -115,6 +117,7 @@ func TestInvalidResyncGetsNoAnswer(t *testing.T) {
 
 // Compliant resources are not reported.
 func TestDriftIsReportedAgainAfterRestore(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.send(s.order(2, watched(apply("files", "/well", "1"))))
 		s.files.set("/a", "2")

@@ -7,6 +7,7 @@ import (
 )
 
 func TestTransitionalStateThatSettlesIsNotReported(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for range 3 { // each transition gets the whole time
 			s.files.set("/a", "transitional")
@@ -21,6 +22,7 @@ func TestTransitionalStateThatSettlesIsNotReported(t *testing.T) {
 }
 
 func TestTransitionalStatesThatNeverSettleAreReported(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for i := range 7 {
 			s.files.set("/a", fmt.Sprint("transitional ", i%2))
@@ -33,6 +35,7 @@ func TestTransitionalStatesThatNeverSettleAreReported(t *testing.T) {
 }
 
 func TestDriftAfterTransitionIsReportedWithinOneSecondWithoutEvent(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.set("/a", "transitional")
 		advanceTime(3 * time.Second)

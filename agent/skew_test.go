@@ -39,6 +39,7 @@ func startSkewed(t *testing.T, ahead time.Duration) *agenttest.Orchestrator {
 
 // Orders expire by the organization's time, not the machine's.
 func TestAgentWorksWhenClockIsHoursOff(t *testing.T) {
+	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"behind": 5 * time.Hour, "ahead": -5 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -95,6 +96,7 @@ func (l *logText) String() string {
 }
 
 func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
+	t.Parallel()
 	o := startSkewed(t, 24*time.Hour)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -7,6 +7,7 @@ import (
 
 // An agent that was killed may hold its lock for a moment.
 func TestOpenStateWaitsForLock(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	first, err := OpenState(dir)
 	if err != nil {

@@ -38,6 +38,7 @@ func advanceTime(d time.Duration) {
 }
 
 func TestDriftIsReportedWithinOneSecond(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		at := time.Now()
 		s.files.set("/a", "2")
@@ -64,6 +65,7 @@ func TestDriftIsReportedWithinOneSecond(t *testing.T) {
 }
 
 func TestSameDriftIsReportedOnce(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.set("/a", "2")
 		advanceTime(time.Second)
@@ -90,6 +92,7 @@ func TestSameDriftIsReportedOnce(t *testing.T) {
 }
 
 func TestAlertsAreRateLimitedWhenValueKeepsChanging(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for i := range 300 {
 			s.files.set("/a", strings.Repeat("x", i%7+2))
@@ -110,6 +113,7 @@ func TestAlertsAreRateLimitedWhenValueKeepsChanging(t *testing.T) {
 }
 
 func TestAlertsAreRateLimitedWhenDriftComesAndGoes(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for i := range 60 {
 			s.files.set("/a", []string{"1", "2"}[i%2])
@@ -126,6 +130,7 @@ func TestAlertsAreRateLimitedWhenDriftComesAndGoes(t *testing.T) {
 }
 
 func TestRepairsByOrdersAreNotRateLimited(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for i := range 10 {
 			s.files.set("/a", "2")
@@ -144,6 +149,7 @@ func TestRepairsByOrdersAreNotRateLimited(t *testing.T) {
 }
 
 func TestManyEventsMakeOneCheck(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		before := s.files.checks
 		for range 100 {
@@ -157,6 +163,7 @@ func TestManyEventsMakeOneCheck(t *testing.T) {
 }
 
 func TestTimerFindsDriftWithoutEvent(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.mu.Lock()
 		s.files.values["/a"] = "2" // without an event
@@ -173,6 +180,7 @@ func TestTimerFindsDriftWithoutEvent(t *testing.T) {
 }
 
 func TestAlertsWaitForTheConnection(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.publisher.mu.Lock()
 		s.publisher.fail = errFake
@@ -189,6 +197,7 @@ func TestAlertsWaitForTheConnection(t *testing.T) {
 }
 
 func TestFailedWatchIsRestarted(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestAgent(t)
 		s.files.watchErr = errFake
@@ -210,6 +219,7 @@ func TestFailedWatchIsRestarted(t *testing.T) {
 
 // An order may change a resource more than once. The states in between are not drift.
 func TestNoAlertWhileOrderRuns(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.hook = func(call, id string) error {
 			if call == "acted" {
@@ -233,6 +243,7 @@ func TestNoAlertWhileOrderRuns(t *testing.T) {
 }
 
 func TestResourceIsWatchedAsDescribedAfterExplicitVersion(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		once := apply("files", "/a", "2")
 		once.Watch = apply("files", "/a", "1").Want
@@ -246,6 +257,7 @@ func TestResourceIsWatchedAsDescribedAfterExplicitVersion(t *testing.T) {
 }
 
 func TestUnwatchedResourceRaisesNoAlert(t *testing.T) {
+	t.Parallel()
 	no := false
 	unwatch := apply("files", "/a", "1")
 	unwatch.Monitor = &no
@@ -282,6 +294,7 @@ func (s *testAgent) failChecks(text string) {
 }
 
 func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.failChecks("it is a directory")
 		advanceTime(5 * time.Second)
@@ -311,6 +324,7 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 }
 
 func TestFailingCheckIsReportedOnTimeDespiteEvents(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		for range 2 {
 			s.failChecks("it is a directory")
@@ -323,6 +337,7 @@ func TestFailingCheckIsReportedOnTimeDespiteEvents(t *testing.T) {
 }
 
 func TestFailedStepIsNotDrift(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.mu.Lock()
 		s.files.hook = func(call, _ string) error { return map[string]error{"apply": errFake}[call] }
@@ -342,6 +357,7 @@ func TestFailedStepIsNotDrift(t *testing.T) {
 }
 
 func TestFailedCheckIsRetried(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		s.files.mu.Lock()
 		s.files.hook = func(call, id string) error {
@@ -364,6 +380,7 @@ func TestFailedCheckIsRetried(t *testing.T) {
 }
 
 func TestRepliesAreRepeatedUntilReceipt(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		advanceTime(time.Hour)
 		n := len(s.publisher.results())
@@ -385,6 +402,7 @@ func TestRepliesAreRepeatedUntilReceipt(t *testing.T) {
 }
 
 func TestHeartbeat(t *testing.T) {
+	t.Parallel()
 	withVirtualTime(t, func(t *testing.T, s *testAgent) {
 		advanceTime(time.Minute)
 		s.stop()
@@ -412,6 +430,7 @@ func TestHeartbeat(t *testing.T) {
 }
 
 func TestStoreReload(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "expected.json")
 	silent := slog.New(slog.DiscardHandler)
 	st, err := openStore(path, silent)

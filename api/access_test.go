@@ -19,6 +19,7 @@ var inTable = strings.NewReplacer("{env}", "Dev", "{host}", "web1", "{app}", "we
 
 // A caller's own names are not found in another organization.
 func TestNamesAreScopedToOrganization(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "rival"}}, nil)
 	eve := s.user("eve", "admin", "rival")
@@ -41,6 +42,7 @@ func basicAuth(user, password string) string {
 }
 
 func TestRoles(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	org, env := map[string]string{"org": "acme"}, map[string]string{"org": "acme", "env": "Dev"}
 	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
@@ -99,6 +101,7 @@ func TestRoles(t *testing.T) {
 
 // The impact of a change only shows hosts that the caller may see.
 func TestImpactHidesHosts(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	org := map[string]string{"org": "acme", "key": "port"}
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": "port", "value": "81"}}, nil)
@@ -142,6 +145,7 @@ func TestImpactHidesHosts(t *testing.T) {
 
 // An environment can be hidden from some users, and the only visible one for others.
 func TestEnvironmentVisibility(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "environments.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "Prod"}}, nil)
 	ben := s.user("ben", "users", "acme")
@@ -189,6 +193,7 @@ func TestEnvironmentVisibility(t *testing.T) {
 }
 
 func TestCredentials(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("rené", "users", "acme")
 	latin := "Basic " + "cmVu6TpyZW7pLXBhc3N3b3Jk" // "ren\xe9:ren\xe9-password"
@@ -232,6 +237,7 @@ func TestCredentials(t *testing.T) {
 }
 
 func TestApplicationKeys(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	org := map[string]string{"org": "acme"}
 	var token, basic model.ApplicationKey
@@ -273,6 +279,7 @@ func TestApplicationKeys(t *testing.T) {
 
 // TestLongPathsTakeLittleOfTheLog sends a long path without credentials.
 func TestLongPathsTakeLittleOfTheLog(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	before := len(s.log.String())
 	if a := s.raw("GET", "/organizations/"+strings.Repeat("x", 15_000), "", "Authorization", ""); a.status != 401 {

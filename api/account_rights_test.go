@@ -9,6 +9,7 @@ import (
 )
 
 func TestAccountListsRightsAndNamesNothingHidden(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", "/organizations/", `{"name": "other"}`)
 	s.do("POST", "/organizations/acme/environments/", `{"name": "Hidden"}`)

@@ -86,6 +86,7 @@ func (s *site) totp(user string) {
 // The published client with one-time codes (contract section 1.2): a code gives a JWT, which is sent from then on; one
 // that is refused is renewed; and each request of a later run asks first whether the JWT still holds.
 func TestPublishedTOTP(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	now := s.clock()
 	s.user("anna", "users", "acme")
@@ -146,6 +147,7 @@ func TestPublishedTOTP(t *testing.T) {
 }
 
 func TestCodesEnd(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	now := s.clock()
 	s.user("anna", "", "")
@@ -185,6 +187,7 @@ func (s *site) login(user string, headers ...string) string {
 }
 
 func TestSessionsAreListedAndRevoked(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("anna", "users", "acme")
 	s.user("ben", "users", "acme")
@@ -247,6 +250,7 @@ func TestSessionsAreListedAndRevoked(t *testing.T) {
 
 // A browser's session is a cookie that neither scripts nor pages of other sites can use.
 func TestBrowserSession(t *testing.T) {
+	t.Parallel()
 	for _, public := range []string{"", "https://muster.example.org"} {
 		s := newSite(t, func(c *api.Config) { c.Login.PublicURL = public }).seed()
 		s.user("anna", "users", "acme")
@@ -291,6 +295,7 @@ func TestBrowserSession(t *testing.T) {
 
 // After a change of the password, no node accepts the old one, although they have cached it.
 func TestNewPasswordHoldsOnEveryNode(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	second := s.secondServer()
 	s.user("anna", "users", "acme")
@@ -314,6 +319,7 @@ func TestNewPasswordHoldsOnEveryNode(t *testing.T) {
 }
 
 func TestInvitationsByRole(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("boss", "admin", "acme")
 	s.user("uwe", "users", "acme")
@@ -361,6 +367,7 @@ func TestInvitationsByRole(t *testing.T) {
 
 // Architects may change applications, but nothing on hosts.
 func TestArchitects(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	archie := s.user("archie", "architects", "acme")
 	env := map[string]string{"org": "acme", "env": "Dev"}
@@ -388,6 +395,7 @@ func TestArchitects(t *testing.T) {
 
 // The last use of a key is visible, but is not written at every use.
 func TestKeyLastUse(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	var key model.ApplicationKey
 	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"},

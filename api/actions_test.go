@@ -22,6 +22,7 @@ func (w *waveSite) act(fields string) string {
 }
 
 func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
 	w.write("POST", inAcme+"/applications/", `{"name": "db", "packages": [{"name": "pg"}]}`)
@@ -67,6 +68,7 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 }
 
 func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	before := w.db.Local().Index()
 	set := `{"q": "*", "action": "set", "application": "web", "key": "port", "value": "81"}`
@@ -98,6 +100,7 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 }
 
 func TestActionsThatAreCancelledNeverRun(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	for _, query := range []string{"", "?batch=1"} {
 		w.setOnline("h00", false)
@@ -112,6 +115,7 @@ func TestActionsThatAreCancelledNeverRun(t *testing.T) {
 }
 
 func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	w.user("ann", "users", "acme/Dev/h00")
 	w.join("ann", "readonly", "acme/Dev/h01")
@@ -145,6 +149,7 @@ func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
 }
 
 func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.setPort("81", "")
 	w.settle()
@@ -181,6 +186,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 }
 
 func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 1)
 	h := waveEnv + "/hosts/h00"
 	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
@@ -199,6 +205,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 }
 
 func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
 	h := waveEnv + "/hosts/h01"
@@ -219,6 +226,7 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 }
 
 func TestRevertRevealsNoSecret(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.setTemplate("${tls_key}", "")
 	for _, owner := range []string{waveEnv, waveEnv + "/hosts/h00"} {

@@ -90,6 +90,7 @@ func (s *answerSite) propose(resource string) (model.Plan, string) {
 }
 
 func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.play([]exchange{
@@ -125,6 +126,7 @@ func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
 }
 
 func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.play([]exchange{
@@ -160,6 +162,7 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 }
 
 func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.user("local", "users", "acme/Dev")
 	s.user("neighbour", "users", "acme/Dev/h01")
@@ -194,6 +197,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 }
 
 func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.user("ann", "users", "acme/Dev/h00")
 	s.user("rita", "readonly", "acme")
@@ -233,6 +237,7 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 }
 
 func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.user("rita", "readonly", "acme")
 	s.write("PUT", inAcme, `{"drift": "enforce"}`)
@@ -261,6 +266,7 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 }
 
 func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
 	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
@@ -275,6 +281,7 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 }
 
 func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
 	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
@@ -287,6 +294,7 @@ func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 }
 
 func TestAlertWithMalformedJSONLeavesItsHostReadable(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	for _, value := range []string{`{"a": 1, "a": 2}`, `"\ud800"`, "\"\xff\""} {
 		s.report("files/site.conf", `{"mode": `+value+`}`)
@@ -295,6 +303,7 @@ func TestAlertWithMalformedJSONLeavesItsHostReadable(t *testing.T) {
 }
 
 func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.editSiteConf("listen 80;\nfirst\n")
 	_, accept := s.propose("site.conf")
@@ -323,6 +332,7 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 }
 
 func TestAdoptedDriftIsNotEnforcedUntilItsChangeEnds(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	_, accept := s.propose("site.conf")
@@ -337,6 +347,7 @@ func TestAdoptedDriftIsNotEnforcedUntilItsChangeEnds(t *testing.T) {
 }
 
 func TestAdoptionKeepsSecretsOut(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.setTemplate("size 8;\nkey ${tls_key};\n", "")
 	s.settle()
@@ -356,6 +367,7 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 }
 
 func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
+	t.Parallel()
 	s := newAnswerSite(t)
 	s.write("PUT", inAcme+"/applications/web", `{"users": [{"name": "www", "groups": ["adm"], "shell": "/bin/sh", "password": "$6$a$s3cret"}],
 		"groups": [{"name": "www", "gid": 900}], "directories": [{"name": "data", "path": "/srv/data", "mode": "755"}],

@@ -47,6 +47,7 @@ func messages(l spec.AuditList) []string {
 
 // TestAuditBeforeAndAfter checks the fields in some records.
 func TestAuditBeforeAndAfter(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", orgSettings, `{"key": "shape", "value": 80}`)
 	s.do("PUT", orgSettings+"shape", `{"value": {"a": 1, "b": [1, 2]}}`)
@@ -89,6 +90,7 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 
 // TestAuditQuery filters a log, and pages through it in both directions.
 func TestAuditQuery(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for i := range 30 {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": "v<%d>"}`, i, i))
@@ -147,6 +149,7 @@ func TestAuditQuery(t *testing.T) {
 
 // TestAuditExport interrupts an export, and continues with the cursor of the last line.
 func TestAuditExport(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for i := range 120 {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": %q}`, i, strings.Repeat("v", 300)))
@@ -188,6 +191,7 @@ func TestAuditExport(t *testing.T) {
 
 // TestAuditAccess checks that users see only the records of what they may see, and that only administrators see the site's log.
 func TestAuditAccess(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", "/organizations/acme/environments/", `{"name": "Secret"}`)
 	s.do("POST", "/organizations/acme/environments/Secret/settings/", `{"key": "hidden-key", "value": 1}`)
@@ -221,6 +225,7 @@ func TestAuditAccess(t *testing.T) {
 
 // TestAuditHoldsNoSecret sends secrets in many places, and searches all stored logs and answers for them.
 func TestAuditHoldsNoSecret(t *testing.T) {
+	t.Parallel()
 	const planted = "pl4nted"
 	s := newSite(t).seed()
 	secret := `{"secret": true, "default": "pl4nted-d", "enum": ["pl4nted-e", "pl4nted-1", "pl4nted-2", {"a": ["pl4nted-5"]}]}`
@@ -291,6 +296,7 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 // TestReadingSecretsIsRecorded checks that reading secrets is recorded once for repeated reads, and not for masked ones. If
 // recording fails, secrets are masked.
 func TestReadingSecretsIsRecorded(t *testing.T) {
+	t.Parallel()
 	fail := false
 	s := newSite(t, func(c *api.Config) { c.Store = failingStore{c.Store, &fail} }).seed()
 	s.do("POST", orgSettings, `{"key": "s", "value": "hunter2", "schema": {"secret": true}}`)
@@ -357,6 +363,7 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 
 // TestAuditOfKeys checks that the actor of a request with an application key is the key's name.
 func TestAuditOfKeys(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	var key struct{ Token string }
 	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "ci", "method": "TOKEN", "group": "users"}}, &key)
@@ -381,6 +388,7 @@ func (f failingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 
 // TestOtherWritesAreAudited calls routes that no other test calls successfully.
 func TestOtherWritesAreAudited(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	do := func(method, path, body string, headers ...string) (doc struct{ UUID, ID string }) {
 		t.Helper()
@@ -445,6 +453,7 @@ func hostRow(r state.Reader, org, env, host string) (*model.HostRow, error) {
 
 // TestDeliveriesAreListed checks that readers of the organization see the deliveries and the state of a webhook.
 func TestDeliveriesAreListed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	const hooks = inAcme + "/webhooks/"
 	for body, says := range map[string]string{
@@ -490,6 +499,7 @@ func TestDeliveriesAreListed(t *testing.T) {
 }
 
 func TestMaskedReadsAreNotAudited(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	before := s.db.Local().Index()
 	for _, a := range []answer{s.raw("GET", inAcme+"?obfuscate=true", ""), s.raw("POST", web1+"/_preview?obfuscate=true", `{"template": "a"}`)} {

@@ -68,6 +68,7 @@ func (s *installation) timelineHas(want ...string) {
 }
 
 func TestMachineTemplatesGetTheVariablesOfExports(t *testing.T) {
+	t.Parallel()
 	s := newInstallation(t, `{"key": "cmdline", "value": "ks=${_urls[\"ks\"]}"}, {"key": "vmlinuz_path", "value": "/${vm_arch}/vmlinuz"},
 		{"key": "hash", "value": "${x", "schema": {"secret": true}}`,
 		`${kernelParams} ${_distribution.kernel} ${_host.uuid} ${_applications.packages?join(",")} ${_applications.services?join(",")} `+
@@ -87,6 +88,7 @@ func TestMachineTemplatesGetTheVariablesOfExports(t *testing.T) {
 }
 
 func TestInstallerAddressesWorkUntilEnrolment(t *testing.T) {
+	t.Parallel()
 	s := newInstallation(t, "", "rootpw ${pw}")
 	s.installer("GET", "/files/ks", "", 200, "rootpw s3cret")
 	s.installer("GET", "/files/ks", "", 200, "rootpw s3cret")
@@ -111,6 +113,7 @@ func TestInstallerAddressesWorkUntilEnrolment(t *testing.T) {
 }
 
 func TestFailedInstallerLeavesItsLogWithoutSecrets(t *testing.T) {
+	t.Parallel()
 	s := newInstallation(t, "", "")
 	s.installer("POST", "/report/failed", strings.Repeat("x", 1<<20+1), 413, "")
 	s.installer("POST", "/report/failed", strings.Repeat("noise\n", 20000)+"\x1b[31ms3cret\xff /api"+s.link+"/token: no disk\n", 200, "")
@@ -122,6 +125,7 @@ func TestFailedInstallerLeavesItsLogWithoutSecrets(t *testing.T) {
 }
 
 func TestErrorsOfMachineTemplatesRevealNoSecret(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ settings, template, want string }{
 		{"", `<#if pw?starts_with("s")><#stop "s"></#if>`, "the reason is hidden"},
 		{"", `<#if _agent.token?starts_with("m")><#stop "m"></#if>`, "the reason is hidden"},
@@ -134,6 +138,7 @@ func TestErrorsOfMachineTemplatesRevealNoSecret(t *testing.T) {
 }
 
 func TestOneTimeLinkGivesTheTokenOnlyToThoseWhoSeeAllSecrets(t *testing.T) {
+	t.Parallel()
 	for _, template := range []string{"${_agent.token_url}", "${cmdline}", "${_distribution.kernel_params}", `${.vars["_report" + "_url"]}`} {
 		s := newInstallation(t, `{"key": "cmdline", "value": "${_urls.ks}"}`, template)
 		op := client.Op{Name: "host.distribution.files.link.show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"}}
@@ -151,6 +156,7 @@ func TestOneTimeLinkGivesTheTokenOnlyToThoseWhoSeeAllSecrets(t *testing.T) {
 }
 
 func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	const hosts = inAcme + "/environments/Dev/hosts/"
 	for _, f := range model.Flavors() {
@@ -167,10 +173,12 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 }
 
 func TestTimelineNamesTheLinesThatInstallTheOldAgent(t *testing.T) {
+	t.Parallel()
 	newInstallation(t, "", "%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")
 }
 
 func TestUserOfOneEnvironmentCreatesNoDistributionFromAnImage(t *testing.T) {
+	t.Parallel()
 	dora := newInstallation(t, "", "").user("dora", "users", "acme/Dev")
 	op := client.Op{Name: "host.instance.create_image", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
 	for creates, want := range map[bool]model.Code{true: model.Forbidden, false: model.Conflict} {

@@ -8,6 +8,7 @@ import (
 // Field names in bodies are case-sensitive: one that differs only in case is refused. Keys in values of
 // settings may be anything.
 func TestFieldNamesAreCaseSensitive(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	at := inAcme + "/environments/Dev"
 	before := s.db.Local().Index()

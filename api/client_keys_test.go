@@ -14,6 +14,7 @@ import (
 
 // The client sends an idempotency key only with writes that accept one.
 func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
+	t.Parallel()
 	var sent string
 	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { sent = r.Header.Get(spec.HeaderIdempotencyKey) }))
 	defer srv.Close()

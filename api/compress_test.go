@@ -62,6 +62,7 @@ func plainOf(t *testing.T, a answer) string {
 }
 
 func TestCompressedAnswers(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	hosts := "/organizations/acme/environments/Dev/hosts/"
 	for i := range 20 {
@@ -103,6 +104,7 @@ func TestCompressedAnswers(t *testing.T) {
 }
 
 func TestCompressedBodies(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	doc := `{"name": "%s", "description": "` + strings.Repeat("d", 5000) + `"}`
 	for coding, f := range map[string]func(*testing.T, string) string{"gzip": gzipped, "zstd": zstandard, "identity": func(_ *testing.T, s string) string { return s }} {

@@ -11,6 +11,7 @@ import (
 
 // TestLinkCycle links settings of every level to one another. The write that would close the cycle is refused, alone and in bulk.
 func TestLinkCycle(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	levels := []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution", inAcme + "/platforms/cloud", inAcme + "/distributions/os"}
@@ -46,6 +47,7 @@ func TestLinkCycle(t *testing.T) {
 // TestEndlessTemplates renders endless or huge files on each route that renders. Each ends with an error that names the line,
 // while other requests are answered.
 func TestEndlessTemplates(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("-short: rendering up to the limits takes long")
 	}
@@ -99,6 +101,7 @@ func TestEndlessTemplates(t *testing.T) {
 
 // TestLongLinkChains checks the limit for chains of links, with a thousand settings.
 func TestLongLinkChains(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	const n = 1000
@@ -129,6 +132,7 @@ func TestLongLinkChains(t *testing.T) {
 // TestConcurrentRenames has two clients give the same object two names at once, then two objects the same name. One of them
 // succeeds, and references use the object's final name.
 func TestConcurrentRenames(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	both := func(first, second exchange) (int, int) {
@@ -190,6 +194,7 @@ func (s *site) renames(both func(a, b exchange) (int, int), noun, list, name, re
 
 // TestConcurrentCreates has two clients create objects with the same name, or rename them to it. One succeeds, the other gets a 409.
 func TestConcurrentCreates(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	for noun, list := range map[string]string{"environment": inAcme + "/environments/", "application": inAcme + "/applications/", "platform": inAcme + "/platforms/",
 		"distribution": inAcme + "/distributions/", "host": inAcme + "/environments/Dev/hosts/", "organization": "/organizations/", "host group": inAcme + "/hostgroups/"} {
@@ -222,6 +227,7 @@ func TestConcurrentCreates(t *testing.T) {
 
 // TestDeleteInUse checks that deleting an object in use is refused with the list of its users, also in a dry run.
 func TestDeleteInUse(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	before := s.db.Local().Index()
@@ -252,6 +258,7 @@ func TestDeleteInUse(t *testing.T) {
 // TestClockJumps moves the leader's clock forward, back, and forward again. The state's time never goes back, expired objects
 // remain expired, and writes succeed.
 func TestClockJumps(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.remembered()
 	clock := s.clock()

@@ -45,6 +45,7 @@ func (fakeConsoles) Dial(context.Context, state.Reader, *model.InstanceRow) (io.
 func withConsoles(c *api.Config) { c.Consoles = fakeConsoles{} }
 
 func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines, withConsoles).seed()
 	s.machine("vm", model.InstanceRunning)
 	s.play([]exchange{
@@ -72,6 +73,7 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 }
 
 func TestVNCRefusesOtherSitesAndEndsWithTheRight(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines, withConsoles).seed()
 	s.machine("vm", model.InstanceRunning)
 	s.play([]exchange{{"POST", "/users/", `{"username": "uwe", "password": "a long password"}`, 201, ""}})

@@ -23,6 +23,7 @@ func corsHeaders(a answer) (found []string) {
 
 // By default, pages of other hosts are refused.
 func TestNoCORSByDefault(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	for _, a := range []answer{
 		s.raw("GET", "/organizations/", "", "Origin", console),
@@ -39,6 +40,7 @@ func TestNoCORSByDefault(t *testing.T) {
 
 // Configured origins may read and write with credentials in headers, but not with cookies.
 func TestCORS(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Origins = []string{console} })
 	ask := s.raw("OPTIONS", "/organizations/", "", "Authorization", "", "Origin", console, "Access-Control-Request-Method", "POST", "Access-Control-Request-Headers", "authorization")
 	if ask.status != 204 || ask.header.Get("Access-Control-Allow-Origin") != console || !strings.Contains(ask.header.Get("Access-Control-Allow-Headers"), "Authorization") ||
@@ -64,6 +66,7 @@ func TestCORS(t *testing.T) {
 }
 
 func TestInvalidOrigins(t *testing.T) {
+	t.Parallel()
 	for _, o := range []string{"*", "null", "console.example.org", "https://console.example.org/path", "https://a.org, https://b.org", "https://*.example.org", ""} {
 		_, err := api.New(api.Config{Store: statetest.New(t, orchestrate.Tables()...), Log: slog.New(slog.DiscardHandler), Origins: []string{o}})
 		if err == nil || !strings.Contains(err.Error(), "origin") {

@@ -98,6 +98,7 @@ func (s *site) addHosts(org, env string, hosts int) {
 // TestDeletingManyHosts deletes an environment and an organization with 5,000 DEFINED hosts. It checks that an instance prevents
 // this, that a dry run deletes nothing, and that If-Match is checked.
 func TestDeletingManyHosts(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.runDeletions()
 	const many = 5000
@@ -156,6 +157,7 @@ func TestDeletingManyHosts(t *testing.T) {
 
 // TestDeleteEnvironmentInBackground checks that an environment is invisible as soon as it is marked, and that a new one may have its name.
 func TestDeleteEnvironmentInBackground(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.addHosts("acme", "Big", 300)
 	big := inAcme + "/environments/Big"
@@ -204,6 +206,7 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 // TestDeleteOrganizationInBackground deletes an organization with rows in every table. Nothing of it remains, and another one
 // with the same name is unchanged.
 func TestDeleteOrganizationInBackground(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
 	s.addHosts("acme", "Big", 300)
@@ -271,6 +274,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 
 // TestDeletionTooLargeForACommit deletes an environment with few hosts, but more rows than fit into a commit.
 func TestDeletionTooLargeForACommit(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.addHosts("acme", "Full", 100)
 	s.play([]exchange{{"DELETE", web1 + "/instance", "", 204, ""}})
@@ -306,6 +310,7 @@ func TestDeletionTooLargeForACommit(t *testing.T) {
 
 // TestDeletionOutlivesRequest checks the answer to a deletion that takes longer than the request waits.
 func TestDeletionOutlivesRequest(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Timeout = 4 * time.Second }).seed()
 	s.addHosts("acme", "Big", 300)
 	a := s.raw("DELETE", inAcme+"/environments/Big", "") // no leader deletes

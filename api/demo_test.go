@@ -12,6 +12,7 @@ import (
 
 // The demo applications are returned with all their fields (contract section 3.5).
 func TestDemoApplicationsRoundTrip(t *testing.T) {
+	t.Parallel()
 	demos := filepath.Join("..", "..", "shared", "demo-apps")
 	found, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(found) == 0 {

@@ -7,6 +7,7 @@ import (
 
 // The documentation needs no login.
 func TestDocumentation(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	a := s.raw("GET", "/openapi.json", "", "Authorization", "")
 	var doc struct {

@@ -13,6 +13,7 @@ import (
 // A dry run of provisioning shows the rendered files for the machine, and the changes that the host will get, as
 // differences to an empty machine.
 func TestDryRunOfProvisioning(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
@@ -70,6 +71,7 @@ func TestDryRunOfProvisioning(t *testing.T) {
 
 // The plan says which values depend on properties that the machine will report.
 func TestDryRunOfProvisioningWithProperties(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	s.machine("new", "")
 	at := inAcme + "/environments/Dev/hosts/new"

@@ -49,6 +49,7 @@ const described = `{"description": "tried"}`
 
 // The dry run of every write answers a plan, and changes neither the index nor any row.
 func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.seedTypes()
 	s.play([]exchange{
@@ -190,6 +191,7 @@ func (s *site) plan(method, path, body string) model.Plan {
 
 // A plan has the hosts, tasks and changed files, without secrets.
 func TestDryRunShowsThePlan(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	content := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}}
 	if err := s.admin.Upload(t.Context(), content, "x", []byte("head\nlisten ${port};\nkey ${tls_key};\nown ${own};\n")); err != nil {
@@ -249,6 +251,7 @@ func diffs(p model.Plan) string {
 }
 
 func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for _, c := range []struct {
 		method, path, body, want string

@@ -9,6 +9,7 @@ import (
 
 // A new endpoint must say whether its answers can hold secrets, and how it gets into the audit log if it is no transaction.
 func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
+	t.Parallel()
 	all := endpoints()
 	for _, r := range spec.Routes() {
 		if fault := all[r.Name].missing(r); fault != "" && r.Built() {
@@ -47,6 +48,7 @@ func afterSecret(doc []byte) []byte {
 }
 
 func TestAfterSecretFindsSecretFields(t *testing.T) {
+	t.Parallel()
 	for doc, want := range map[string]bool{
 		`{"schema":{"secret":true}}`: true, `{"schema":{"Secret":true}}`: true, `{"schema":{"secret":false}}`: false, `{"password":"x"}`: true,
 		`{"password":""}`: false, `{"token":null}`: false, `{"access":{"secretKey":"S"}}`: true, `{"a":"token"}`: false, `{"secrets":1}`: false,

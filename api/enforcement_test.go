@@ -3,6 +3,7 @@ package api_test
 import "testing"
 
 func TestDriftModesAreInheritedValidatedAndKept(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	h, app := waveEnv+"/hosts/h01", inAcme+"/applications/web"
 	effective := func(mode, from string) exchange {

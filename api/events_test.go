@@ -37,6 +37,7 @@ func kinds(l []spec.Event) string {
 }
 
 func TestEventPages(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	whole := s.do("GET", acmeEvents, "").events(t)
 	if !strings.Contains(kinds(whole.Items), "environment.created") || whole.Items[0].Organization != "acme" || whole.Items[0].Actor != "admin" {
@@ -75,6 +76,7 @@ func TestEventPages(t *testing.T) {
 }
 
 func TestEventsWait(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	after := s.do("GET", acmeEvents+"?after=now", "").events(t).Cursor
 	got := s.later("GET", acmeEvents+"?wait=1m&after="+after, "")
@@ -91,6 +93,7 @@ func TestEventsWait(t *testing.T) {
 
 // Events of another organization are invisible, also in the cursors.
 func TestEventsAreIsolated(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", "/organizations/", `{"name": "rival"}`)
 	s.user("eve", "admin", "rival")
@@ -150,6 +153,7 @@ func TestEventsAreIsolated(t *testing.T) {
 }
 
 func TestExpiredEventCursors(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for after, want := range map[string]struct {
 		status int
@@ -221,6 +225,7 @@ func (s *site) sse(ctx context.Context, path, from string, stop func([]spec.Even
 }
 
 func TestEventStream(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -249,6 +254,7 @@ func TestEventStream(t *testing.T) {
 
 // A stream ends when its credentials expire, and when the server stops.
 func TestEventStreamEnds(t *testing.T) {
+	t.Parallel()
 	stop, end := context.WithCancel(t.Context())
 	s := newSite(t, func(c *api.Config) { c.Stop = stop }).seed()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

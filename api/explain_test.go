@@ -6,6 +6,7 @@ import (
 )
 
 func TestExplain(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	ctx := web1 + "/applications/web/settings/"
 	s.play([]exchange{
@@ -32,6 +33,7 @@ func TestExplain(t *testing.T) {
 }
 
 func TestExplanationsListOnlyWhatTheCallerMaySee(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("eve", "readonly", "acme")
 	s.play([]exchange{

@@ -58,6 +58,7 @@ func faultySite(t *testing.T) (*site, *faultyStore) {
 }
 
 func TestClusterErrors(t *testing.T) {
+	t.Parallel()
 	s, f := faultySite(t)
 	hang := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	panics := func(context.Context) error { panic("a secret in a panic") }
@@ -104,6 +105,7 @@ func TestClusterErrors(t *testing.T) {
 
 // A write fails if its sender was deleted after the password was checked.
 func TestRemovedSenderDoesNotWrite(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	ben := s.user("ben", "users", "acme")
 	op := client.Op{Name: "environments.update", Params: map[string]string{"org": "acme", "env": "Dev"}, Body: map[string]any{"description": "by ben"}}
@@ -129,6 +131,7 @@ func TestRemovedSenderDoesNotWrite(t *testing.T) {
 
 // After a conflict, a write answers the result of the attempt that was committed.
 func TestAnswerIsOfTheCommittedAttempt(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	var once atomic.Bool
 	env := map[string]string{"org": "acme", "env": "Dev"}
@@ -149,6 +152,7 @@ func TestAnswerIsOfTheCommittedAttempt(t *testing.T) {
 
 // Concurrent writes of different settings do not conflict, although each answers all settings.
 func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	ben, tries := s.user("ben", "users", "acme"), 0
 	write := func(c *client.Client, key string) {
@@ -175,6 +179,7 @@ func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
 }
 
 func TestPagesOfOtherSitesAreRefused(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	if a := s.raw("POST", "/organizations/", `{"name": "x"}`, "Sec-Fetch-Site", "cross-site"); a.status != 403 {
 		t.Errorf("%d %s", a.status, a.body)
@@ -182,6 +187,7 @@ func TestPagesOfOtherSitesAreRefused(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	var ready atomic.Bool
 	s := newSite(t, func(c *api.Config) {
 		c.Ready = func(context.Context) error {
@@ -269,6 +275,7 @@ func (c *cluster) Join(_ context.Context, address, token string) error {
 }
 
 func TestClusterIsForAdministrators(t *testing.T) {
+	t.Parallel()
 	c := &cluster{}
 	s := newSite(t, func(cfg *api.Config) { cfg.Cluster = c }).seed()
 	eve := s.user("eve", "admin", "acme")
@@ -301,6 +308,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 
 // A client that sends its request byte by byte is disconnected, and does not block others.
 func TestSlowClientIsLimited(t *testing.T) {
+	t.Parallel()
 	h := api.NewHTTPServer(http.NotFoundHandler(), newLog())
 	if h.ReadHeaderTimeout == 0 || h.ReadTimeout == 0 || h.WriteTimeout == 0 || h.MaxHeaderBytes == 0 {
 		t.Fatalf("a limit is missing: %+v", h)
@@ -336,6 +344,7 @@ func TestSlowClientIsLimited(t *testing.T) {
 }
 
 func TestHeadersAreLimited(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	if a := s.raw("GET", "/organizations/", "", "X-Filler", strings.Repeat("x", 100<<10)); a.status != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("a header of 100 KiB: %d", a.status)

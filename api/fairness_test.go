@@ -55,6 +55,7 @@ const webHost = "/organizations/acme/environments/Dev/hosts/web1"
 
 // TestExpensiveRequestsNeedATurn sends requests to a node that lets none compute anything expensive, and checks that others succeed.
 func TestExpensiveRequestsNeedATurn(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": "port", "value": "81"}}, nil)
@@ -135,6 +136,7 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 
 // TestRequestsOfOneCallerAreBounded holds as many requests as a caller may, and checks that the next is refused and that others are served.
 func TestRequestsOfOneCallerAreBounded(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("other", "readonly", "acme")
 	s.call(s.admin, client.Op{Name: "webhooks.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "slow", "serverName": "example.org"}}, nil)
@@ -202,6 +204,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 // TestWrongPasswordsAtOnceAreRefused checks the answers to many guesses at the same time, and that somebody who logged in before can still
 // log in.
 func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).remembered()
 	answers := make(chan answer, 100)
 	for i := range 100 {

@@ -14,6 +14,7 @@ import (
 // TestFieldsOfEveryWrite replaces each field of each body with a value of another type. The server refuses it with a reason that
 // does not quote the body, or accepts it, but never fails.
 func TestFieldsOfEveryWrite(t *testing.T) {
+	t.Parallel()
 	w := newHostileSite(t)
 	statuses, mutants := map[int]int{}, 0
 	untried := []string{"organizations.export", "host.preview"} // they only write an audit record

@@ -103,6 +103,7 @@ func (f seededFleet) expect(cases map[string]string) {
 }
 
 func TestFleetSelectorsMatchHosts(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 10)
 	f.putDocument(5, "facter", `{"os": {"family": "Debian"}, "disks": [{"size": 20}, {"size": 100}]}`)
 	f.putDocument(6, "packages", `{"openssl": "1:3.0.10-1", "libc-bin": "2.a"}`)
@@ -143,6 +144,7 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 }
 
 func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 2)
 	f.expect(map[string]string{
 		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`, "port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
@@ -162,6 +164,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 }
 
 func TestFleetSelectsByEffectiveSettings(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 10)
 	f.write("POST", inAcme+"/hostgroups/", `{"name": "g", "hosts": [{"environment": "prod", "host": "db-00002.lon"}], "settings": [{"key": "port", "value": 2}]}`)
 	for _, s := range [][2]string{
@@ -183,6 +186,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 }
 
 func TestFleetRevealsNothingHidden(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 10)
 	f.write("POST", inAcme+"/applications/web/parameters/", `{"name": "Key", "key": "tls_key", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
 	f.write("POST", inAcme+"/settings/", `{"key": "token", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
@@ -214,6 +218,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 }
 
 func TestFleetGroupsAndRules(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 10)
 	const saved = inAcme + "/selectors/"
 	f.play([]exchange{
@@ -242,6 +247,7 @@ func TestFleetGroupsAndRules(t *testing.T) {
 }
 
 func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 10)
 	for sort, want := range map[string]string{"": "2137604589", "-address": "9876543210", "name": "3726014589", "-drift": "1372604589", "fact.cpus": "3609714258"} {
 		page := f.hosts("limit=3&sort=" + sort)
@@ -281,6 +287,7 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 
 // After each kind of write, the cached summaries must equal new ones, and agree with the documents of the hosts.
 func TestFleetCacheFollowsWrites(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 80)
 	org, _ := lookup.OrganizationByName(f.db.Local(), "acme")
 	var cached fleet.Index
@@ -336,6 +343,7 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 }
 
 func TestFleetEventsNameTheirObjects(t *testing.T) {
+	t.Parallel()
 	f := newSeededFleet(t, 2)
 	var events spec.EventList
 	f.read(inAcme+"/events?after=now", &events)
@@ -355,6 +363,7 @@ func TestFleetEventsNameTheirObjects(t *testing.T) {
 }
 
 func TestEditedSelectorSelectsOtherHosts(t *testing.T) {
+	t.Parallel()
 	newSite(t).seed().play([]exchange{
 		{"POST", inAcme + "/selectors/", `{"name": "some", "q": "db*"}`, 201, ""},
 		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"items":[]`},

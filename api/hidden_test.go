@@ -8,6 +8,7 @@ import (
 // Users without access to a part of an organization do not learn about it from events, webhooks, notification channels, or
 // their deliveries.
 func TestHiddenObjectsAreNotReported(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Open"}`, 201, ""},

@@ -165,6 +165,7 @@ func (w *hostileSite) unchanged(what string) func() {
 
 // TestHostileInputOnEveryRoute sends malicious requests to every route.
 func TestHostileInputOnEveryRoute(t *testing.T) {
+	t.Parallel()
 	w := newHostileSite(t)
 	t.Run("bodies", w.bodies)
 	t.Run("names", w.names)

@@ -7,6 +7,7 @@ import (
 
 // Invalid input gets an error that says what to change, and changes nothing.
 func TestBadInput(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	before := s.db.Local().Index()
@@ -84,6 +85,7 @@ func form(name, content string) (body, contentType string) {
 }
 
 func TestBadUploads(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	path := "/organizations/acme/applications/web/files/site.conf/content"
 	whole, contentType := form("file", "new")
@@ -116,6 +118,7 @@ func TestBadUploads(t *testing.T) {
 }
 
 func TestTooLargeBody(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	a := s.raw("POST", "/organizations/", `{"name": "`+strings.Repeat("x", 2<<20)+`"}`)
 	if a.status != 413 || !strings.Contains(a.errors(t), "larger than 1048576 bytes") {

@@ -62,6 +62,7 @@ func (s *site) seedInventory() names {
 }
 
 func TestInventoryRoutes(t *testing.T) {
+	t.Parallel()
 	s, o := newSite(t).seed(), "/organizations/acme"
 	run := s.seedInventory()["run"]
 	s.enrolledHost("acme", "Dev", "db1")
@@ -98,6 +99,7 @@ func TestInventoryRoutes(t *testing.T) {
 }
 
 func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
+	t.Parallel()
 	w, o := newHostileSite(t), "/organizations/acme"
 	w.hideSecrets()
 	w.enrolledHost("acme", "Side", "hidden1")

@@ -9,6 +9,7 @@ import (
 
 // Administrators of an organization cannot find out who has an account, or anything about its owner, until the invitation is accepted.
 func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("boss", "admin", "acme")
 	s.call(s.admin, client.Op{Name: "users.create", Body: map[string]any{"username": "evelyn", "password": "evelyn-password", "fullname": "Eve L. Yn", "email": "private@example.org"}}, nil)
@@ -82,6 +83,7 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 
 // A key may have the name of an administrator of the site.
 func TestApplicationKeyCannotAddUsersLikeSiteAdministrator(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("eve", "", "")
 	var key struct{ Token string }

@@ -183,6 +183,7 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 // TestOrganizationsAreIsolated calls every route as every caller, for objects that the caller may not see and for objects that do
 // not exist. The answers must have the same status, headers and body, except for the name.
 func TestOrganizationsAreIsolated(t *testing.T) {
+	t.Parallel()
 	w := newTwoOrganizations(t)
 	t.Run("what is asked for exists", w.exists)
 	t.Run("every route as every caller", w.everyRoute)
@@ -345,6 +346,7 @@ func (w *twoOrganizations) references(t *testing.T) {
 
 // Only administrators of the site may name organizations, since that reveals which names are taken.
 func TestOnlySiteNamesOrganizations(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "rival"}}, nil)
 	eve := s.user("eve", "admin", "rival")

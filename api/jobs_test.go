@@ -30,6 +30,7 @@ func coreJobCases() []exchange {
 }
 
 func TestJobsRefuse(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	jobs := inAcme + "/jobs/"
 	body := func(input, action string) string {
@@ -66,6 +67,7 @@ func TestJobsRefuse(t *testing.T) {
 
 // A user who may not change a host cannot do it with a job, either.
 func TestJobsDoNotExtendRights(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("ben", "users", "acme")
 	s.join("ben", "no access", "acme/Dev")
@@ -92,6 +94,7 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 
 // With wait, the answer comes when the job's changes are processed.
 func TestJobRunWaits(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed().remembered()
 	s.machine("vm", model.InstanceRunning)
 	s.play([]exchange{{"POST", inAcme + "/jobs/", `{"name": "j", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/vm"}`, 201, ""}})
@@ -134,6 +137,7 @@ func waited(t *testing.T, ws *state.WatchSet) <-chan struct{} {
 }
 
 func TestScheduleListsNextRuns(t *testing.T) {
+	t.Parallel()
 	newSite(t).seed().play([]exchange{
 		{"GET", inAcme + "/_schedule?cron=0+3+1+*+*&date=2099-01-01T00:00:00Z", "", 200, `"2099-05-01T03:00:00.000+0000"]`},
 		{"GET", inAcme + "/_schedule?date=2099-01-01T00:00:00Z", "", 200, `["2099-01-01T00:00:00.000+0000"]`},

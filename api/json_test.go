@@ -8,6 +8,7 @@ import (
 
 // Malicious requests get a precise error, and change nothing.
 func TestHostileInput(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	files, apps := "/organizations/acme/applications/web/files/", "/organizations/acme/applications/"
@@ -58,6 +59,7 @@ func TestHostileInput(t *testing.T) {
 
 // Numbers keep all their digits, in documents and in rendered files.
 func TestLargeNumbersAreKept(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	for _, n := range []string{"9007199254740993", "-9007199254740993", "18446744073709551617", "123456789012345678901234567890", "0", "0e5", "-0.0"} {

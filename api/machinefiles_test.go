@@ -100,6 +100,7 @@ func (s *site) readings() (out []string) {
 }
 
 func TestFilesOfMachines(t *testing.T) {
+	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/etc/motd": "hello", "/etc/long": strings.Repeat("0123456789", 7) + "end", "/etc/a b%": "x", "/etc/empty": ""}}
 	s := newSite(t, withAgents(agents)).seed()
 	at := web1 + "/instance/files?path="
@@ -133,6 +134,7 @@ func TestFilesOfMachines(t *testing.T) {
 }
 
 func TestCancelChanges(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	w := web1 + "/applications/web/"
 	s.play([]exchange{
@@ -152,6 +154,7 @@ func TestCancelChanges(t *testing.T) {
 
 // Callers without the right to see secrets cannot read files. Readers see sensors, but no digests of files.
 func TestMachineFileAccess(t *testing.T) {
+	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/f": "content"}}
 	s := newSite(t, withAgents(agents)).seed()
 	for group, may := range map[string]bool{"admin": true, "users": true, "auditors": false, "architects": false, "readonly": false} {
@@ -169,6 +172,7 @@ func TestMachineFileAccess(t *testing.T) {
 }
 
 func TestSensorsOfMachines(t *testing.T) {
+	t.Parallel()
 	agents := &fakeAgents{}
 	s := newSite(t, withAgents(agents)).seed()
 	s.play([]exchange{
@@ -192,6 +196,7 @@ func TestSensorsOfMachines(t *testing.T) {
 
 // Changes during a read cause an error: a replaced file, a file that becomes too large, lost rights.
 func TestMachineFileChangesDuringRead(t *testing.T) {
+	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/f": strings.Repeat("x", 25), "/large": strings.Repeat("x", 101)}}
 	s := newSite(t, withAgents(agents), func(c *api.Config) { c.MaxContent = 100 }).seed()
 	s.user("ann", "users", "acme")
@@ -222,6 +227,7 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 }
 
 func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
+	t.Parallel()
 	agents := &fakeAgents{}
 	s := newSite(t, withAgents(agents)).seed()
 	at := web1 + "/applications/web"

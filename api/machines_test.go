@@ -164,6 +164,7 @@ func coreMachineCases() []exchange {
 }
 
 func TestInstancesRefuse(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
@@ -217,6 +218,7 @@ func TestInstancesRefuse(t *testing.T) {
 
 // Requesting a machine's token twice returns the same token while it is valid.
 func TestMachineToken(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/new/instance/"
 	s.play([]exchange{{"POST", at, "{}", 201, ""}})
@@ -235,6 +237,7 @@ func TestMachineToken(t *testing.T) {
 
 // A machine that cannot be destroyed prevents deleting its platform and organization, until it is abandoned.
 func TestMachinesToBeDestroyed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	s.machine("vm", model.InstanceRunning)
 	s.play([]exchange{
@@ -266,6 +269,7 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 // Pending work on a machine is hidden from users who may not see the host, also after the host was deleted. Readers
 // cannot change it.
 func TestHiddenMachines(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed()
 	s.machine("vm", model.InstanceRunning)
 	s.user("hana", "users", "acme")

@@ -90,6 +90,7 @@ func (b *browser) name() string {
 // People log in at a real provider. Without an account, they get one or an error. An existing account can only be linked by
 // its owner, whatever name and address the provider returns.
 func TestLoginAtProvider(t *testing.T) {
+	t.Parallel()
 	g := newGlewlwyd(t, "anna", "ben")
 	s := withProvider(t, g.issuer, true).seed()
 
@@ -212,6 +213,7 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 
 // Logins with invalid tokens are refused. The real provider cannot create such tokens.
 func TestInvalidProviderTokens(t *testing.T) {
+	t.Parallel()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)

@@ -29,6 +29,7 @@ func (s *site) part(path string) part {
 // Pages are in the order of identifiers. Concurrent creations and deletions do not duplicate or omit other
 // items, also if the next page comes from another node.
 func TestListPages(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	hosts := "/organizations/acme/environments/Dev/hosts/"
 	for i := range 20 {
@@ -75,6 +76,7 @@ func TestListPages(t *testing.T) {
 }
 
 func TestBadCursors(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	settings := "/organizations/acme/settings/"
 	for _, k := range []string{"a", "b", "c"} {
@@ -113,6 +115,7 @@ func TestBadCursors(t *testing.T) {
 
 // Changes are sorted by number, not as texts.
 func TestNumericCursors(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.raw("POST", web1+"/applications/", `{"application": "web"}`)
 	for range 11 {

@@ -13,6 +13,7 @@ import (
 const orphanID = "0123456789ABCDEF0123456789ABCDEF"
 
 func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
@@ -30,6 +31,7 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 }
 
 func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	reader, neighbour := s.user("reader", model.GroupReadonly, "acme"), s.user("neighbour", model.GroupUsers, "acme/Dev/idle")

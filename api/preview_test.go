@@ -11,6 +11,7 @@ import (
 )
 
 func TestPreview(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
 	env := map[string]string{"org": "acme", "env": "Dev"}

@@ -10,6 +10,7 @@ import (
 
 // A valid request id from the client is used in the answer, the problem document and the log.
 func TestRequestID(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	for _, c := range []struct {
 		name, id string
@@ -42,6 +43,7 @@ func TestRequestID(t *testing.T) {
 
 // Every error is a problem document with the contract's array, whatever Accept says.
 func TestProblemDocuments(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for _, c := range []struct {
 		method, path, body string

@@ -234,6 +234,7 @@ func rowOf(t *testing.T, m *spec.Matcher, e exchange) spec.Route {
 
 // TestPublishedCore sends the published client's requests for every CORE route (contract section 2.1), and checks that no route is missing.
 func TestPublishedCore(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}})).seed().seedTypes().seedMachines()
 	s.seedRoutes("acme", "Dev", "web1", "web")
 	m, cases, recorded := spec.NewMatcher(spec.Routes()), publishedCore(), map[string]int{}

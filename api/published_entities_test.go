@@ -57,6 +57,7 @@ func (s *site) seedTypes() *site {
 
 // platforms and distributions: add, list, show, update, rename, clone, lock, settings, files, parameters, delete.
 func TestPublishedPlatformsAndDistributions(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	flags := "?secret_only=False&no_secret=False&obfuscate=False"
 	p, d := inAcme+"/platforms/cloud", inAcme+"/distributions/os"
@@ -123,6 +124,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 
 // settings of platforms, distributions, their contexts and host groups; secrets need a right.
 func TestPublishedSettingsOfContexts(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	for _, base := range []string{inAcme + "/platforms/cloud", inAcme + "/distributions/os", web1 + "/platform", web1 + "/distribution", inAcme + "/hostgroups/all"} {
 		s.play([]exchange{
@@ -180,6 +182,7 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 
 // hosts platform and distribution: show, set, delete, rendered files.
 func TestPublishedContexts(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{
 		{"GET", web1 + "/platform/?secret_only=False", "", 200, `"key":"size","value":"big"`},
@@ -206,6 +209,7 @@ func TestPublishedContexts(t *testing.T) {
 
 // Deleting a platform or distribution deletes its DEFINED hosts. It is refused, with a list, if a host has an instance.
 func TestPublishedDeletions(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{
 		{"DELETE", inAcme + "/environments/Dev", "", 409, `1 host(s) with an instance: delete or forget the instances first","Dev/web1"]`},
@@ -234,6 +238,7 @@ func TestPublishedDeletions(t *testing.T) {
 
 // populate=true makes what the public service documents (contract section 6).
 func TestPublishedPopulate(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.play([]exchange{
 		{"POST", "/organizations/?populate=true", `{"name": "new"}`, 201, `"environments":["Default"]`},
@@ -249,6 +254,7 @@ func TestPublishedPopulate(t *testing.T) {
 
 // host groups, orchestrations, webhooks, notification channels, modules and repositories are stored as they were sent.
 func TestPublishedDefinitions(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	h := inAcme + "/orchestrations/roll/handlers/"
 	s.play([]exchange{
@@ -314,6 +320,7 @@ func TestPublishedDefinitions(t *testing.T) {
 
 // A one-time link works once, without credentials, and is not logged.
 func TestPublishedLinks(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
 	var tokens []string
@@ -358,6 +365,7 @@ func TestPublishedLinks(t *testing.T) {
 
 // If several clients use a one-time link concurrently, one gets the file.
 func TestLinkWorksOnce(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	var doc struct{ URL string }
 	if err := json.Unmarshal([]byte(s.raw("GET", web1+"/distribution/files/ks/link", "").body), &doc); err != nil {

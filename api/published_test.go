@@ -39,6 +39,7 @@ func (s *site) play(exchanges []exchange) {
 // hosts compliance list, show, delete, delete-all, rebuild: the client derives each identifier from the type, and
 // fails for a seventh type. It prints owner, group and mode of a file only if "present" is true.
 func TestPublishedCompliance(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"PUT", "/organizations/acme/applications/web", `{"directories": [{"name": "site dir", "path": "/srv/site", "mode": "755"}]}`, 200, "site dir"},
@@ -100,6 +101,7 @@ func TestPublishedCompliance(t *testing.T) {
 // applications and organizations import: the documents are from an export of another server, with its
 // identifiers. The embedded lists are created, too, since they are not sent separately.
 func TestPublishedImport(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	theirs := `"uuid": "0123456789ABCDEF0123456789ABCDEF", "version": 9, "organization": "elsewhere"`
 	s.play([]exchange{
@@ -129,6 +131,7 @@ func TestPublishedImport(t *testing.T) {
 // update with another name: the client first sends the new name to the path with a final slash, then the document
 // to the new path.
 func TestPublishedRename(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	app := "/organizations/acme/applications/"
 	s.play([]exchange{
@@ -151,6 +154,7 @@ func TestPublishedRename(t *testing.T) {
 
 // The client's uploads wait for "100 Continue", so one that is too large gets an error before it is sent.
 func TestPublishedLargeUpload(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	address := strings.TrimSuffix(strings.TrimPrefix(s.url, "http://"), "/api")
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", address)

@@ -23,6 +23,7 @@ func (s *site) quota(body string) {
 
 // Every way of exceeding a quota is refused, also in dry runs.
 func TestObjectQuotas(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	hosts, apps := "/organizations/acme/environments/Dev/hosts/", "/organizations/acme/applications/"
 	s.quota(`{"hosts": 2, "applications": 2}`)
@@ -68,6 +69,7 @@ func TestObjectQuotas(t *testing.T) {
 
 // TestByteQuota checks that stored settings and contents count, and that deleted ones do not.
 func TestByteQuota(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	count := func() int64 {
 		var use model.QuotaUse
@@ -98,6 +100,7 @@ func TestByteQuota(t *testing.T) {
 
 // TestByteQuotaIsExact checks that settings and large contents can use exactly the quota, without a delay.
 func TestByteQuotaIsExact(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	used := func() int64 {
 		o, err := lookup.OrganizationByName(s.db.Local(), "acme")
@@ -150,6 +153,7 @@ func TestByteQuotaIsExact(t *testing.T) {
 }
 
 func TestOnlySiteSetsQuotas(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"GET", "/quotas/", "", 200, `"default":true`},
@@ -180,6 +184,7 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 
 // The error for too many requests names the quota and when to try again. Other organizations, and callers without rights, are not affected.
 func TestRateQuotas(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.raw("POST", "/organizations/", `{"name": "other"}`)
 	s.quota(`{"requestsPerSecond": 1}`)

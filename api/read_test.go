@@ -63,6 +63,7 @@ func (s *site) do(method, path, body string, headers ...string) answer {
 }
 
 func TestBlockingReadWakesForWhatItRead(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
 	s.do("POST", settings, `{"key": "b", "value": 1}`)
@@ -86,6 +87,7 @@ func TestBlockingReadWakesForWhatItRead(t *testing.T) {
 }
 
 func TestBlockingReadOfMissingObject(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	a := s.raw("GET", settings+"new", "")
 	if a.status != 404 {
@@ -106,6 +108,7 @@ func TestBlockingReadOfMissingObject(t *testing.T) {
 }
 
 func TestBlockingReadReturnsNewerAtOnce(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	w := s.do("POST", settings, `{"key": "a", "value": 1}`)
 	before := strconv.FormatUint(w.index(t)-1, 10)
@@ -127,6 +130,7 @@ func TestBlockingReadReturnsNewerAtOnce(t *testing.T) {
 
 // A write of data that the reader may not see does not end its wait.
 func TestBlockingReadIgnoresHiddenWrites(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("eve", "readonly", "acme")
 	s.do("POST", settings, `{"key": "secret", "value": "x", "schema": {"type": "string", "secret": true}}`)
@@ -164,6 +168,7 @@ func (r *busyStore) Local() *state.View {
 
 // TestBlockingReadEndsAmongHiddenWrites checks that a read ends in time, even if hidden writes come faster than it can check them.
 func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
+	t.Parallel()
 	r := &busyStore{}
 	s := newSite(t, func(c *api.Config) { r.Store, c.Store, c.Timeout = c.Store, r, 5*time.Second }).seed()
 	s.user("eve", "readonly", "acme")
@@ -204,6 +209,7 @@ func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 }
 
 func TestRevokedCredentialsEndTheWait(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	org := map[string]string{"org": "acme"}
 	for name, end := range map[string]func(){
@@ -275,6 +281,7 @@ func userID(r state.Reader, name string) string {
 }
 
 func TestBadWaits(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Timeout = time.Second })
 	s.remembered().seed()
 	for query, want := range map[string]struct {
@@ -315,6 +322,7 @@ func TestBadWaits(t *testing.T) {
 
 // Stopping the server ends a wait; its timeouts for slow clients do not.
 func TestWaitsEndWithTheServer(t *testing.T) {
+	t.Parallel()
 	stop, cancel := context.WithCancel(t.Context())
 	s := newSite(t, func(c *api.Config) { c.Stop = stop }).seed()
 	a := s.do("GET", settings, "")
@@ -326,6 +334,7 @@ func TestWaitsEndWithTheServer(t *testing.T) {
 }
 
 func TestWaitOutlivesTheLimitsForSlowClients(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.server.Config.WriteTimeout, s.server.Config.ReadTimeout = time.Second, time.Second
 	a := s.do("GET", settings, "", "Connection", "close")
@@ -347,6 +356,7 @@ func TestWaitOutlivesTheLimitsForSlowClients(t *testing.T) {
 }
 
 func TestStaleReads(t *testing.T) {
+	t.Parallel()
 	s, f := faultySite(t)
 	hang := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	f.view.Store(&hang)
@@ -378,6 +388,7 @@ func TestStaleReads(t *testing.T) {
 
 // Every answer to an authenticated caller has epoch and index. For a write, they are those of its commit.
 func TestEpochAndIndexHeaders(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.raw("GET", "/organizations/", "") // writes an audit record, since it shows secrets
 	for _, r := range [][3]string{

@@ -42,6 +42,7 @@ func (p *fakeMailer) last() string {
 const anna = `{"username": "anna", "password": "anna-password", "fullname": "Anna", "email": "anna@example.org", "admin": true}`
 
 func TestRegistrationByMail(t *testing.T) {
+	t.Parallel()
 	p := &fakeMailer{}
 	s := newSite(t, func(c *api.Config) { c.Login.Register, c.Login.Mail = true, p })
 	anonymous := func(method, path, body string) answer { return s.raw(method, path, body, "Authorization", "") }
@@ -89,6 +90,7 @@ func TestRegistrationByMail(t *testing.T) {
 }
 
 func TestRegistrationByLog(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Login.Register = true })
 	if a := s.raw("POST", "/account/_register", anna, "Authorization", ""); a.status != 200 {
 		t.Fatalf("register: %d %s", a.status, a.body)
@@ -106,6 +108,7 @@ func TestRegistrationByLog(t *testing.T) {
 }
 
 func TestRegistrationIsClosedUnlessOpened(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	if a := s.raw("POST", "/account/_register", anna, "Authorization", ""); a.status != 403 {
 		t.Errorf("register: %d %s", a.status, a.body)

@@ -10,6 +10,7 @@ import (
 // TestRestoreInvalidatesCursors restores a snapshot. Tags, indexes and cursors from before are then refused, even if the
 // documents are equal, and the hints in the errors work.
 func TestRestoreInvalidatesCursors(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
 	snapshot := s.db.Save(t)

@@ -8,6 +8,7 @@ import (
 // Copies, moves and deletions need rights for all affected
 // objects. The errors do not name hidden ones.
 func TestWritesStayWithinRights(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Prod"}`, 201, ""},

@@ -66,6 +66,7 @@ func (s *site) changes(method, path, body string, status int, want string) {
 
 // A client can follow the changes that its write causes. If the write is sent again, it waits like the first time.
 func TestRolloutOfAWrite(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	a := s.raw("POST", web1+"/applications/", `{"application": "web"}`)
 	plans := inAcme + "/plans/"
@@ -106,6 +107,7 @@ func TestRolloutOfAWrite(t *testing.T) {
 
 // The plan of a write for many hosts is short. It can be waited for, and is sent again with the idempotency key.
 func TestPlanOfManyChanges(t *testing.T) {
+	t.Parallel()
 	const n = 40
 	s := newSite(t).seed()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
@@ -151,6 +153,7 @@ func TestPlanOfManyChanges(t *testing.T) {
 
 // A write with wait answers when its changes are processed, or after the timeout, with their progress.
 func TestWritesThatWait(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	app := web1 + "/applications/web"
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})

@@ -9,6 +9,7 @@ import (
 
 // TestSealKey checks that only administrators of an organization can see and rotate its key.
 func TestSealKey(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	boss, user, outsider := s.user("boss", "admin", "acme"), s.user("dev", "users", "acme"), s.user("outsider", "", "")
 	show := client.Op{Name: "organizations.key.show", Params: map[string]string{"org": "acme"}}

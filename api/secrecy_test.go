@@ -18,6 +18,7 @@ func (s *site) act(who, method, path, body string) answer {
 // Users who may not see secrets cannot reveal them by changing what makes them secret, or guess them by trying
 // schemas.
 func TestSecretsStaySecret(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("otto", "auditors", "acme")
 	s.user("arne", "architects", "acme")
@@ -76,6 +77,7 @@ func TestSecretsStaySecret(t *testing.T) {
 
 // Links, previews and explanations of settings do not show data of environments that the caller may not read.
 func TestEnvironmentIsolation(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Prod"}`, 201, ""},
@@ -156,6 +158,7 @@ func TestEnvironmentIsolation(t *testing.T) {
 // Users who may not see the credentials of a webhook or repository cannot get them by changing its server or
 // by marking them as not secret.
 func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("otto", "auditors", "acme")
 	s.user("uwe", "users", "acme")

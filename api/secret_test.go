@@ -7,6 +7,7 @@ import (
 
 // The value of a secret setting is secret in links to it, too.
 func TestLinkToASecretIsSecret(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("rita", "readonly", "acme")
 	s.user("uwe", "users", "acme")
@@ -38,6 +39,7 @@ func TestLinkToASecretIsSecret(t *testing.T) {
 // The default of a secret parameter is secret: readers only see that there is one, and architects can change the
 // application without seeing it, and cannot reveal it by changing the parameter.
 func TestSecretDefaults(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("rita", "readonly", "acme")
 	s.user("arne", "architects", "acme")

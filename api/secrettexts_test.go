@@ -61,6 +61,7 @@ const secretText = `"schema": {"type": "string", "secret": true}`
 
 // A program can print any file of its machine, so its texts are shown only to those who may see the secrets in these files.
 func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for who, group := range map[string]string{"rita": "readonly", "arne": "architects", "otto": "auditors", "uwe": "users"} {
 		s.user(who, group, "acme")
@@ -173,6 +174,7 @@ func transcript(t *testing.T, secret string) []string {
 // All that an architect reads is the same with two secrets, whatever the templates do with them: no text, no error, no list of changed files
 // and no diff depends on one.
 func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
+	t.Parallel()
 	one, other := transcript(t, "alpha-secret"), transcript(t, "bravo-hi")
 	if len(one) != len(other) || len(one) < 50 {
 		t.Fatalf("%d and %d answers", len(one), len(other))
@@ -193,6 +195,7 @@ func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 
 // Who has rights on one host gets no secret of the organization there, whichever way a file that contains it is read.
 func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
+	t.Parallel()
 	machines := &fakeAgents{files: map[string]string{"/etc/db.conf": "password=s3cret"}}
 	s := newSite(t, withAgents(machines)).seed()
 	s.user("hana", "users", "acme/Dev/web1")
@@ -257,6 +260,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 
 // An address that somebody made stays useless for secrets that the file reads only later.
 func TestAddressOfAFileShowsNoSecretAddedLater(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("hana", "users", "acme/Dev/web1")
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
@@ -274,6 +278,7 @@ func TestAddressOfAFileShowsNoSecretAddedLater(t *testing.T) {
 
 // The digest of a file reveals a short secret in it to anyone who knows the rest.
 func TestDigestsOfFilesWithSecretsAreMasked(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("rita", "readonly", "acme")
 	s.user("uwe", "users", "acme")
@@ -296,6 +301,7 @@ func TestDigestsOfFilesWithSecretsAreMasked(t *testing.T) {
 
 // Fields that a schema marks as secret are masked wherever the value is shown, and a value that is sent back with masks keeps them.
 func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for who, group := range map[string]string{"rita": "readonly", "arne": "architects", "otto": "auditors", "uwe": "users"} {
 		s.user(who, group, "acme")

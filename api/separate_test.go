@@ -12,6 +12,7 @@ import (
 )
 
 func TestSeparateReturnsTokenOfHost(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	separate := client.Op{Name: "host.instance.separate", Params: host()}
 	if err := s.user("rita", "readonly", "acme").Call(t.Context(), separate, nil); model.CodeOf(err) != model.Forbidden {

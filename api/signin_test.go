@@ -11,6 +11,7 @@ import (
 )
 
 func TestSignInCodeWorksOnce(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("anna", "users", "acme")
 	code := s.raw("POST", "/account/_signin_code", "", "Authorization", "", spec.HeaderJWT, s.login("anna")).body
@@ -37,6 +38,7 @@ func TestSignInCodeWorksOnce(t *testing.T) {
 }
 
 func TestScriptsGetNoPasswordDialog(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	for header, asks := range map[[2]string]bool{
 		{"Accept", "*/*"}:                         true,
@@ -51,12 +53,14 @@ func TestScriptsGetNoPasswordDialog(t *testing.T) {
 }
 
 func TestAnswersCannotBeFramed(t *testing.T) {
+	t.Parallel()
 	if a := newSite(t).raw("GET", "/account", ""); !strings.Contains(a.header.Get("Content-Security-Policy"), "frame-ancestors 'none'") {
 		t.Error(a.header)
 	}
 }
 
 func TestVNCWithTLSRefusesItsOwnHostWithout(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, withMachines, withConsoles, func(cfg *api.Config) { cfg.Login.TLS = true }).seed()
 	s.machine("vm", model.InstanceRunning)
 	for scheme, refused := range map[string]bool{"http": true, "https": false} {

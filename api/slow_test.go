@@ -92,6 +92,7 @@ func headOf(length int) string {
 
 // A header that arrives byte by byte has ten seconds, like any header.
 func TestSlowHeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close()                               //nolint:errcheck // a test's
@@ -104,6 +105,7 @@ func TestSlowHeader(t *testing.T) {
 
 // A body that arrives byte by byte soon gets an error, and the connection is closed.
 func TestSlowBody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
@@ -132,6 +134,7 @@ func TestSlowBody(t *testing.T) {
 
 // A body above the minimum rate is accepted, even if it takes longer than the timeout of a request.
 func TestSlowButSteadyBody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
@@ -154,6 +157,7 @@ func TestSlowButSteadyBody(t *testing.T) {
 
 // An idle connection is closed.
 func TestIdleConnection(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's

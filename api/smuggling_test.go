@@ -53,6 +53,7 @@ func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 // Ambiguous requests are refused, or interpreted according to the standard, and no hidden request
 // is executed.
 func TestRequestSmuggling(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.remembered()
 	auth := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("admin:"+adminPassword)) + "\r\n"

@@ -18,6 +18,7 @@ func inDev(route, body string) client.Op {
 }
 
 func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.raw("POST", "/organizations/acme/applications/", `{"name":"base"}`)
 	s.raw("POST", "/organizations/acme/applications/", `{"name":"old"}`)
@@ -48,6 +49,7 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 }
 
 func TestTokenGivesNoRightsThatItsCreatorLacks(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: model.Organization{Name: "rival"}}, nil)
 	s.call(s.admin, client.Op{Name: "applications.create", Params: map[string]string{"org": "rival"}, Body: map[string]string{"name": "theirs"}}, nil)
@@ -64,6 +66,7 @@ func TestTokenGivesNoRightsThatItsCreatorLacks(t *testing.T) {
 }
 
 func TestInvalidLabelsAreRefused(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	for _, labels := range []string{`{"":"a"}`, `{"a b":"c"}`, `{"a":"b\n"}`, `{"a":1}`, `["a"]`, `{"a":"` + strings.Repeat("x", 64) + `"}`} {
 		body := `{"name":"h","labels":` + labels + `}`

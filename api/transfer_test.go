@@ -113,6 +113,7 @@ func (s *site) seedAll(hosts int) {
 // An organization with 200 hosts is exported, imported into another cluster, and exported again. Both exports are equal except for
 // identifiers, indexes and times.
 func TestExportImportExport(t *testing.T) {
+	t.Parallel()
 	from, to := newSite(t), newSite(t)
 	from.seedAll(199)
 	file := from.export("acme", `{"passphrase": "`+passphrase+`"}`)
@@ -178,6 +179,7 @@ func inFile() map[string]string {
 
 // TestExportCoversEveryTable checks that inFile has every table.
 func TestExportCoversEveryTable(t *testing.T) {
+	t.Parallel()
 	known := inFile()
 	for _, d := range orchestrate.Tables() {
 		if _, ok := known[d.Name()]; !ok {
@@ -233,6 +235,7 @@ func plainDoc(t *testing.T, body string) string {
 
 // Secrets in a file are encrypted, or left out and listed.
 func TestExportSealsSecrets(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.seedAll(1)
 	id, err := age.GenerateX25519Identity()
@@ -294,6 +297,7 @@ func TestExportSealsSecrets(t *testing.T) {
 
 // Administrators of an organization may export it, administrators of the site may import.
 func TestExportImportRights(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("uma", "users", "acme")
 	s.user("ada", "admin", "acme")

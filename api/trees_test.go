@@ -9,6 +9,7 @@ import (
 )
 
 func TestTreeIsUploadedAsAnArchive(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"POST", inAcme + "/applications/", `{"name": "site", "trees": [{"name": "t", "path": "/srv/t", "templates": ["*"]}]}`, 201, ""},

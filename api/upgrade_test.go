@@ -12,6 +12,7 @@ import (
 func agentBinary(string) (version, digest string, err error) { return "2.0", "digest", nil }
 
 func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	upgrade := client.Op{Name: "host.instance.upgrade_agent", Params: host()}
 	reenrol := client.Op{Name: "host.instance.reenrol", Params: host()}

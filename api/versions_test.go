@@ -7,6 +7,7 @@ import (
 
 // Every type of object has an ETag, which If-None-Match and If-Match use.
 func TestVersionsOfAllEntities(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	o := "/organizations/acme"
 	for _, e := range []struct{ list, doc, at, change string }{

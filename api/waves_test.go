@@ -13,6 +13,7 @@ import (
 type hostCounts = model.RolloutCounts
 
 func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 70)
 	w.failing = []string{"h01", "h08"}
 	plan := w.setPort("81", "batch=10%25&max_failures=2&canary=h50")
@@ -49,6 +50,7 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 }
 
 func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 5)
 	broken := w.setTemplate("broken ${port}", "canary=h02&batch=2")
 	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "")
@@ -68,6 +70,7 @@ func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
 }
 
 func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	plan := w.setTemplate("broken", "canary=h02")
 	w.write("POST", waveEnv+"/hosts/h01/settings/", `{"key": "port", "value": "90"}`)
@@ -91,6 +94,7 @@ func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
 }
 
 func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 6)
 	w.write("PUT", inAcme, `{"waves": {"batch": "2"}}`)
 	w.setOnline("h00", false)
@@ -113,6 +117,7 @@ func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
 }
 
 func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	plan := w.setPort("81", "batch=1")
 	w.lead()
@@ -126,6 +131,7 @@ func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
 }
 
 func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	plan := w.setPort("81", "canary=h01")
 	w.lead()
@@ -139,6 +145,7 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 }
 
 func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 1)
 	before := w.db.Local().Index()
 	for query, want := range map[string]string{
@@ -155,6 +162,7 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 
 // 64 hosts are the most that a write plans in its own commit.
 func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("-short: changes 64 hosts several times")
 	}
@@ -172,6 +180,7 @@ func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
 }
 
 func TestWavesAreNotOvertakenByARevert(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	earlier := w.setPort("81", "")
 	w.settle()
@@ -188,6 +197,7 @@ func TestWavesAreNotOvertakenByARevert(t *testing.T) {
 }
 
 func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.setTemplate("one", "batch=1")
 	w.expect(w.setTemplate("two", "batch=1"), "succeeded", hostCounts{Succeeded: 2})
@@ -201,6 +211,7 @@ func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
 }
 
 func TestWavesContinueWhileARetryCannotBegin(t *testing.T) {
+	t.Parallel()
 	w := newWaveSite(t, 3)
 	w.failing = []string{"h00"}
 	first := w.setPort("81", "canary=h00")

@@ -16,6 +16,7 @@ import (
 
 // TestWebhookRun runs webhooks. The result is answered, listed as a delivery, and recorded in the audit log.
 func TestWebhookRun(t *testing.T) {
+	t.Parallel()
 	var body, signature string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
@@ -70,6 +71,7 @@ func TestWebhookRun(t *testing.T) {
 // Headers whose names mean credentials are masked without the right to see secrets, even if they are not marked. Sending the mask
 // keeps them.
 func TestCredentialsByName(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("ann", model.GroupReadonly, "acme")
 	ann := basicAuth("ann", "ann-password")

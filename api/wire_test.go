@@ -13,6 +13,7 @@ import (
 
 // The statuses, envelopes and texts that the published client needs (contract sections 1.4 and 1.5).
 func TestPublishedClientFormats(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	for _, c := range []struct {
@@ -66,6 +67,7 @@ func TestPublishedClientFormats(t *testing.T) {
 
 // Running a handler answers only the key of the queued change.
 func TestHandlerRunAnswersTheKey(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	if a := s.raw("POST", h+"/applications/", `{"application": "web"}`); a.status != 201 {
@@ -104,6 +106,7 @@ func jsonNumber(n int) string {
 }
 
 func TestContentsAreBytes(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	content := make([]byte, 700<<10) // more than fits into a commit, and not text
 	for i := range content {
@@ -121,6 +124,7 @@ func TestContentsAreBytes(t *testing.T) {
 }
 
 func TestThumb(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	op := client.Op{Name: "thumb.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web"}}
 	if err := s.admin.Upload(t.Context(), op, "x.png", []byte("\x89PNG")); err != nil {
@@ -132,6 +136,7 @@ func TestThumb(t *testing.T) {
 }
 
 func TestNotImplemented(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	seen := 0
 	for _, r := range spec.Routes() {
@@ -150,6 +155,7 @@ func TestNotImplemented(t *testing.T) {
 }
 
 func TestProblemDocument(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	a := s.raw("GET", "/organizations/x", "")
 	var p map[string]any

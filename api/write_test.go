@@ -25,6 +25,7 @@ func (s *site) keyed(method, path, body, key string, headers ...string) answer {
 }
 
 func TestReplay(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "gone", "value": 1}`)
 	for i, c := range []struct{ method, path, body string }{
@@ -53,6 +54,7 @@ func TestReplay(t *testing.T) {
 }
 
 func TestKeyBelongsToOneRequest(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.user("ben", "users", "acme")
 	if a := s.keyed("POST", settings, `{"key": "a", "value": 1}`, aKey); a.status != 201 {
@@ -90,6 +92,7 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 
 // A stored answer is not sent again if its sender's rights have changed.
 func TestReplayNeedsRights(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	const inDev = "/organizations/acme/environments/Dev"
 	secret := func(key string) string {
@@ -155,6 +158,7 @@ func (s *site) group(where, group string, members ...string) {
 
 // The same request sent many times concurrently is executed once.
 func TestConcurrentReplays(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	s.do("POST", h+"/applications/", `{"application": "web"}`)
@@ -181,6 +185,7 @@ func TestConcurrentReplays(t *testing.T) {
 
 // The stored data of a request reveals neither the answer nor the request.
 func TestStoredAnswersHoldNoSecret(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	a := s.keyed("POST", "/organizations/acme/applicationkeys/", `{"name": "ci", "method": "TOKEN", "group": "readonly"}`, aKey)
 	key, err := model.Decode[model.ApplicationKey]([]byte(a.body))
@@ -216,6 +221,7 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 
 // Two uploads with different forms are the same request if the content is equal.
 func TestUploadUnderAKey(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	form := func(boundary, content string) (string, string) {
 		return "--" + boundary + "\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n" + content + "\r\n--" + boundary + "--\r\n",
@@ -234,6 +240,7 @@ func TestUploadUnderAKey(t *testing.T) {
 }
 
 func TestKeysExpire(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	now := s.clock()
 	if n, _, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 0 || err != nil {
@@ -277,6 +284,7 @@ func TestKeysExpire(t *testing.T) {
 }
 
 func TestIfMatch(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
 	for _, path := range []string{settings + "a", "/organizations/acme/environments/Dev", "/organizations/acme/applications/web"} {
@@ -325,6 +333,7 @@ func TestIfMatch(t *testing.T) {
 
 // A PUT that must not replace anything (If-None-Match: *) changes nothing where there is something.
 func TestPutIfNoneMatchReplacesNothing(t *testing.T) {
+	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
 	tag := s.do("GET", settings+"a", "").header.Get("ETag")
@@ -342,6 +351,7 @@ func TestPutIfNoneMatchReplacesNothing(t *testing.T) {
 }
 
 func TestRetryAfter(t *testing.T) {
+	t.Parallel()
 	s, f := faultySite(t)
 	for want, after := range map[string]time.Duration{"1": 0, "2": 1500 * time.Millisecond, "30": 30 * time.Second} {
 		fail := func(context.Context) error { return &model.Error{Code: model.Unavailable, RetryAfter: after} }

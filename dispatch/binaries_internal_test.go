@@ -10,6 +10,7 @@ import (
 )
 
 func TestOnlyTheOrderedBinaryIsServed(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {

@@ -75,6 +75,7 @@ func (r *rig) waitForBrokers() {
 }
 
 func TestUnreachableHubIsReportedOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	w := r.withWarnings()
 	r.hub.Load().Kill()
@@ -91,6 +92,7 @@ func TestUnreachableHubIsReportedOnce(t *testing.T) {
 }
 
 func TestHangingHubIsReportedWhileOthersWork(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	hang := make(chan struct{})
 	r.stopDispatch()
@@ -116,6 +118,7 @@ func TestHangingHubIsReportedWhileOthersWork(t *testing.T) {
 }
 
 func TestBlockedAndStoppedRabbitMQIsReported(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	b := rabbittest.Start(t, rabbitauth.Handler(bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), nil))
 	r.stopDispatch()

@@ -34,6 +34,7 @@ func (a *FakeAgent) nextCancellation(ds <-chan bus.Delivery, id string) wire.Ord
 // TestCancelOfSentChange checks that each leader sends the cancellation, and that the change stays open and
 // delays the next one until the agent has reported what it did.
 func TestCancelOfSentChange(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -68,6 +69,7 @@ func TestCancelOfSentChange(t *testing.T) {
 // TestCancelWhileAgentIsDisconnected checks that an agent whose queue was lost gets the cancellation, not the
 // order.
 func TestCancelWhileAgentIsDisconnected(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")

@@ -15,6 +15,7 @@ import (
 
 // TestLargeFilesAreSentOnRequest fetches the contents of an order in parts, and tries to get those of another organization.
 func TestLargeFilesAreSentOnRequest(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")

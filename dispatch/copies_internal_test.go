@@ -19,6 +19,7 @@ func every(connection, opened, until, delay int) (all []arrival) {
 }
 
 func TestCopiesAreToldFromRestarts(t *testing.T) {
+	t.Parallel()
 	const interval = 10 * time.Second
 	begin := time.Now()
 	for name, c := range map[string]struct {

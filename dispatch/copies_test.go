@@ -53,6 +53,7 @@ func (m *machine) enrolAgain(token wire.EnrolToken) {
 
 // Only one of two machines with the same identity would carry out each change.
 func TestCopiedAgentGetsNoOrders(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.stop()
 	r.heartbeat, m.heartbeat = 2*time.Second, 2*time.Second // the limit is one heartbeat per second

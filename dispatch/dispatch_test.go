@@ -14,6 +14,7 @@ import (
 )
 
 func TestOrdersAndReplies(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	if w, no := a.enrol(r.newToken(0), "web1"); no != "" || w.Host != "web1" || w.Organization != "acme" || w.Environment != "prod" {
@@ -60,6 +61,7 @@ func TestOrdersAndReplies(t *testing.T) {
 }
 
 func TestNewLeaderSendsSameBytes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -77,6 +79,7 @@ func TestNewLeaderSendsSameBytes(t *testing.T) {
 }
 
 func TestOrderSurvivesLossOfHub(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -102,6 +105,7 @@ func TestOrderSurvivesLossOfHub(t *testing.T) {
 }
 
 func TestForgedReplyIsRefused(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	tok := r.newToken(0)
@@ -125,6 +129,7 @@ func TestForgedReplyIsRefused(t *testing.T) {
 }
 
 func TestEnrolmentRefused(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	once := r.newToken(1)
 	a := r.newAgent()
@@ -149,6 +154,7 @@ func TestEnrolmentRefused(t *testing.T) {
 }
 
 func TestPresence(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
 	r.heartbeat = 1500 * time.Millisecond // longer than a slow test machine may pause

@@ -41,6 +41,7 @@ func (f *hangingConn) Write(b []byte) (int, error) {
 // TestHangingHubDelaysNoOrders measures how long orders take while one hub hangs. If they waited for it, each
 // attempt would take publishTimeout; a slow test machine is slow only once.
 func TestHangingHubDelaysNoOrders(t *testing.T) {
+	t.Parallel()
 	best := time.Hour
 	for tries := 0; best > 4*time.Second && tries < 4; tries++ {
 		t.Run("", func(t *testing.T) { best = min(best, timeOrdersBesideHangingHub(t)) })
@@ -114,6 +115,7 @@ func (r *rig) enrolMany(n int) []*FakeAgent {
 }
 
 func TestLargeOrdersTakeSeveralCommits(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
 	agents := r.enrolMany(12)
@@ -152,6 +154,7 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 }
 
 func TestFailingOrderDelaysNoOtherHost(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
 	agents := r.enrolMany(3)
@@ -181,6 +184,7 @@ func (f *failingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) 
 
 // TestReplyIsRetriedWhenStoreFails checks that such a reply is neither lost nor retried in a tight loop.
 func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
+	t.Parallel()
 	for _, failure := range []error{errors.New("internal error"), model.Errorf(model.Unavailable, "no leader"), state.ErrFenced} {
 		t.Run(failure.Error(), func(t *testing.T) {
 			r := newRig(t)
@@ -216,6 +220,7 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 }
 
 func TestTooLargeReplyIsRecordedCut(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -238,6 +243,7 @@ func TestTooLargeReplyIsRecordedCut(t *testing.T) {
 
 // TestDeletedAgentLosesItsQueue also checks that replies of a deleted agent have no effect.
 func TestDeletedAgentLosesItsQueue(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -274,6 +280,7 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 }
 
 func TestRepeatedOrderHasSameBytes(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -292,6 +299,7 @@ func TestRepeatedOrderHasSameBytes(t *testing.T) {
 // TestNextLeaderRecordsStopMessage checks that a stop message is not lost if a leader's term ends before it
 // is recorded.
 func TestNextLeaderRecordsStopMessage(t *testing.T) {
+	t.Parallel()
 	for _, failure := range []error{state.ErrFenced, model.Errorf(model.Unavailable, "no leader")} {
 		t.Run(failure.Error(), func(t *testing.T) {
 			r := newRig(t)

@@ -73,6 +73,7 @@ func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 
 // TestFloodingAgentDelaysNoOther uses a broker that slows the agents down, and one that does not, like RabbitMQ.
 func TestFloodingAgentDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	ofHub := limits.Default()
 	t.Run("hub", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
@@ -80,6 +81,7 @@ func TestFloodingAgentDelaysNoOther(t *testing.T) {
 }
 
 func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("-short: puts load on a real RabbitMQ")
 	}
@@ -178,6 +180,7 @@ func testFlood(t *testing.T, r *rig) {
 
 // TestFloodOfEnrolmentsDelaysNoOther uses a token that was used up, with a broker that does not slow its holder down.
 func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	ofHub := limits.Default()
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
 	r := newRigWithLimits(t, ofHub)
@@ -206,6 +209,7 @@ func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
 
 // TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with those of others, nor alone.
 func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	tok := r.newToken(2)
 	bad, good := r.newAgent(), r.newAgent()
@@ -228,6 +232,7 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 
 // TestManyAgentsAreLostAtOnce needs more than one commit.
 func TestManyAgentsAreLostAtOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
 	const n = 1500

@@ -17,6 +17,7 @@ import (
 
 // A deleted agent may be an intruder's: it must not keep the connections that it has, whether there is a leader or not.
 func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	connected := func(name string) (*bus.Session, string) {
 		a := r.newAgent()
@@ -57,6 +58,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 
 // The agent keeps its keys while it is enrolled, and while it has only the token that it used.
 func TestForgottenAgentEnrolsAgainWithNewToken(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.checkNewChangeRuns() // orders of the new host are numbered from 1 again
 	m.stop()

@@ -14,6 +14,7 @@ import (
 // TestRepliesLostWithHubAreSentAgain kills a hub that has confirmed replies which no dispatcher has read. The
 // agent sends them again to the empty hub, twice: they are recorded once and confirmed each time.
 func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	if _, no := a.enrol(r.newToken(0), "web1"); no != "" {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestOneWriteChangesThePoliciesOfAllHostsThatInheritIt(t *testing.T) {
+	t.Parallel()
 	hosts := 10_000
 	if testing.Short() {
 		hosts = 100

@@ -13,6 +13,7 @@ import (
 )
 
 func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	welcome, _ := a.enrol(r.newToken(1), "web1")

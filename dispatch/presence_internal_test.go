@@ -23,6 +23,7 @@ func takeTransition(p *presence, id string) string {
 }
 
 func TestNewLeaderWaitsBeforeMarkingAgentsDown(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now)
 	p.markSilentDown([]string{"a"}, now.Add(maxMissedHeartbeats*heartbeat-time.Second))
@@ -36,6 +37,7 @@ func TestNewLeaderWaitsBeforeMarkingAgentsDown(t *testing.T) {
 }
 
 func TestEnrolledAgentHasTimeToLogIn(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now.Add(-time.Hour))
 	p.enrolled("a", now)
@@ -50,6 +52,7 @@ func TestEnrolledAgentHasTimeToLogIn(t *testing.T) {
 }
 
 func TestLateStopMessageIsIgnored(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now)
 	first, second := now.Add(-time.Hour), now.Add(-time.Second)
@@ -69,6 +72,7 @@ func TestLateStopMessageIsIgnored(t *testing.T) {
 }
 
 func TestMessagesOvertakenByStopMessageLeaveAgentDown(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now)
 	hb := wire.Presence{Version: "v1", Started: now, Connected: now}
@@ -86,6 +90,7 @@ func TestMessagesOvertakenByStopMessageLeaveAgentDown(t *testing.T) {
 }
 
 func TestUnrecordedTransitionsAreRetried(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now)
 	p.markSeen("a", "h1", wire.Presence{Started: now}, now)
@@ -104,6 +109,7 @@ func TestUnrecordedTransitionsAreRetried(t *testing.T) {
 }
 
 func TestRepliesCountAsHeartbeats(t *testing.T) {
+	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now.Add(-time.Hour))
 	started := now.Add(-time.Minute)
@@ -126,6 +132,7 @@ func TestRepliesCountAsHeartbeats(t *testing.T) {
 }
 
 func TestRemovingLinkKeepsItsSuccessor(t *testing.T) {
+	t.Parallel()
 	d := New(Config{})
 	first, second := &link{name: "h"}, &link{name: "h"}
 	removeFirst := d.addLink(first)

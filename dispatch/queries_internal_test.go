@@ -9,6 +9,7 @@ import (
 
 // TestUnansweredQueriesOfOneOrganizationBlockNoOther asks the agents of one organization as many questions as it may, without an answer.
 func TestUnansweredQueriesOfOneOrganizationBlockNoOther(t *testing.T) {
+	t.Parallel()
 	s := newPendingQueries(100)
 	ask := func(org string, i int) (done func(), err error) {
 		return s.add(&pendingQuery{orgID: org, query: wire.Query{ID: fmt.Sprint(org, i), Agent: fmt.Sprint(org, i)}})

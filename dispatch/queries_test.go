@@ -76,6 +76,7 @@ func (r *rig) hostOf(a *FakeAgent) string {
 }
 
 func TestQueryIsAnswered(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -117,6 +118,7 @@ func TestQueryIsAnswered(t *testing.T) {
 }
 
 func TestQueryWithoutAnswerFails(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -146,6 +148,7 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 }
 
 func TestForeignAnswersAreIgnored(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -170,6 +173,7 @@ func TestForeignAnswersAreIgnored(t *testing.T) {
 }
 
 func TestQueryEndsWhenLeaderChanges(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
@@ -194,6 +198,7 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 }
 
 func TestQueriesPerAgentAreLimited(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	a.enrol(r.newToken(0), "web1")

@@ -21,6 +21,7 @@ import (
 // TestRestoreRecordsFinishedChanges restores a snapshot from before the agent ran the open changes. Their
 // outcomes are recorded and nothing runs again.
 func TestRestoreRecordsFinishedChanges(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
 	succeeded, failed := m.queue("one", "two"), m.queue("three", "bad", "four")
@@ -54,6 +55,7 @@ func TestRestoreRecordsFinishedChanges(t *testing.T) {
 // TestRestoreRunsChangesNeverReceived restores a snapshot with open changes that the agent never received.
 // They run once, with new orders.
 func TestRestoreRunsChangesNeverReceived(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.stop()
 	out := m.queue("out")
@@ -80,6 +82,7 @@ func TestRestoreRunsChangesNeverReceived(t *testing.T) {
 // TestRestoreDuringChange restores a snapshot in which the change that the agent is running was open. The
 // change continues.
 func TestRestoreDuringChange(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
 	id := m.queue("one", "slow", "three")
@@ -108,6 +111,7 @@ func TestRestoreDuringChange(t *testing.T) {
 // TestRestoreRecreatesLaterChanges restores a snapshot that is older than changes which the agent has run or
 // is running. They are recreated, and their sequences and numbers are not used again.
 func TestRestoreRecreatesLaterChanges(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.waitDone(m.queue("first"))
 	snapshot := r.db.Save(t)
@@ -149,6 +153,7 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 // TestRestoreWhileAgentIsDown checks that the host gets no orders and shows why, also after changes of the
 // leader, until the agent is back and has reported what it did.
 func TestRestoreWhileAgentIsDown(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
 	id := m.queue("once")
@@ -197,6 +202,7 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 // TestRestoreWithLostJournal restores after the agent has lost its journal. The open change is interrupted
 // and does not run again; new changes run.
 func TestRestoreWithLostJournal(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
 	id := m.queue("once")
@@ -224,6 +230,7 @@ func TestRestoreWithLostJournal(t *testing.T) {
 // TestRestoreOfMachineAndCluster also restores the machine's disk, to a time before a change that the cluster
 // knows as done. The journal is the right one but outdated.
 func TestRestoreOfMachineAndCluster(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.waitDone(m.queue("first"))
 	m.stop()
@@ -258,6 +265,7 @@ func TestRestoreOfMachineAndCluster(t *testing.T) {
 // TestRestoreTwice restores the same snapshot again, before the agent has reported anything and after it has
 // run another change.
 func TestRestoreTwice(t *testing.T) {
+	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
 	id := m.queue("once")
@@ -287,6 +295,7 @@ func TestRestoreTwice(t *testing.T) {
 // TestRestoreWaitsForSyncState restores while an agent runs that does not report its sync state. Its host gets no
 // orders and shows why.
 func TestRestoreWaitsForSyncState(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
 	if _, no := a.enrol(r.newToken(0), "web1"); no != "" {

@@ -42,6 +42,7 @@ func (a *FakeAgent) nextCollect(ds <-chan bus.Delivery, run string) wire.Collect
 }
 
 func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.heartbeat = time.Hour // the agent stays online
 	r.newTerm()

@@ -7,6 +7,7 @@ import (
 )
 
 func TestSyncStateKeepsAllFields(t *testing.T) {
+	t.Parallel()
 	got := syncState(wire.SyncState{
 		Epoch: 1, Above: 2, Journal: "j", Floor: 3, Highest: 4, Digest: "d", AlertsReset: 5,
 		Orders: []wire.HeldOrder{{ID: "o", ChangeID: "c", ChangeNum: 6, Epoch: 7, Term: 8, Sequence: 9, Done: true, Steps: "ce", Error: "why"}},

@@ -10,6 +10,7 @@ import (
 
 // TestOrganizationsTakeTurns fills the queues with the work of one organization, which does not end.
 func TestOrganizationsTakeTurns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w := newWorkQueues(8, 1000)

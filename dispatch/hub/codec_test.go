@@ -11,6 +11,7 @@ import (
 )
 
 func TestFrameRoundTrip(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{0, 1, 100, 4096 - frameOverhead} {
 		want := frame{kind: frameBody, channel: 7, payload: bytes.Repeat([]byte{frameEnd}, size)}
 		data := appendFrame(nil, want.kind, want.channel, want.payload)
@@ -29,6 +30,7 @@ func TestFrameRoundTrip(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
+	t.Parallel()
 	e := (&encoder{}).table("t", true, "s", "text", "in", []any{"x", false})
 	d := decoder{b: e.b}
 	want := table{"t": true, "s": "text", "in": table{"x": false}}
@@ -54,6 +56,7 @@ func TestTable(t *testing.T) {
 }
 
 func TestContentHeader(t *testing.T) {
+	t.Parallel()
 	// content-type, expiration, message-id, user-id
 	flags := uint16(1<<15 | 1<<8 | 1<<7 | 1<<4)
 	e := (&encoder{}).short(classBasic).short(0).longlong(9).short(flags).shortstr("x/y").shortstr("250").shortstr("m").shortstr("agent.1")
@@ -76,6 +79,7 @@ func TestContentHeader(t *testing.T) {
 }
 
 func TestMatchTopicIsFast(t *testing.T) {
+	t.Parallel()
 	pattern := strings.Split(strings.Repeat("#.a.", 40)+"b", ".")
 	words := strings.Split(strings.Repeat("a.", 100)+"a", ".")
 	began := time.Now()

@@ -56,6 +56,7 @@ func patient() limits.Limits {
 
 // TestTokenHolderCannotDeclareManyQueues tries names, options and connections.
 func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	c := dial(t, h.agents, "enrol.1")
@@ -90,6 +91,7 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 
 // TestQueueLimitsCountHeaders sends messages that consist of headers only.
 func TestQueueLimitsCountHeaders(t *testing.T) {
+	t.Parallel()
 	bounds := patient()
 	bounds.BrokerBytes = 8 << 20
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -126,6 +128,7 @@ func TestQueueLimitsCountHeaders(t *testing.T) {
 
 // TestFloodDisplacesNoMessageOfOthers fills a queue by the number of messages.
 func TestFloodDisplacesNoMessageOfOthers(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{Limits: patient()}, nil)
 	o := topology(t, h, 100)
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Body: []byte("first")})
@@ -149,6 +152,7 @@ func TestFloodDisplacesNoMessageOfOthers(t *testing.T) {
 
 // TestIncompleteMessagesAreBounded begins messages on many channels and never ends them.
 func TestIncompleteMessagesAreBounded(t *testing.T) {
+	t.Parallel()
 	bounds := patient()
 	bounds.BrokerBytes = 1 << 20
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -178,6 +182,7 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 
 // TestFastSenderIsSlowedDown checks that the limit is that of the agent, not of a connection, and that others are not slowed down.
 func TestFastSenderIsSlowedDown(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.MessagesPerSecond = 10 // and 100 at once
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -203,6 +208,7 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 
 // TestRepeatedGetsAreSlowedDown gets a large message and returns it to the queue, again and again.
 func TestRepeatedGetsAreSlowedDown(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.BytesPerSecond = 2 << 20 // and 20 MiB at once
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -228,6 +234,7 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 
 // TestSilentConnectionsKeepNobodyOut opens more connections than the hub keeps, from the address that an agent uses too.
 func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.SilentConnections = 40
 	h := start(t, hub.Config{Limits: bounds, HandshakeTimeout: time.Minute}, nil)
@@ -246,6 +253,7 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 
 // TestLoginsOfOneAddressDelayNoOther sends logins from two addresses of the loopback network.
 func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.LoginsPerSecond = 5
 	h := start(t, hub.Config{Limits: bounds, HandshakeTimeout: time.Minute}, nil)
@@ -278,6 +286,7 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 
 // TestUnreadAnswersAreBounded asks for answers and never reads them.
 func TestUnreadAnswersAreBounded(t *testing.T) {
+	t.Parallel()
 	bounds := patient()
 	bounds.BrokerBytes = 1 << 20
 	h := start(t, hub.Config{Limits: bounds, WriteTimeout: time.Second}, nil)

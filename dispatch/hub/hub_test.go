@@ -125,6 +125,7 @@ func agentQueue(t testing.TB, ch *amqp.Channel, id string) {
 }
 
 func TestConnectedAndDisconnect(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{}, nil)
 	if h.Connected("agent.1") {
 		t.Error("connected before the login")
@@ -147,6 +148,7 @@ func TestConnectedAndDisconnect(t *testing.T) {
 }
 
 func TestTrustedIsTheOrchestrator(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{}, nil)
 	c, err := amqp.Dial("amqp://any:any@" + h.trusted)
 	must(t, err)
@@ -161,6 +163,7 @@ func TestTrustedIsTheOrchestrator(t *testing.T) {
 }
 
 func TestCloseAndKill(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(h *running){
 		"close": func(h *running) { _ = h.Close() },
 		"kill":  func(h *running) { h.Kill() },
@@ -189,6 +192,7 @@ func TestCloseAndKill(t *testing.T) {
 }
 
 func TestServeEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	h := hub.New(hub.Config{Auth: fakeAuth{}})
 	ctx, cancel := context.WithCancel(t.Context())
 	ln := listen(t)
@@ -224,6 +228,7 @@ func certificate(t *testing.T) (tls.Certificate, *x509.CertPool) {
 }
 
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	cert, pool := certificate(t)
 	h := start(t, hub.Config{}, &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13})
 	c, err := dialErr(h.agents, "agent.1", amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: bus.ServerName}})
@@ -240,6 +245,7 @@ func TestTLS(t *testing.T) {
 
 // TestSlowReader checks that a peer that does not read is disconnected, and delays no others.
 func TestSlowReader(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.QueueBytes = 32 << 20
 	h := start(t, hub.Config{WriteTimeout: 500 * time.Millisecond, Limits: bounds}, nil)
@@ -297,6 +303,7 @@ func (s *stuckReader) Read(b []byte) (int, error) {
 }
 
 func TestFaults(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	var next []time.Duration
 	plan := func(d ...time.Duration) {

@@ -28,6 +28,7 @@ func fuzzChannel(t testing.TB, user string) *channel {
 
 // TestProtocolErrors checks the reply code for each protocol violation.
 func TestProtocolErrors(t *testing.T) {
+	t.Parallel()
 	publish := func(ch *channel) *amqpError {
 		return ch.method(basicPublish, &decoder{b: (&encoder{}).short(0).shortstr("").shortstr("agent.1").octet(0).b})
 	}
@@ -98,6 +99,7 @@ func TestProtocolErrors(t *testing.T) {
 
 // TestAssemblingIsBounded checks the limit for incomplete messages on several channels.
 func TestAssemblingIsBounded(t *testing.T) {
+	t.Parallel()
 	first := fuzzChannel(t, bus.UserOrchestrator)
 	c := first.conn
 	c.hub.cfg.Limits.MessageBytes = 1000
@@ -115,6 +117,7 @@ func TestAssemblingIsBounded(t *testing.T) {
 }
 
 func TestLimiter(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLimiter(10)
 		began := time.Now()
@@ -140,6 +143,7 @@ func TestLimiter(t *testing.T) {
 
 // TestSilentConnectionsOfOneNetworkGiveWay fills the hub from one network, then from many.
 func TestSilentConnectionsOfOneNetworkGiveWay(t *testing.T) {
+	t.Parallel()
 	s := silentConns{by: map[string][]*conn{}}
 	open := func(ip string) (c, gaveWay *conn) {
 		c = &conn{address: addressOf(&net.TCPAddr{IP: net.ParseIP(ip), Port: 1})}
@@ -188,6 +192,7 @@ func BenchmarkRoute(b *testing.B) {
 }
 
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	ch := fuzzChannel(t, bus.UserOrchestrator)
 	h := ch.conn.hub
 	q := h.queues["agent.1"]
@@ -223,6 +228,7 @@ func TestRecover(t *testing.T) {
 
 // TestQueueBytes checks the size limit of a queue.
 func TestQueueBytes(t *testing.T) {
+	t.Parallel()
 	h := fuzzChannel(t, bus.UserOrchestrator).conn.hub
 	h.cfg.Limits.QueueBytes = 4 * messageOverhead
 	q := h.queues["agent.1"]

@@ -20,6 +20,7 @@ import (
 
 // TestMalformedInputEndsConnection also checks that other connections are not affected.
 func TestMalformedInputEndsConnection(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{HandshakeTimeout: 2 * time.Second}, nil)
 	other := channel(t, dial(t, h.agents, "enrol.1"))
 	frame := func(kind byte, channel byte, payload string) string {
@@ -85,6 +86,7 @@ func nested(n int) string {
 }
 
 func TestLimits(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.Connections, bounds.ConnectionsPerToken, bounds.Channels, bounds.QueuesPerConnection, bounds.MessageBytes = 3, 2, 2, 1, 1000
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -126,6 +128,7 @@ func TestLimits(t *testing.T) {
 }
 
 func TestLoginsAreLimited(t *testing.T) {
+	t.Parallel()
 	bounds := limits.Default()
 	bounds.LoginsPerSecond = 0.002
 	h := start(t, hub.Config{Limits: bounds}, nil)
@@ -141,6 +144,7 @@ func TestLoginsAreLimited(t *testing.T) {
 }
 
 func TestSilentPeerIsDropped(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{Heartbeat: time.Second}, nil)
 	var mute muted
 	c, err := dialErr(h.agents, "agent.1", amqp.Config{Heartbeat: time.Second, Dial: mute.dial})
@@ -180,6 +184,7 @@ func (m *muted) Write(b []byte) (int, error) {
 
 // TestIdlePeersAreKept checks that heartbeats keep a connection open in both directions.
 func TestIdlePeersAreKept(t *testing.T) {
+	t.Parallel()
 	h := start(t, hub.Config{Heartbeat: 2 * time.Second}, nil)
 	c, err := dialErr(h.agents, "agent.1", amqp.Config{Heartbeat: 2 * time.Second})
 	must(t, err)

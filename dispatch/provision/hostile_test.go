@@ -16,6 +16,7 @@ import (
 )
 
 func TestErrorsOfDriversRevealNeitherSecretsNorAddresses(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		link := model.ToJSON(`${_report_url?keep_after("boot/")}`)
 		w.do(func(tx *state.Tx) error {
@@ -41,6 +42,7 @@ func TestErrorsOfDriversRevealNeitherSecretsNorAddresses(t *testing.T) {
 }
 
 func TestChangingPropertiesCauseNoFloodOfCommits(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		var calls atomic.Int32
 		h.prepare = func(context.Context, drivers.Call, drivers.Spec) (drivers.Machine, error) {
@@ -54,6 +56,7 @@ func TestChangingPropertiesCauseNoFloodOfCommits(t *testing.T) {
 }
 
 func TestInstallerThatIsDoneAfterTheTimeLimitContinues(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		w.addSetting("provision.timeout", "1")
 		id := w.provision()
@@ -66,6 +69,7 @@ func TestInstallerThatIsDoneAfterTheTimeLimitContinues(t *testing.T) {
 }
 
 func TestInstallerAddressesStayVoidAtASecondEnrolment(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		id := w.ready()
 		w.do(func(tx *state.Tx) error {
@@ -80,6 +84,7 @@ func TestInstallerAddressesStayVoidAtASecondEnrolment(t *testing.T) {
 }
 
 func TestPlatformWithMachinesKeepsItsDriver(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		w.ready()
 		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error {

@@ -173,6 +173,7 @@ func (w *fixture) want(host model.HostState, machine model.InstanceState, part s
 }
 
 func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.prepare = func(ctx context.Context, c drivers.Call, _ drivers.Spec) (drivers.Machine, error) {
 			for second := range 300 {
@@ -201,6 +202,7 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 }
 
 func TestHungPlatformUsesOnlyItsOwnShare(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		var hanging atomic.Int32
 		h.prepare = func(ctx context.Context, _ drivers.Call, s drivers.Spec) (drivers.Machine, error) {
@@ -229,6 +231,7 @@ func TestHungPlatformUsesOnlyItsOwnShare(t *testing.T) {
 }
 
 func TestStateFollowsThePlatformAlsoWhenEventsAreMissed(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		id := w.ready()
 		h.set(func() { h.machines[id] = drivers.Paused })
@@ -250,6 +253,7 @@ func TestStateFollowsThePlatformAlsoWhenEventsAreMissed(t *testing.T) {
 }
 
 func TestFailedCleanUpDisturbsNeitherHostNorPower(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.cleanErr = errors.New("the pool is busy")
 		w.ready()
@@ -265,6 +269,7 @@ func TestFailedCleanUpDisturbsNeitherHostNorPower(t *testing.T) {
 }
 
 func TestPowerOffReplacesAnIgnoredShutdown(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		w.ready()
 		w.power(model.ActionStop)
@@ -274,6 +279,7 @@ func TestPowerOffReplacesAnIgnoredShutdown(t *testing.T) {
 }
 
 func TestCorrectedSettingResumesOnlyRecentPowerActions(t *testing.T) {
+	t.Parallel()
 	for after, want := range map[time.Duration]model.InstanceState{time.Minute: model.InstanceStopped, 2 * time.Hour: model.InstanceRunning} {
 		onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 			w.ready()
@@ -290,6 +296,7 @@ func TestCorrectedSettingResumesOnlyRecentPowerActions(t *testing.T) {
 }
 
 func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		id := w.provision()
 		pass(time.Second)
@@ -310,6 +317,7 @@ func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
 }
 
 func TestInstallerReportsReachTheJob(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.prepare = func(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 			m, err := h.fakeDriver.Create(ctx, c, s)
@@ -334,6 +342,7 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 }
 
 func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		h.findings = []drivers.Finding{{Setting: "pool", Problem: "full", Remedy: "empty it"}, {Problem: "slow", Temporary: true}}
 		w.provision()
@@ -348,6 +357,7 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 }
 
 func TestTimelineOutlivesItsHostFor30Days(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		w.ready()
 		w.do(func(tx *state.Tx) error {
@@ -364,6 +374,7 @@ func TestTimelineOutlivesItsHostFor30Days(t *testing.T) {
 }
 
 func TestSecondMachineWithTheSameMachineIDIsWarned(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		for _, name := range []string{"original", "clone"} {
 			w.addHost(name, "P")
@@ -376,6 +387,7 @@ func TestSecondMachineWithTheSameMachineIDIsWarned(t *testing.T) {
 }
 
 func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		us := drivers.Owner{Cluster: "here", Organization: w.org}
 		p, _ := lookup.ByName[model.PlatformRow](w.db.Local(), w.org, "P")
@@ -406,6 +418,7 @@ func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
 }
 
 func TestOnlyPlatformsWithoutConnectionAreSimulated(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		w.ready()
 		q := w.queries()
@@ -421,6 +434,7 @@ func TestOnlyPlatformsWithoutConnectionAreSimulated(t *testing.T) {
 }
 
 func TestMachinePausedBeforeItsEnrolmentIsResumed(t *testing.T) {
+	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		id := w.provision()
 		pass(time.Second)

@@ -284,6 +284,7 @@ func (w *fixture) lead(l *leader) (kill, stop func()) {
 }
 
 func TestProvision(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		_, stop := w.lead(&leader{})
@@ -337,6 +338,7 @@ func TestProvision(t *testing.T) {
 // TestNextLeaderContinuesCreation kills the leader at each point of a creation and checks that there is one
 // machine in the end.
 func TestNextLeaderContinuesCreation(t *testing.T) {
+	t.Parallel()
 	for _, when := range []string{"before the call is answered", "before the answer is committed", "before the second answer is committed"} {
 		t.Run(when, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -386,6 +388,7 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 }
 
 func TestFailures(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		_, stop := w.lead(&leader{})
@@ -438,6 +441,7 @@ func TestFailures(t *testing.T) {
 
 // TestInstanceDeletedDuringCreation checks that the machine is destroyed once it has been created.
 func TestInstanceDeletedDuringCreation(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		_, stop := w.lead(&leader{})

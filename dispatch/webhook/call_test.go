@@ -14,6 +14,7 @@ import (
 
 // TestRun checks the request of a run and the properties of its answer.
 func TestRun(t *testing.T) {
+	t.Parallel()
 	var body string
 	var got *http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -55,6 +56,7 @@ func TestRun(t *testing.T) {
 
 // TestRunRetries checks which errors are retried, and that the id stays the same.
 func TestRunRetries(t *testing.T) {
+	t.Parallel()
 	var asked atomic.Int32
 	ids := map[string]bool{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -81,6 +83,7 @@ func TestRunRetries(t *testing.T) {
 }
 
 func TestInvalidPathsAreRefused(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{"", "$..a..b", "$[?(@.a == 1)]", "$['a','b']['c','d']", "$." + strings.Repeat("a", 300), "$[", "$.a[?@..x]"} {
 		w := model.Webhook{Properties: []model.JSONProperty{{Name: "p", JSONPath: text}}}
 		if err := NewSender(nil).Check(&w); model.CodeOf(err) != model.Invalid {

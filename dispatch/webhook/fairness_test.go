@@ -64,6 +64,7 @@ func (r *rig) environments(org string, n int) {
 
 // TestHangingReceiversDoNotDelayOtherOrganizations lets the receivers of an organization hang.
 func TestHangingReceiversDoNotDelayOtherOrganizations(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	defer stop()
@@ -86,6 +87,7 @@ func TestHangingReceiversDoNotDelayOtherOrganizations(t *testing.T) {
 
 // TestNewEventsGoBeforeRetries checks the order within an organization, and that a webhook which fails does not delay one that works.
 func TestNewEventsGoBeforeRetries(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.limits = limits.Limits{Deliveries: 1, DeliveriesAtOnce: 1, DeliveriesWaiting: 100}
 	stop := r.lead()
@@ -118,6 +120,7 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 
 // TestOrganizationsTakeTurns checks in which order the messages of several organizations start.
 func TestOrganizationsTakeTurns(t *testing.T) {
+	t.Parallel()
 	message := func(org, id string) notify.Message {
 		return notify.Message{ID: id, HookID: org + id, Deliveries: []model.Delivery{{OrgID: org}}}
 	}
@@ -134,6 +137,7 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 
 // TestWaitingDeliveriesAreBounded checks that the webhooks of an organization share its limit, and that the number of webhooks is limited.
 func TestWaitingDeliveriesAreBounded(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()

@@ -136,6 +136,7 @@ func (r *rig) channelHealth(name string) (waiting int, h *model.WebhookHealth) {
 // TestChannelsGetTheirNotices checks that a channel gets only the notices that it wants, in one mail, and
 // again with the same id after a failure.
 func TestChannelsGetTheirNotices(t *testing.T) {
+	t.Parallel()
 	r, m := newRig(t), &fakeMailer{fail: errors.New("dial 10.9.8.7:25: refused")}
 	r.startDuty(m)
 	r.channel("ops", `{"to": ["ops@example.org", "night@example.org"]}`, model.NoticeError)
@@ -167,6 +168,7 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 
 // TestChannelTest checks that a test message is sent at once, and enables a disabled channel if it succeeds.
 func TestChannelTest(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	var mu sync.Mutex
 	var got noticeBody
@@ -215,6 +217,7 @@ func TestChannelTest(t *testing.T) {
 }
 
 func TestChannelTarget(t *testing.T) {
+	t.Parallel()
 	for value, want := range map[string]string{
 		`{"to": "a@b.example"}`: "mail to 1 address(es)", `{"to": ["a@b.example", "c@d.example"]}`: "mail to 2 address(es)",
 		`{"webHookUrl": "https://chat.example/in/x?y=z"}`: "https://chat.example",

@@ -42,6 +42,7 @@ func local() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("127.0
 
 // TestSignature uses the example of the Standard Webhooks specification.
 func TestSignature(t *testing.T) {
+	t.Parallel()
 	w := model.Webhook{SigningSecret: testSecret}
 	key, err := w.SigningKey()
 	if err != nil {
@@ -54,6 +55,7 @@ func TestSignature(t *testing.T) {
 }
 
 func TestAddresses(t *testing.T) {
+	t.Parallel()
 	s := NewSender([]netip.Prefix{netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("fd00:1::/32")})
 	for text, want := range map[string]bool{
 		"93.184.216.34": true, "2606:2800:220:1::1": true, "10.1.2.3": true, "::ffff:10.1.2.3": true, "fd00:1::5": true, "64:ff9b::5db8:d822": true,
@@ -72,6 +74,7 @@ func TestAddresses(t *testing.T) {
 // TestConnectsOnlyToCheckedAddresses checks that a name with a forbidden address is refused, and that each
 // name is resolved only once, since a second answer could differ.
 func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
+	t.Parallel()
 	s := NewSender(nil)
 	asked, dialled := 0, ""
 	var answer []netip.Addr
@@ -109,6 +112,7 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 
 // TestAttempts checks the requests, and the records of various answers.
 func TestAttempts(t *testing.T) {
+	t.Parallel()
 	inner := 0
 	var got *http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -147,6 +147,7 @@ func (r *rig) hookID() string {
 }
 
 func TestEventsAreSent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
@@ -175,6 +176,7 @@ func TestEventsAreSent(t *testing.T) {
 }
 
 func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
@@ -202,6 +204,7 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 }
 
 func TestNextLeaderContinuesRetries(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
@@ -235,6 +238,7 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 }
 
 func TestCutOffAttemptIsSentAgain(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
@@ -258,6 +262,7 @@ func TestCutOffAttemptIsSentAgain(t *testing.T) {
 
 // TestFailingWebhookIsDisabled also checks the notice, and that an update enables the webhook again.
 func TestFailingWebhookIsDisabled(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
@@ -286,6 +291,7 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 }
 
 func TestLostEventsAreReported(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	stop := r.lead()
 	r.waitForMark()
