@@ -31,10 +31,10 @@ func actionEndpoints() map[string]endpoint {
 		return c.queuedAnswer(tx, at, change, err)
 	})
 	return map[string]endpoint{
-		"hosts.run":                    {need: auth.SeeName, secrets: noSecrets, body: objectBody, dryRunField: true, write: withBody(runAction)},
-		"host.compliance.fix":          fix,
-		"host.compliance.resource.fix": fix,
-		"host.timeline.show":           {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
+		"rollouts.start":              {need: auth.SeeName, secrets: noSecrets, body: objectBody, dryRunField: true, write: withBody(runAction)},
+		"host.drift.reapply":          fix,
+		"host.drift.resource.reapply": fix,
+		"host.timeline.show":          {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"hosts.pause": changing(auth.Operate, noSecrets, withBody(func(_ *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
 			if err := orchestrate.PauseHost(tx, at.org.ID, at.host.ID, a.For, a.Reason); err != nil {
 				return nil, err

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-const runOnHosts = inAcme + "/hosts/_run"
+const runOnHosts = inAcme + "/rollouts/_start"
 
 // act begins an action on all hosts h*.
 func (w *waveSite) act(fields string) string {
@@ -130,7 +130,7 @@ func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
 	}
 	ask("GET", hidden, "", 404, "")
 	ask("PUT", hidden+"/_cancel", "", 404, "")
-	ask("GET", inAcme+"/changes/", "", 200, `"count":1`)
+	ask("GET", inAcme+"/rollouts/", "", 200, `"count":1`)
 	ask("GET", shared, "", 200, "that you may not see")
 	ask("GET", shared+"/hosts/", "", 200, `"count":2`)
 	ask("PUT", shared+"/_cancel", "", 403, "")
@@ -162,7 +162,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	expect := func(query string, want ...string) (cursor string) {
 		t.Helper()
 		var page spec.List[model.Rollout]
-		a := w.raw("GET", inAcme+"/changes/?"+query, "")
+		a := w.raw("GET", inAcme+"/rollouts/?"+query, "")
 		if json.Unmarshal([]byte(a.body), &page) != nil || !slices.EqualFunc(page.Items, want, func(ro model.Rollout, text string) bool { return ro.Description == text }) {
 			t.Errorf("%s: %s, want %q", query, a.body, want)
 		}
@@ -193,9 +193,9 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	w.play([]exchange{
 		{"PUT", h + "/_resume", "", 409, "muster host power"},
 		{"PUT", h + "/_pause", `{"for": "1d"}`, 200, `"by":"admin"`},
-		{"PUT", h + "/compliance/applications/web/services/nginx/_fix", "", 404, "no compliance error"},
-		{"PUT", h + "/compliance/applications/web/files/site.conf/_fix", "", 200, "paused by admin until"},
-		{"PUT", h + "/compliance/_fix", "", 200, "Reapply applications/web/files/site.conf"},
+		{"PUT", h + "/drift/applications/web/services/nginx/_reapply", "", 404, "no compliance error"},
+		{"PUT", h + "/drift/applications/web/files/site.conf/_reapply", "", 200, "paused by admin until"},
+		{"PUT", h + "/drift/_reapply", "", 200, "Reapply applications/web/files/site.conf"},
 	})
 	w.settle()
 	w.expectFiles("h00")

@@ -14,8 +14,8 @@ import (
 
 func answerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"host.compliance.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
-		"host.compliance.waive": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+		"host.drift.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
+		"host.drift.waive": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
 			w, err := drift.Waive(tx, at.host, a)
 			if err != nil {
 				return nil, err
@@ -24,7 +24,7 @@ func answerEndpoints() map[string]endpoint {
 			c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
 			return doc, nil
 		})),
-		"host.compliance.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+		"host.drift.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
 			w, err := drift.Revoke(tx, at.host, a.Resource)
 			if err != nil {
 				return nil, err
@@ -33,7 +33,7 @@ func answerEndpoints() map[string]endpoint {
 			c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
 			return doc, nil
 		})),
-		"host.compliance.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+		"host.drift.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
 			q, err := drift.Ask(tx, at.host, a)
 			if err != nil {
 				return nil, err

@@ -17,6 +17,7 @@ import (
 const (
 	driftedHost = waveEnv + "/hosts/h00"
 	compliance  = driftedHost + "/compliance/"
+	hostDrift   = driftedHost + "/drift/"
 	siteConf    = `{"resource": "site.conf"}`
 	webTemplate = inAcme + "/applications/web/files/site.conf/content"
 )
@@ -85,7 +86,7 @@ func (s *answerSite) expectHost(want model.HostState, suspended, notices int) {
 // propose returns the plan of an adoption, and the body that accepts it.
 func (s *answerSite) propose(resource string) (model.Plan, string) {
 	s.t.Helper()
-	plan := s.plan("PUT", compliance+"_adopt?dry_run=true", fmt.Sprintf(`{"resource": %q}`, resource))
+	plan := s.plan("PUT", hostDrift+"_adopt?dry_run=true", fmt.Sprintf(`{"resource": %q}`, resource))
 	return plan, fmt.Sprintf(`{"resource": %q, "proposal": %q}`, resource, plan.Adoption.Proposal)
 }
 
@@ -94,15 +95,15 @@ func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.play([]exchange{
-		{"PUT", compliance + "_waive", `{"resource": "site.conf", "for": "1h", "reason": " "}`, 400, "reason is missing"},
-		{"PUT", compliance + "_waive", `{"resource": "site.conf", "reason": "r"}`, 400, "needs one end"},
-		{"PUT", compliance + "_waive", `{"resource": "site.conf", "until": "2001-01-01", "reason": "r"}`, 400, "next ten years"},
-		{"PUT", compliance + "_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`, 404, "no compliance error"},
-		{"PUT", compliance + "_waive", `{"resource": "/etc/nginx/site.conf", "for": "2d", "reason": "an audit"}`, 200, `"by":"admin"`},
+		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "for": "1h", "reason": " "}`, 400, "reason is missing"},
+		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "reason": "r"}`, 400, "needs one end"},
+		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "until": "2001-01-01", "reason": "r"}`, 400, "next ten years"},
+		{"PUT", hostDrift + "_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`, 404, "no compliance error"},
+		{"PUT", hostDrift + "_waive", `{"resource": "/etc/nginx/site.conf", "for": "2d", "reason": "an audit"}`, 200, `"by":"admin"`},
 		{"DELETE", compliance + "applications/web/files/site.conf", "", 409, "is waived"},
-		{"PUT", compliance + "_fix", "", 200, `"done":true`},
+		{"PUT", hostDrift + "_reapply", "", 200, `"done":true`},
 		{"GET", compliance, "", 200, `"sync":"WAIVED"`},
-		{"GET", inAcme + "/compliance/", "", 200, `"errors":0`},
+		{"GET", inAcme + "/drift/", "", 200, `"errors":0`},
 	})
 	s.report("files/site.conf", "")
 	s.report("files/site.conf", `{"mode": "0600"}`)
@@ -116,12 +117,12 @@ func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
 	s.pass(time.Hour)
 	s.expectHost(model.HostError, 0, 3)
 
-	all := s.write("POST", inAcme+"/hosts/_run", `{"q": "name:h0*", "action": "waive", "resource": "applications/web/files/site.conf",
+	all := s.write("POST", inAcme+"/rollouts/_start", `{"q": "name:h0*", "action": "waive", "resource": "applications/web/files/site.conf",
 		"for": "1d", "reason": "r", "any": true}`)
 	s.expect(all, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 1, Skipped: 1})
 	s.report("files/site.conf", `{"owner": "bin"}`)
 	s.expectHost(model.HostReady, 1, 3)
-	s.play([]exchange{{"PUT", compliance + "_revoke", siteConf, 200, ""}, {"PUT", compliance + "_revoke", siteConf, 404, "no waiver"}})
+	s.play([]exchange{{"PUT", hostDrift + "_revoke", siteConf, 200, ""}, {"PUT", hostDrift + "_revoke", siteConf, 404, "no waiver"}})
 	s.expectHost(model.HostError, 0, 4)
 }
 
@@ -130,8 +131,8 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.play([]exchange{
-		{"PUT", compliance + "_ask", `{"resource": "site.conf", "remind": "1s"}`, 400, "from 1m"},
-		{"PUT", compliance + "_ask", `{"resource": "site.conf", "to": "ops", "message": "keep?", "remind": "1h"}`, 200, ""},
+		{"PUT", hostDrift + "_ask", `{"resource": "site.conf", "remind": "1s"}`, 400, "from 1m"},
+		{"PUT", hostDrift + "_ask", `{"resource": "site.conf", "to": "ops", "message": "keep?", "remind": "1h"}`, 200, ""},
 		{"GET", inAcme + "/questions/?to=dev", "", 200, `"count":0`},
 	})
 	s.write("DELETE", compliance, "")
@@ -146,14 +147,14 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	s.play([]exchange{
 		{"GET", inAcme + "/questions/?to=ops", "", 200, `"reminders":1`},
 		{"GET", driftedHost + "/sync", "", 200, "; admin asks ops: keep?; likely cause: a login of root"},
-		{"GET", inAcme + "/compliance/", "", 200, `"likelyCause":"a login of root"`},
-		{"PUT", compliance + "_waive", `{"resource": "site.conf", "for": "1h", "reason": "r"}`, 200, ""},
+		{"GET", inAcme + "/drift/", "", 200, `"likelyCause":"a login of root"`},
+		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "for": "1h", "reason": "r"}`, 200, ""},
 		{"GET", all, "", 200, `"answer":"waive","answeredBy":"admin"`},
 		{"GET", inAcme + "/questions/", "", 200, `"count":0`},
-		{"PUT", compliance + "_ask", siteConf, 200, ""},
-		{"PUT", compliance + "_fix", "", 200, "Reapply"},
+		{"PUT", hostDrift + "_ask", siteConf, 200, ""},
+		{"PUT", hostDrift + "_reapply", "", 200, "Reapply"},
 		{"GET", all, "", 200, `"answer":"reapply"`},
-		{"PUT", compliance + "_ask", siteConf, 200, ""},
+		{"PUT", hostDrift + "_ask", siteConf, 200, ""},
 	})
 	s.report("files/site.conf", "")
 	s.play([]exchange{{"GET", all, "", 200, `"answer":"none"`}})
@@ -173,7 +174,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 			t.Errorf("%s: %s: %d %s, want %s", who, path, a.status, a.body, want)
 		}
 	}
-	const propose = compliance + "_adopt?dry_run=true"
+	const propose = hostDrift + "_adopt?dry_run=true"
 	s.report("services/nginx", `{"running": false}`)
 	s.editSiteConf("listen 81;\n")
 	expect("local", "PUT", propose, siteConf, `"scope":"host"`)
@@ -182,14 +183,14 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.editSiteConf("listen 80;\nmore\n")
 	expect("local", "PUT", propose, siteConf, "edits the application")
 
-	s.write("PUT", compliance+"_ask", siteConf)
-	s.write("PUT", compliance+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`)
+	s.write("PUT", hostDrift+"_ask", siteConf)
+	s.write("PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`)
 	for _, list := range []string{"/waivers/", "/questions/"} {
 		expect("local", "GET", inAcme+list, "", `"count":1`)
 		expect("neighbour", "GET", inAcme+list, "", `"count":0`)
 	}
 	s.report("packages/nginx", `{"installed": false}`)
-	expect("local", "PUT", compliance+"_ask", `{"resource": "nginx"}`, "names several resources")
+	expect("local", "PUT", hostDrift+"_ask", `{"resource": "nginx"}`, "names several resources")
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	if left := s.rowsLeft(); left["waiver"]+left["question"] > 0 {
 		t.Errorf("rows are left: %v", left)
@@ -204,7 +205,7 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 	s.user("outsider", "", "")
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.alert("h01", "web", "files/site.conf", `{"mode": "0666"}`, model.Correction{})
-	s.write("PUT", waveEnv+"/hosts/h01/compliance/_ask", siteConf)
+	s.write("PUT", waveEnv+"/hosts/h01/drift/_ask", siteConf)
 	other := func() string {
 		return s.raw("GET", waveEnv+"/hosts/h01/timeline", "").body + s.raw("GET", waveEnv+"/hosts/h01/compliance/", "").body
 	}
@@ -245,10 +246,10 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 	s.settle()
 	s.alert("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{Attempts: 5, GaveUp: true, Error: "bad key S3CRET-1"})
 	s.report("services/nginx", `{"error": "status printed S3CRET-2"}`)
-	s.write("PUT", compliance+"_ask", siteConf)
+	s.write("PUT", hostDrift+"_ask", siteConf)
 	for _, path := range []string{
 		compliance, driftedHost + "/sync", driftedHost + "/enforcement", driftedHost + "/timeline",
-		inAcme + "/compliance/", inAcme + "/questions/", inAcme + "/notification/", inAcme + "/events/?limit=1000",
+		inAcme + "/drift/", inAcme + "/questions/", inAcme + "/notification/", inAcme + "/events/?limit=1000",
 	} {
 		if a := s.site.act("rita", "GET", path, ""); a.status != 200 || strings.Contains(a.body, "S3CRET") {
 			t.Errorf("%s: %d %.300s", path, a.status, a.body[max(strings.Index(a.body, "S3CRET")-100, 0):])
@@ -271,7 +272,7 @@ func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
 	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
 	s.report("packages/nginx", `{"installed": false}`)
-	s.write("PUT", compliance+"_waive", `{"resource": "packages/nginx", "for": "1h", "reason": "r"}`)
+	s.write("PUT", hostDrift+"_waive", `{"resource": "packages/nginx", "for": "1h", "reason": "r"}`)
 	s.reportIn("proxy", "packages/nginx", `{"installed": false}`)
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	s.settle()
@@ -286,7 +287,7 @@ func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	s.write("POST", inAcme+"/applications/", `{"name": "proxy", "packages": [{"name": "nginx"}]}`)
 	s.write("POST", driftedHost+"/applications/", `{"application": "proxy"}`)
 	s.report("packages/nginx", `{"installed": false}`)
-	s.write("PUT", compliance+"_ask", `{"resource": "packages/nginx"}`)
+	s.write("PUT", hostDrift+"_ask", `{"resource": "packages/nginx"}`)
 	s.reportIn("proxy", "packages/nginx", `{"installed": false}`)
 	s.write("DELETE", driftedHost+"/applications/web", "")
 	s.settle()
@@ -308,23 +309,23 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 	s.editSiteConf("listen 80;\nfirst\n")
 	_, accept := s.propose("site.conf")
 	s.machine.files["/etc/nginx/site.conf"] = "not reported yet"
-	s.play([]exchange{{"PUT", compliance + "_adopt", accept, 409, "changed since the agent reported"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 409, "changed since the agent reported"}})
 	s.editSiteConf("listen 81;\n${tls_key}\n")
-	s.play([]exchange{{"PUT", compliance + "_adopt", accept, 409, "review a new one"}, {"PUT", compliance + "_adopt", siteConf, 400, "dry_run"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 409, "review a new one"}, {"PUT", hostDrift + "_adopt", siteConf, 400, "dry_run"}})
 	_, accept = s.propose("site.conf")
 	s.write("POST", inAcme+"/applications/web/lock", "")
-	s.play([]exchange{{"PUT", compliance + "_adopt?dry_run=true", siteConf, 409, "locked"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt?dry_run=true", siteConf, 409, "locked"}})
 	s.write("POST", inAcme+"/applications/web/unlock", "")
-	s.play([]exchange{{"PUT", compliance + "_adopt", accept, 409, "review a new one"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 409, "review a new one"}})
 
 	_, accept = s.propose("site.conf")
-	adoption := s.write("PUT", compliance+"_adopt?batch=1", accept)
+	adoption := s.write("PUT", hostDrift+"_adopt?batch=1", accept)
 	if got := s.lastOf("acme").Message; !strings.Contains(got, "adopted the drift of applications/web/files/site.conf from h00") {
 		t.Errorf("audit record: %s", got)
 	}
 	s.expect(adoption, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 2})
 	s.expectWaves(1, 1)
-	s.play([]exchange{{"GET", inAcme + "/changes/", "", 200, "Adopt applications/web/files/site.conf"}, {"GET", webTemplate, "", 200, "listen ${port};"}})
+	s.play([]exchange{{"GET", inAcme + "/rollouts/", "", 200, "Adopt applications/web/files/site.conf"}, {"GET", webTemplate, "", 200, "listen ${port};"}})
 	s.write("PUT", adoption+"/_revert", "")
 	s.settle()
 	s.expectFiles("h00", "listen 81;\n${tls_key}", "listen 80;")
@@ -336,7 +337,7 @@ func TestAdoptedDriftIsNotEnforcedUntilItsChangeEnds(t *testing.T) {
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	_, accept := s.propose("site.conf")
-	adoption := s.write("PUT", compliance+"_adopt?canary=h01", accept)
+	adoption := s.write("PUT", hostDrift+"_adopt?canary=h01", accept)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	if got := agents.Suspensions(s.db.Local(), s.ids["h00"]); len(got) != 1 || got[0].ID != "/etc/nginx/site.conf" {
 		t.Errorf("suspended before its wave: %v", got)
@@ -354,7 +355,7 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 	const same = "size 8;\nkey s3cret-default;\n"
 	for _, content := range []string{"size 8;\nkey s3cret-new;\n", same + "copy s3cret-default\n", same + same, "\x00" + same} {
 		s.editSiteConf(content)
-		if a := s.raw("PUT", compliance+"_adopt?dry_run=true", siteConf); a.status != 409 || strings.Contains(a.body, "s3cret") {
+		if a := s.raw("PUT", hostDrift+"_adopt?dry_run=true", siteConf); a.status != 409 || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%q: %d %s", content, a.status, a.body)
 		}
 	}
@@ -363,7 +364,7 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 	if text := string(model.ToJSON(plan)); strings.Contains(text, "s3cret") {
 		t.Errorf("the plan has a secret: %s", text)
 	}
-	s.play([]exchange{{"PUT", compliance + "_adopt", accept, 200, ""}, {"GET", webTemplate, "", 200, "size 9;\nkey ${tls_key};\n"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 200, ""}, {"GET", webTemplate, "", 200, "size 9;\nkey ${tls_key};\n"}})
 }
 
 func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
@@ -403,7 +404,7 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		if diff := plan.Adoption.Diff; !strings.Contains(diff, c.diff) || strings.Contains(diff, "s3cret") || plan.Count != c.hosts {
 			t.Errorf("%s: %d hosts, %s", c.resource, plan.Count, diff)
 		}
-		adoption := s.write("PUT", compliance+"_adopt", accept)
+		adoption := s.write("PUT", hostDrift+"_adopt", accept)
 		s.settle()
 		s.expect(s.write("PUT", adoption+"/_revert", ""), model.RolloutSucceeded, model.RolloutCounts{Succeeded: c.hosts})
 	}
@@ -424,9 +425,9 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		{"plugin.queue/mail", `{"command": "sh"}`, "cannot state"},
 	} {
 		s.report(c.resource, c.observed)
-		s.play([]exchange{{"PUT", compliance + "_adopt?dry_run=true", fmt.Sprintf(`{"resource": %q}`, c.resource), 409, c.why}})
+		s.play([]exchange{{"PUT", hostDrift + "_adopt?dry_run=true", fmt.Sprintf(`{"resource": %q}`, c.resource), 409, c.why}})
 	}
-	s.write("PUT", compliance+"_ask", `{"resource": "/c"}`)
+	s.write("PUT", hostDrift+"_ask", `{"resource": "/c"}`)
 	s.setOnline("h00", false)
-	s.play([]exchange{{"PUT", compliance + "_adopt?dry_run=true", `{"resource": "data"}`, 409, "offline"}})
+	s.play([]exchange{{"PUT", hostDrift + "_adopt?dry_run=true", `{"resource": "data"}`, 409, "offline"}})
 }

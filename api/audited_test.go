@@ -96,7 +96,7 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 func (a *auditWatch) check(t testing.TB, v *state.View, route spec.Route, id, user string, w *statusWriter, r *http.Request) {
 	recs := recordsOf(t, v, id)
 	done := w.status < 300 && w.Header().Get(spec.HeaderReplayed) == "" && !strings.Contains(strings.ToLower(r.URL.RawQuery), "dry_run=true")
-	done = done && (route.Name != "hosts.run" || !strings.HasPrefix(w.body.String(), `{"dryRun":true`))
+	done = done && (route.Name != "rollouts.start" || !strings.HasPrefix(w.body.String(), `{"dryRun":true`))
 	switch {
 	case route.Name == "account.verify", route.Name == "login.oidc.callback":
 	case !writes(route):

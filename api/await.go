@@ -34,7 +34,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 		if err != nil {
 			return
 		}
-		s := model.PlanProgress{}
+		s := model.RolloutProgress{}
 		if at.org != nil {
 			v := c.rollouts(watched, at)
 			if ro, err := v.Get(id); err == nil {
@@ -57,7 +57,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 
 // awaitReplayedRollout waits for the rollout of a write whose answer is sent again, since the client did not get the first one.
 func (c *call) awaitReplayedRollout(id string, index uint64) {
-	c.setPlanHeader(id)
+	c.setRolloutHeader(id)
 	if id != "" && c.wait > 0 && c.endpoint.after == nil {
 		c.awaitRollout(id, index)
 	}

@@ -26,8 +26,8 @@ func withNumber[R state.Reader](f func(c *call, r R, at scope, num int) (any, er
 
 func changeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"plans.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			pending, err := document.PendingPlans(r, at.org.ID)
+		"rollouts.pending.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
+			pending, err := document.PendingRollouts(r, at.org.ID)
 			if !at.role.May(auth.Manage) { // hidden hosts are not counted
 				for i := range pending {
 					pending[i].Done = 0

@@ -36,9 +36,9 @@ const (
 
 func consoleEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"host.instance.console.show": {need: auth.Operate, secrets: noSecrets, ownWait: true, run: showOutput},
-		"host.instance.screen.show":  {need: auth.Operate, secrets: marksSecrets, run: showScreen},
-		"host.instance.vnc.ws.show":  {need: auth.Operate, secrets: marksSecrets, webSocket: true, run: relayVNC},
+		"host.machine.console.show": {need: auth.Operate, secrets: noSecrets, ownWait: true, run: showOutput},
+		"host.machine.screen.show":  {need: auth.Operate, secrets: marksSecrets, run: showScreen},
+		"host.machine.vnc.ws.show":  {need: auth.Operate, secrets: marksSecrets, webSocket: true, run: relayVNC},
 	}
 }
 

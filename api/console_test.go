@@ -50,9 +50,9 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 	s.machine("vm", model.InstanceRunning)
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
-		{"GET", installed + "/instance/console", "", 200, `{"text":"","cursor":"1"}`},
-		{"GET", installed + "/instance/console?wait=1m", "", 200, `{"text":"login: ","cursor":"2"}`},
-		{"GET", installed + "/instance/vnc/ws", "", 426, "WebSocket"},
+		{"GET", installed + "/machine/console", "", 200, `{"text":"","cursor":"1"}`},
+		{"GET", installed + "/machine/console?wait=1m", "", 200, `{"text":"login: ","cursor":"2"}`},
+		{"GET", installed + "/machine/vnc/ws", "", 426, "WebSocket"},
 	})
 	const no = model.Forbidden
 	for _, c := range []struct {
@@ -64,7 +64,7 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 	} {
 		user := s.user(c.name, c.group, c.where)
 		for route, want := range map[string]model.Code{"console": c.console, "screen": c.screen, "vnc.ws": c.vnc} {
-			op := client.Op{Name: "host.instance." + route + ".show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
+			op := client.Op{Name: "host.machine." + route + ".show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
 			if err := user.Call(t.Context(), op, nil); model.CodeOf(err) != want {
 				t.Errorf("%s as %s of %s: %v, expected %q", route, c.group, c.where, err, want)
 			}
@@ -82,7 +82,7 @@ func TestVNCRefusesOtherSitesAndEndsWithTheRight(t *testing.T) {
 	defer cancel()
 	dial := func(origin string) (*websocket.Conn, *http.Response, error) {
 		header := http.Header{"Origin": {origin}, "Authorization": {basicAuth("uwe", "a long password")}, "Accept-Encoding": {"gzip"}}
-		return websocket.Dial(ctx, s.url+installed+"/instance/vnc/ws", &websocket.DialOptions{HTTPHeader: header})
+		return websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws", &websocket.DialOptions{HTTPHeader: header})
 	}
 	for _, origin := range []string{"https://evil.example", "null", "http://127.0.0.1:1"} {
 		if _, answer, err := dial(origin); answer == nil || answer.StatusCode != http.StatusForbidden {

@@ -22,16 +22,16 @@ import (
 // designEndpoints returns the endpoints of design documents. Like applications, they are visible to everybody in the organization.
 func designEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"designs.list": reading(auth.SeeName, noSecrets, listDesigns),
-		"designs.load": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: compileDesigns, write: withBody(loadDesigns)},
-		"designs.delete": acting(auth.Design, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+		"inventory.designs.list": reading(auth.SeeName, noSecrets, listDesigns),
+		"inventory.designs.load": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: compileDesigns, write: withBody(loadDesigns)},
+		"inventory.designs.delete": acting(auth.Design, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			row, err := inventory.GetDesign(tx, at.org.ID, c.params["design"])
 			if err == nil {
 				state.Delete[model.DesignRow](tx, row.ID)
 			}
 			return nil, err
 		}),
-		"designs.views.show": {need: auth.SeeName, secrets: marksSecrets, run: queryView},
+		"inventory.designs.views.show": {need: auth.SeeName, secrets: marksSecrets, run: queryView},
 	}
 }
 

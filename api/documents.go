@@ -30,15 +30,15 @@ const hiddenError = "the command failed; only those who may see the host's secre
 
 func documentEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"host.documents.list":          reading(auth.Read, marksSecrets, listHostDocuments),
-		"host.documents.show":          reading(auth.Read, marksSecrets, showDocument),
-		"host.documents.versions.list": reading(auth.Read, marksSecrets, listDocumentVersions),
-		"host.documents.diff.show":     reading(auth.Read, marksSecrets, diffDocuments),
-		"host.documents.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+		"host.inventory.documents.list":          reading(auth.Read, marksSecrets, listHostDocuments),
+		"host.inventory.documents.show":          reading(auth.Read, marksSecrets, showDocument),
+		"host.inventory.documents.versions.list": reading(auth.Read, marksSecrets, listDocumentVersions),
+		"host.inventory.documents.diff.show":     reading(auth.Read, marksSecrets, diffDocuments),
+		"host.inventory.documents.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, inventory.Delete(tx, at.host, c.params["command"])
 		}),
-		"documents.list": reading(auth.SeeName, marksSecrets, listDocuments),
-		"packages.list":  reading(auth.SeeName, marksSecrets, listPackages),
+		"inventory.documents.list": reading(auth.SeeName, marksSecrets, listDocuments),
+		"inventory.packages.list":  reading(auth.SeeName, marksSecrets, listPackages),
 	}
 }
 

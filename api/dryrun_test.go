@@ -19,10 +19,10 @@ import (
 // tried has the bodies for dry runs, by route name, or by name and level. Each would change
 // something. Routes without a body are missing.
 var tried = map[string]string{
-	"hosts.run": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
-	"host.compliance.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.compliance.revoke": `{"resource": "site.conf"}`,
-	"host.compliance.ask": `{"resource": "site.conf"}`, "host.compliance.adopt": `{"resource": "site.conf"}`,
-	"runs.create": `{"command": "ps", "q": "name:web1"}`, "designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
+	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
+	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
+	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
+	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
 	"selectors.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
@@ -106,19 +106,19 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 func (s *site) seedRollouts() map[string]string {
 	s.t.Helper()
 	restart := func() string {
-		return s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
+		return s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	}
 	paused, failed := restart(), restart()
-	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderPlan)
-	s.play([]exchange{{"PUT", inAcme + "/plans/" + paused + "/_pause", "", 200, ""}, {"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""}})
+	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderRollout)
+	s.play([]exchange{{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""}, {"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""}})
 	s.update(func(tx *state.Tx) error {
 		org, _ := lookup.OrganizationByName(tx, "acme")
 		row := *state.List[model.RolloutHostRow](tx, model.ObjectsOf(model.RolloutKey(org.ID, failed)))[0]
 		row.State = model.RolloutFailed
 		return errors.Join(state.Put(tx, &row), putDrift(tx, row.HostID, `{"mode": "0644"}`, `{"mode": "0600"}`))
 	})
-	s.play([]exchange{{"PUT", web1 + "/compliance/_waive", tried["host.compliance.waive"], 200, ""}})
-	return map[string]string{"plans.pause": edit, "plans.cancel": edit, "plans.revert": edit, "plans.resume": paused, "plans.retry": failed}
+	s.play([]exchange{{"PUT", web1 + "/drift/_waive", tried["host.drift.waive"], 200, ""}})
+	return map[string]string{"rollouts.pause": edit, "rollouts.cancel": edit, "rollouts.revert": edit, "rollouts.resume": paused, "rollouts.retry": failed}
 }
 
 // try sends the dry run of a write.

@@ -20,10 +20,10 @@ const (
 
 func fleetEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"fleet.hosts.list":      reading(auth.SeeName, marksSecrets, listFleet),
-		"fleet.compliance.list": reading(auth.SeeName, marksSecrets, listFleetDrift),
-		"fleet.search":          reading(auth.SeeName, noSecrets, searchObjects),
-		"fleet.history":         reading(auth.SeeName, noSecrets, listHostCounts),
+		"fleet.hosts.list": reading(auth.SeeName, marksSecrets, listFleet),
+		"fleet.drift.list": reading(auth.SeeName, marksSecrets, listFleetDrift),
+		"fleet.search":     reading(auth.SeeName, noSecrets, searchObjects),
+		"fleet.history":    reading(auth.SeeName, noSecrets, listHostCounts),
 		"fleet.suggest": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return unpagedList(c.fleet(r, at).Suggest(c.query.Get("q"), c.fleetAccess(r, at))), nil
 		}),

@@ -279,9 +279,9 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 		{"GET", inAcme + "/_search?q=etc/site", "", 200, "/applications/db/files/site.conf"},
 		{"GET", inAcme + "/hosts/_suggest?q=web+-env:prod,s", "", 200, `[{"value":"-env:prod,staging","count":2}]`},
 		{"GET", inAcme + "/hosts/_suggest?q=label.t", "", 200, `"label.tier:"`},
-		{"GET", inAcme + "/compliance/", "", 200, "site.conf differs on 1 host"},
-		{"GET", inAcme + "/compliance/?group=host", "", 200, "mode 0600 instead of 0644"},
-		{"GET", inAcme + "/compliance/?resource=other", "", 200, `"errors":0`},
+		{"GET", inAcme + "/drift/", "", 200, "site.conf differs on 1 host"},
+		{"GET", inAcme + "/drift/?group=host", "", 200, "mode 0600 instead of 0644"},
+		{"GET", inAcme + "/drift/?resource=other", "", 200, `"errors":0`},
 	})
 }
 
@@ -323,14 +323,14 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 			check("planning", f.db.Local())
 		}
 	}
-	id := f.raw("POST", inAcme+"/environments/test/settings/?batch=1", `{"key": "port", "value": 2}`).header.Get(spec.HeaderPlan)
+	id := f.raw("POST", inAcme+"/environments/test/settings/?batch=1", `{"key": "port", "value": 2}`).header.Get(spec.HeaderRollout)
 	for orchestrate.HasDeferredPlans(f.db.Local()) {
 		if _, _, err := planner.Step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	check("the start of a rollout", f.db.Local())
-	f.write("PUT", inAcme+"/plans/"+id+"/_pause", "")
+	f.write("PUT", inAcme+"/rollouts/"+id+"/_pause", "")
 	if check("its pause", f.db.Local()); f.hosts("q=reason:*paused").Total == 0 {
 		t.Error("no host waits for the paused rollout")
 	}
@@ -354,7 +354,7 @@ func TestFleetEventsNameTheirObjects(t *testing.T) {
 	f.read(inAcme+"/events?after="+events.Cursor, &events)
 	for kind, path := range map[string]string{
 		"host.created": inProd + "/hosts/a%20b", "setting.deleted": inProd + "/hosts/a%20b/settings/port", "change.created": seededPath(0) + "/changes/1",
-		"compliance.deleted": seededPath(1) + "/compliance/applications/web/files/site.conf",
+		"drift.deleted": seededPath(1) + "/compliance/applications/web/files/site.conf",
 	} {
 		if !slices.ContainsFunc(events.Items, func(e spec.Event) bool { return e.Kind == kind && e.Path == path }) {
 			t.Errorf("no %s at %s among %+v", kind, path, events.Items)

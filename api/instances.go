@@ -118,7 +118,7 @@ func instanceEndpoints() map[string]endpoint {
 		"host.instance.resume": power(model.ActionResume),
 		"host.instance.stop":   power(model.ActionStop),
 		"host.instance.off":    power(model.ActionOff),
-		"host.instance.reboot": power(model.ActionReboot),
+		"host.machine.reboot":  power(model.ActionReboot),
 		"host.instance.create_image": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
 			if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) { // distributions belong to the organization
 				return nil, forbidden()
@@ -136,10 +136,10 @@ func instanceEndpoints() map[string]endpoint {
 			_, err := document.Instance(tx, at.org.ID, at.host.ID)
 			return nil, err
 		}),
-		"host.instance.token":         acting(auth.ReadSecret, holdsSecrets, showMachineToken),
-		"host.instance.separate":      replace(orchestrate.Separate),
-		"host.instance.reenrol":       replace(orchestrate.Reenrol),
-		"host.instance.upgrade_agent": acting(auth.Operate, noSecrets, upgradeAgent),
+		"host.machine.token":         acting(auth.ReadSecret, holdsSecrets, showMachineToken),
+		"host.machine.separate":      replace(orchestrate.Separate),
+		"host.machine.reenrol":       replace(orchestrate.Reenrol),
+		"host.machine.upgrade_agent": acting(auth.Operate, noSecrets, upgradeAgent),
 		"machines.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return list(slices.DeleteFunc(orchestrate.Machines(r, at.org.ID), func(m model.Machine) bool {
 				return !at.machineRole(r, m.ID).May(auth.Read)

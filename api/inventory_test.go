@@ -71,7 +71,7 @@ func TestInventoryRoutes(t *testing.T) {
 	s.answer("", "db1", "packages", `{"curl":"1:7.9"}`)
 	s.answer("", "db1", "facts", `{"memoryBytes":4294967296}`)
 	s.answer(s.startRun("db1"), "db1", "ps", "[]")
-	packages := web1 + "/documents/packages"
+	packages := web1 + "/inventory/documents/packages"
 	s.play([]exchange{
 		{"GET", packages + "?version=1&path=curl", "", 200, `"value":"7.9"`},
 		{"GET", packages + "?at=2001-01-01T00:00:00Z", "", 404, "versions 1 to 2 are kept"},
@@ -79,20 +79,20 @@ func TestInventoryRoutes(t *testing.T) {
 		{"GET", packages + "/versions/?limit=1", "", 200, `"cursor"`},
 		{"GET", packages + "/diff?from=2001-01-01T00:00:00Z", "", 200, `[{"path":"curl","kind":"changed","from":"7.9","to":"7.10"},{"path":"old","kind":"removed","from":"1"}]`},
 		{"GET", packages + "/diff?other=db1", "", 200, `"from":"7.10","to":"1:7.9"`},
-		{"GET", o + "/packages/?name=cu*&older_than=7.10", "", 200, `"count":1,"items":[{"host":"db1"`},
-		{"GET", o + "/documents/?command=facts&path=memtotal", "", 200, `"value":4294967296`},
-		{"POST", o + "/runs/", `{"command": "rm -rf", "q": "*"}`, 400, "not the name of a command"},
-		{"POST", o + "/runs/", `{"command": "ps"}`, 400, "select the hosts"},
-		{"POST", o + "/runs/", `{"command": "ps", "q": "name:none"}`, 400, "no host matches"},
-		{"POST", o + "/runs/", `{"command": "ps", "q": "name:web1"}`, 409, "has an agent"},
-		{"POST", o + "/runs/", `{"command": "ps", "q": "*"}`, 201, `"withoutAgent":1`},
+		{"GET", o + "/inventory/packages/?name=cu*&older_than=7.10", "", 200, `"count":1,"items":[{"host":"db1"`},
+		{"GET", o + "/inventory/documents/?command=facts&path=memtotal", "", 200, `"value":4294967296`},
+		{"POST", o + "/inventory/runs/", `{"command": "rm -rf", "q": "*"}`, 400, "not the name of a command"},
+		{"POST", o + "/inventory/runs/", `{"command": "ps"}`, 400, "select the hosts"},
+		{"POST", o + "/inventory/runs/", `{"command": "ps", "q": "name:none"}`, 400, "no host matches"},
+		{"POST", o + "/inventory/runs/", `{"command": "ps", "q": "name:web1"}`, 409, "has an agent"},
+		{"POST", o + "/inventory/runs/", `{"command": "ps", "q": "*"}`, 201, `"withoutAgent":1`},
 		{"GET", o + "/audit/", "", 200, `"ps"`},
-		{"PUT", o + "/runs/" + run + "/_cancel", "", 200, "cancelled"},
-		{"PUT", o + "/runs/" + run + "/_cancel", "", 409, "already"},
-		{"PUT", o + "/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "function("}}}]}`, 400, "d/views/v/map.js"},
-		{"PUT", o + "/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},
-		{"GET", o + "/designs/d/views/v?group=true&limit=1", "", 200, `"rows":[{"key":"1:7.9","value":1}]`},
-		{"DELETE", o + "/designs/d", "", 204, ""},
+		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 200, "cancelled"},
+		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 409, "already"},
+		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "function("}}}]}`, 400, "d/views/v/map.js"},
+		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},
+		{"GET", o + "/inventory/designs/d/views/v?group=true&limit=1", "", 200, `"rows":[{"key":"1:7.9","value":1}]`},
+		{"DELETE", o + "/inventory/designs/d", "", 204, ""},
 		{"DELETE", packages, "", 204, ""},
 		{"GET", packages, "", 404, "has no document"},
 	})
@@ -110,18 +110,18 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 	w.answer("", "hidden1", "packages", `{"elsewhere":"1"}`)
 	w.person("dev", auth.HashPassword(callerPassword))
 	w.join("dev", model.GroupUsers, "acme/Dev") // web1 has secrets of the organization
-	if a := w.raw("POST", o+"/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization", basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
+	if a := w.raw("POST", o+"/inventory/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization", basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
 		t.Errorf("a run on a hidden host: %d %s", a.status, a.body)
 	}
 	for path, hidden := range map[string]string{
-		o + "/runs/" + run + "?values=true":                  "s3cret elsewhere hidden1",
-		o + "/runs/" + other:                                 "hidden1 created",
-		o + "/runs/":                                         "hidden1 " + other,
-		o + "/documents/?path=.":                             "s3cret elsewhere hidden1",
-		o + "/packages/":                                     "elsewhere",
-		o + "/designs/reports/views/whole":                   "s3cret elsewhere hidden1",
-		o + "/hosts/?q=document.ps.0:s3*":                    "web1",
-		web1 + "/documents/packages/diff?other=Side/hidden1": "elsewhere",
+		o + "/inventory/runs/" + run + "?values=true":                  "s3cret elsewhere hidden1",
+		o + "/inventory/runs/" + other:                                 "hidden1 created",
+		o + "/inventory/runs/":                                         "hidden1 " + other,
+		o + "/inventory/documents/?path=.":                             "s3cret elsewhere hidden1",
+		o + "/inventory/packages/":                                     "elsewhere",
+		o + "/inventory/designs/reports/views/whole":                   "s3cret elsewhere hidden1",
+		o + "/hosts/?q=document.ps.0:s3*":                              "web1",
+		web1 + "/inventory/documents/packages/diff?other=Side/hidden1": "elsewhere",
 	} {
 		admin, dev := w.raw("GET", path, "").body, w.raw("GET", path, "", "Authorization", basicAuth("dev", callerPassword)).body
 		for word := range strings.FieldsSeq(hidden) {

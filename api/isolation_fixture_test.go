@@ -57,7 +57,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "selector": "own set",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
-		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "plan": "-"}
+		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
 	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "selector": "fronts",
 		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
 		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "C0FFEE", "id": "identity",
@@ -65,7 +65,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	s.seed()
 	s.seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
-	w.acme["plan"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
+	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())

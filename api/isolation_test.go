@@ -139,7 +139,7 @@ func knows(p testCaller, r spec.Route) string {
 		return "users, the cluster and the names of organizations are the site's"
 	case p.org == "acme" && (r.Name == "applications.show" || r.Name == "environments.show" && p.blind == "host"):
 		return "passers-by see applications, and the way to their host"
-	case p.org == "acme" && (r.Name == "designs.views.show" || r.Name == "runs.create"):
+	case p.org == "acme" && (r.Name == "inventory.designs.views.show" || r.Name == "inventory.runs.create"):
 		return "passers-by use views and run commands on their own hosts: TestInventoryShowsOnlyWhatCallerMaySee"
 	case r.Name == "flavors.show", r.Name == "flavors.list":
 		return "flavors are everybody's"
@@ -264,7 +264,7 @@ func (w *twoOrganizations) alone(r spec.Route, p testCaller) {
 	}
 	path := spec.Path(r.Pattern, values)
 	if p.org == "acme" && strings.Contains(r.Pattern, "{org}") {
-		if r.Name == "hosts.run" { // its hosts are in the body
+		if r.Name == "rollouts.start" { // its hosts are in the body
 			a := w.ask(p, r.Method, path, `{"q": "name:web1", "action": "reapply"}`)
 			if !hidden(p, r, a.Code) && !strings.Contains(a.Body.String(), "no host matches") {
 				w.t.Errorf("an action on a hidden host as %s: %d %s", p.role, a.Code, a.Body)

@@ -205,8 +205,8 @@ func TestInstancesRefuse(t *testing.T) {
 		{"PUT", at + "idle/instance/_create_image", `{"name": "a/b"}`, 400, "image"},
 		{"GET", at + "new/instance/vnc", "", 404, "has no instance"},
 		{"PUT", at + "new/instance/_off", "", 404, "has no instance"},
-		{"POST", at + "new/instance/token", "", 404, "has no instance"},
-		{"POST", at + "idle/instance/token", "", 409, "used up"},
+		{"POST", at + "new/machine/token", "", 404, "has no instance"},
+		{"POST", at + "idle/machine/token", "", 409, "used up"},
 
 		{"POST", inAcme + "/platforms/?test=true", `{"name": "t", "driver": {"className": "sim"}, "settings": [{"key": "bad", "value": 1}]}`, 400, "tried the settings"},
 		{"GET", inAcme + "/platforms/t", "", 404, ""},
@@ -220,14 +220,14 @@ func TestInstancesRefuse(t *testing.T) {
 func TestMachineToken(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
-	at := inAcme + "/environments/Dev/hosts/new/instance/"
+	at, machine := inAcme+"/environments/Dev/hosts/new/instance/", inAcme+"/environments/Dev/hosts/new/machine/"
 	s.play([]exchange{{"POST", at, "{}", 201, ""}})
-	first, second := s.raw("POST", at+"token", ""), s.raw("POST", at+"token", "")
+	first, second := s.raw("POST", machine+"token", ""), s.raw("POST", machine+"token", "")
 	if first.status != 200 || !strings.Contains(first.body, `"token":"muster-enrol-1.of-`) || first.body != second.body {
 		t.Errorf("the token: %d %s, then %s", first.status, first.body, second.body)
 	}
 	s.user("reader", "readonly", "acme")
-	if a := s.raw("POST", at+"token", "", "Authorization", basicAuth("reader", "reader-password")); a.status != 403 {
+	if a := s.raw("POST", machine+"token", "", "Authorization", basicAuth("reader", "reader-password")); a.status != 403 {
 		t.Errorf("who only reads gets it: %d %s", a.status, a.body)
 	}
 	if strings.Contains(s.log.String(), "muster-enrol-1") {

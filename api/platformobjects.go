@@ -36,10 +36,10 @@ func platformObjectEndpoints() map[string]endpoint {
 		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, prepare: deleteOrphan, write: func(*call, *state.Tx, scope) (any, error) {
 			return nil, nil // the transaction holds the audit record
 		}},
-		"host.instance.adopt": {need: auth.Operate, secrets: noSecrets, prepare: findOrphan, write: func(c *call, tx *state.Tx, at scope) (any, error) {
+		"host.machine.adopt": {need: auth.Operate, secrets: noSecrets, prepare: findOrphan, write: func(c *call, tx *state.Tx, at scope) (any, error) {
 			return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
 		}},
-		"host.instance.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
+		"host.machine.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
 	}
 }
 

@@ -17,14 +17,14 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
-		{"PUT", at + "new/instance/_adopt", "", 400, "give the id"},
-		{"PUT", at + "new/instance/_adopt?machine=x", "", 409, "not an orphan"},
-		{"PUT", at + "idle/instance/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
-		{"PUT", at + "new/instance/_adopt?machine=" + orphanID, "", 200, "muster host reenrol"},
-		{"PUT", at + "old/instance/_adopt?machine=" + orphanID, "", 409, "not an orphan"},
-		{"PUT", at + "new/instance/_reboot", "", 202, ""},
-		{"PUT", at + "new/instance/_reboot", "", 409, "at step reboot"},
-		{"PUT", at + "stopped/instance/_reboot", "", 409, "must be RUNNING"},
+		{"PUT", at + "new/machine/_adopt", "", 400, "give the id"},
+		{"PUT", at + "new/machine/_adopt?machine=x", "", 409, "not an orphan"},
+		{"PUT", at + "idle/machine/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
+		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster host reenrol"},
+		{"PUT", at + "old/machine/_adopt?machine=" + orphanID, "", 409, "not an orphan"},
+		{"PUT", at + "new/machine/_reboot", "", 202, ""},
+		{"PUT", at + "new/machine/_reboot", "", 409, "at step reboot"},
+		{"PUT", at + "stopped/machine/_reboot", "", 409, "must be RUNNING"},
 		{"DELETE", inAcme + "/platforms/vms/machines/lost", "", 204, ""},
 		{"DELETE", inAcme + "/platforms/vms", "", 409, ""},
 	})
@@ -43,7 +43,7 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 		return orchestrate.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
 	})
 	for name, c := range map[string]struct{ shown, hidden string }{
-		"host.instance.timeline.show": {"the installer has failed", "no disk"}, "platforms.machines.list": {"idle", "gold"},
+		"host.machine.timeline.show": {"the installer has failed", "no disk"}, "platforms.machines.list": {"idle", "gold"},
 	} {
 		var all, some []byte
 		s.call(s.admin, client.Op{Name: name, Params: params}, &all)
@@ -55,10 +55,10 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 	s.play([]exchange{
 		{"DELETE", at + "new/instance/", "", 204, ""},
 		{"DELETE", at + "new", "", 204, ""},
-		{"GET", at + "new/instance/timeline", "", 200, `"step":"destroy"`},
-		{"GET", at + "never/instance/timeline", "", 404, "no host"},
+		{"GET", at + "new/machine/timeline", "", 200, `"step":"destroy"`},
+		{"GET", at + "never/machine/timeline", "", 404, "no host"},
 	})
-	if err := neighbour.Call(t.Context(), client.Op{Name: "host.instance.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
+	if err := neighbour.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the user of another host reads the timeline of a deleted one: %v", err)
 	}
 }

@@ -27,13 +27,13 @@ func work(r spec.Route) string {
 		return "manage"
 	case verb == "clone" && starts("environments.", "hosts.", "platforms.", "distributions."):
 		return "copy"
-	case verb == "reenrol", verb == "separate", r.Name == "host.instance.token": // the token gives the host's secrets
+	case verb == "reenrol", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
 		return "enrol"
-	case r.Name == "host.compliance.adopt": // it reads a file of the machine
+	case r.Name == "host.drift.adopt": // it reads a file of the machine
 		return "enrol"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
-	case starts("designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
+	case starts("inventory.designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
 		return "design"
 	}
 	return "operate"
@@ -115,7 +115,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
-			if r.Name == "hosts.run" || strings.HasPrefix(r.Name, "plans.") || strings.HasPrefix(r.Name, "runs.") { // the rights at their hosts count
+			if r.Name == "rollouts.start" || strings.HasPrefix(r.Name, "rollouts.") || strings.HasPrefix(r.Name, "inventory.runs.") { // the rights at their hosts count
 				depth = 2
 			}
 			want := "done"
@@ -124,7 +124,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 				want = "hidden"
 			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
 				want = "refused"
-			case r.Name == "host.instance.adopt" && m.depth > 0: // the machine may come from any environment
+			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
@@ -188,7 +188,7 @@ func (w *hostileSite) hideSecrets() {
 	}
 	w.carryOut("0rgonly-3", false)
 	w.answer("", "web1", "ps", `["s3cret 0rgonly-7"]`)
-	w.acme["plan"] = w.do("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderPlan)
+	w.acme["rollout"] = w.do("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	w.carryOut("0rgonly-4", true)
 	w.update(func(tx *state.Tx) error {
 		var last *model.Change

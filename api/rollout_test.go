@@ -69,16 +69,16 @@ func TestRolloutOfAWrite(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	a := s.raw("POST", web1+"/applications/", `{"application": "web"}`)
-	plans := inAcme + "/plans/"
-	at := plans + a.header.Get(spec.HeaderPlan)
+	plans := inAcme + "/rollouts/"
+	at := plans + a.header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"GET", at, "", 200, `{"processed":0,"failed":0,"pending":1,"failures":[],"waiting":[{"environment":"Dev","host":"web1","orderNum":0,`}})
 	<-s.finish(1, model.TaskError)
 	s.play([]exchange{
 		{"GET", at, "", 200, `{"processed":1,"failed":1,"pending":0,"failures":[{"environment":"Dev","host":"web1","orderNum":0,`},
-		{"GET", plans + "x", "", 404, "X-Muster-Plan"}, {"GET", plans + "c", "", 404, ""}, {"GET", plans + "i-1", "", 404, ""},
+		{"GET", plans + "x", "", 404, "X-Muster-Rollout"}, {"GET", plans + "c", "", 404, ""}, {"GET", plans + "i-1", "", 404, ""},
 		{"GET", plans + strings.Repeat("c1.", 256) + "c1", "", 404, ""},
 	})
-	if got := s.raw("PUT", inAcme+"/environments/Dev", `{"description": "d"}`).header.Get(spec.HeaderPlan); got != "" {
+	if got := s.raw("PUT", inAcme+"/environments/Dev", `{"description": "d"}`).header.Get(spec.HeaderRollout); got != "" {
 		t.Errorf("a write without changes has the plan %q", got)
 	}
 	// Sent again with its key after a lost connection, it answers the plan's id, and waits.
@@ -87,7 +87,7 @@ func TestRolloutOfAWrite(t *testing.T) {
 	first := s.raw("PUT", restart, "", "Idempotency-Key", key)
 	<-over
 	again := s.raw("PUT", restart, "", "Idempotency-Key", key)
-	for name, want := range map[string]string{spec.HeaderChanges: "processed=1, failed=0, pending=0", spec.HeaderPlan: first.header.Get(spec.HeaderPlan)} {
+	for name, want := range map[string]string{spec.HeaderChanges: "processed=1, failed=0, pending=0", spec.HeaderRollout: first.header.Get(spec.HeaderRollout)} {
 		if got := again.header.Get(name); want == "" || got != want {
 			t.Errorf("sent again: %s: %q, want %q", name, got, want)
 		}
@@ -99,7 +99,7 @@ func TestRolloutOfAWrite(t *testing.T) {
 		t.Errorf("a hidden host: %d %s", got.status, got.body)
 	}
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "rival"}`, 201, ""}})
-	foreign, absent := s.raw("GET", strings.Replace(at, "acme", "rival", 1), ""), s.raw("GET", "/organizations/rival/plans/c0", "")
+	foreign, absent := s.raw("GET", strings.Replace(at, "acme", "rival", 1), ""), s.raw("GET", "/organizations/rival/rollouts/c0", "")
 	if foreign.status != absent.status || foreign.errors(t) != absent.errors(t) {
 		t.Errorf("of another organization: %d %s; absent: %d %s", foreign.status, foreign.body, absent.status, absent.body)
 	}
@@ -136,18 +136,18 @@ func TestPlanOfManyChanges(t *testing.T) {
 	set := inAcme + "/environments/Dev/settings/?wait=60s&no_delete=true"
 	a := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")
 	<-over
-	plan := a.header.Get(spec.HeaderPlan)
+	plan := a.header.Get(spec.HeaderRollout)
 	if got, want := a.header.Get(spec.HeaderChanges), fmt.Sprintf("processed=%d, failed=0, pending=0", n); got != want || plan == "" || len(plan) > 64 {
 		t.Errorf("%d %q, want %q; plan %q", a.status, got, want, plan)
 	}
 	again := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")
-	if again.header.Get(spec.HeaderPlan) != plan || again.header.Get(spec.HeaderChanges) != a.header.Get(spec.HeaderChanges) {
+	if again.header.Get(spec.HeaderRollout) != plan || again.header.Get(spec.HeaderChanges) != a.header.Get(spec.HeaderChanges) {
 		t.Errorf("sent again: %v", again.header)
 	}
 	s.play([]exchange{
-		{"GET", inAcme + "/plans/" + plan, "", 200, fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
+		{"GET", inAcme + "/rollouts/" + plan, "", 200, fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
-		{"GET", "/organizations/rival/plans/" + plan, "", 404, "X-Muster-Plan"},
+		{"GET", "/organizations/rival/rollouts/" + plan, "", 404, "X-Muster-Rollout"},
 	})
 }
 

@@ -17,12 +17,12 @@ import (
 // rolloutEndpoints check the rights at each host, so the caller needs none at the organization.
 func rolloutEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
-		"changes.list":     reading(auth.SeeName, noSecrets, listRollouts),
-		"plans.hosts.list": reading(auth.SeeName, noSecrets, listRolloutHosts),
-		"plans.revert":     {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRollout},
-		"plans.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+		"rollouts.list":       reading(auth.SeeName, noSecrets, listRollouts),
+		"rollouts.hosts.list": reading(auth.SeeName, noSecrets, listRolloutHosts),
+		"rollouts.revert":     {need: auth.SeeName, secrets: noSecrets, setsLinks: true, write: revertRollout},
+		"rollouts.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			v := c.rollouts(r, at)
-			ro, err := v.Get(c.params["plan"])
+			ro, err := v.Get(c.params["rollout"])
 			if err != nil {
 				return nil, err
 			}
@@ -31,7 +31,7 @@ func rolloutEndpoints() map[string]endpoint {
 	}
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
 		control := func(c *call, tx *state.Tx, at scope) (any, error) { return c.controlRollout(tx, at, verb) }
-		all["plans."+verb] = endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel, write: control}
+		all["rollouts."+verb] = endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel, write: control}
 	}
 	return all
 }
@@ -125,7 +125,7 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 // controlled returns the rollout in the path, if the caller has the right to a verb.
 func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
 	v := c.rollouts(tx.Before(), at)
-	ro, err := v.Get(c.params["plan"])
+	ro, err := v.Get(c.params["rollout"])
 	if err == nil && !v.May(ro, verb) {
 		err = forbidden()
 	}
@@ -188,7 +188,7 @@ func (c *call) stateParameter(allowed ...model.RolloutState) (model.RolloutState
 
 func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 	v := c.rollouts(r, at)
-	ro, err := v.Get(c.params["plan"])
+	ro, err := v.Get(c.params["rollout"])
 	if err != nil {
 		return nil, err
 	}
@@ -236,10 +236,10 @@ func (c *call) rolloutID() string {
 	return c.rollout.ID
 }
 
-// setPlanHeader names the rollout of a write, so that a client can follow it.
-func (c *call) setPlanHeader(id string) {
+// setRolloutHeader names the rollout of a write, so that a client can follow it.
+func (c *call) setRolloutHeader(id string) {
 	if id != "" {
-		c.header.Set(spec.HeaderPlan, id)
+		c.header.Set(spec.HeaderRollout, id)
 	}
 	if c.rollout != nil && c.rollout.InWaves() {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)

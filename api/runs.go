@@ -22,10 +22,10 @@ const (
 // runEndpoints returns the endpoints of runs. They check the rights at each host.
 func runEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"runs.create": creating(auth.SeeName, noSecrets, withBody(createRun)),
-		"runs.list":   reading(auth.SeeName, noSecrets, listRuns),
-		"runs.show":   reading(auth.SeeName, marksSecrets, showRun),
-		"runs.cancel": acting(auth.SeeName, noSecrets, cancelRun),
+		"inventory.runs.create": creating(auth.SeeName, noSecrets, withBody(createRun)),
+		"inventory.runs.list":   reading(auth.SeeName, noSecrets, listRuns),
+		"inventory.runs.show":   reading(auth.SeeName, marksSecrets, showRun),
+		"inventory.runs.cancel": acting(auth.SeeName, noSecrets, cancelRun),
 	}
 }
 

@@ -111,7 +111,7 @@ func transcript(t *testing.T, secret string) []string {
 	})
 	s.carryOut("", false)
 	var out []string
-	ids := regexp.MustCompile(`[0-9A-F]{32}|("plan":"|"id":"|plans/)[0-9a-f]{12}\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
+	ids := regexp.MustCompile(`[0-9A-F]{32}|("rollout":"|"id":"|rollouts/)[0-9a-f]{12}\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
 	note := func(who, method, path, body string) {
 		a := s.act(who, method, path, body)
 		out = append(out, ids.ReplaceAllString(fmt.Sprintf("%s %s %s: %d %s", who, method, path, a.status, a.body), "ID"))
@@ -125,7 +125,7 @@ func transcript(t *testing.T, secret string) []string {
 			wrote := s.upload("arne", path, text)
 			note("arne", "GET", web1+"/changes/", "")
 			s.carryOut("", false)
-			note("arne", "GET", "/organizations/acme/plans/"+wrote.header.Get("X-Muster-Plan"), "")
+			note("arne", "GET", "/organizations/acme/rollouts/"+wrote.header.Get("X-Muster-Rollout"), "")
 		}
 		for _, path := range []string{"/changes/?show_processed=true", "", "/sync", "/compliance/", "/applications/" + app, "/instance/"} {
 			note("arne", "GET", web1+path, "")
@@ -238,8 +238,8 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"GET", at + "/settings/seed/explain", "", 200, 200},
 		{"POST", web1 + "/_preview", `{"template": "${dbpass} ${linked} ${seed}", "application": "db"}`, 200, 200},
 		{"GET", web1 + "/changes/0", "", 200, 200},
-		{"PUT", web1 + "/instance/_separate", "", 403, 200},
-		{"PUT", web1 + "/instance/_reenrol", "", 403, 200},
+		{"PUT", web1 + "/machine/_separate", "", 403, 200},
+		{"PUT", web1 + "/machine/_reenrol", "", 403, 200},
 	} {
 		for who, want := range map[string]int{"hana": c.hana, "emil": c.hana, "uwe": c.uwe} {
 			if a := s.act(who, c.method, c.path, c.body); a.status != want || who != "uwe" && strings.Contains(a.body, "s3cret") {
@@ -247,7 +247,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 			}
 		}
 	}
-	if a := s.act("hana", "POST", web1+"/instance/token", ""); a.status != 403 {
+	if a := s.act("hana", "POST", web1+"/machine/token", ""); a.status != 403 {
 		t.Errorf("the token of a machine that is to enrol again: %d %s", a.status, a.body)
 	}
 	if a := s.act("hana", "GET", at+"/files/own", ""); a.body != "password=0wn\n" {

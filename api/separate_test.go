@@ -14,7 +14,7 @@ import (
 func TestSeparateReturnsTokenOfHost(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	separate := client.Op{Name: "host.instance.separate", Params: host()}
+	separate := client.Op{Name: "host.machine.separate", Params: host()}
 	if err := s.user("rita", "readonly", "acme").Call(t.Context(), separate, nil); model.CodeOf(err) != model.Forbidden {
 		t.Errorf("a reader separates a machine: %v", err)
 	}

@@ -64,7 +64,7 @@ func TestVNCWithTLSRefusesItsOwnHostWithout(t *testing.T) {
 	s := newSite(t, withMachines, withConsoles, func(cfg *api.Config) { cfg.Login.TLS = true }).seed()
 	s.machine("vm", model.InstanceRunning)
 	for scheme, refused := range map[string]bool{"http": true, "https": false} {
-		a := s.raw("GET", installed+"/instance/vnc/ws", "", "Origin", scheme+"://"+s.server.Listener.Addr().String())
+		a := s.raw("GET", installed+"/machine/vnc/ws", "", "Origin", scheme+"://"+s.server.Listener.Addr().String())
 		if strings.Contains(a.body, "other sites") != refused {
 			t.Errorf("%s: %d %s", scheme, a.status, a.body)
 		}

@@ -91,7 +91,7 @@ func (t *timeline) addEdits() {
 		}
 		at, e := l.Time, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
 		if ro != nil {
-			at, e.Plan = ro.Created, ro.ID
+			at, e.Rollout = ro.Created, ro.ID
 		}
 		if ro != nil && ro.Edit != nil && !ro.Reverts {
 			e.Message = ro.Title
@@ -130,7 +130,7 @@ func (t *timeline) eachRollout(f func(*model.RolloutRow, *model.RolloutHostRow))
 func (t *timeline) addActions() {
 	t.eachRollout(func(ro *model.RolloutRow, row *model.RolloutHostRow) {
 		if ro.Action != nil && !row.Started.IsZero() {
-			t.add(ro.Created, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: ro.Actor, Message: ro.Title + " (on a selection)", Result: string(row.State), Plan: ro.ID})
+			t.add(ro.Created, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: ro.Actor, Message: ro.Title + " (on a selection)", Result: string(row.State), Rollout: ro.ID})
 		}
 	})
 }
@@ -149,8 +149,8 @@ func (t *timeline) addChanges() {
 	for _, c := range agents.ByNumber(state.List[model.Change](t.r, model.ChangesOf(t.at.host.ID))) {
 		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}
 		e.Message = fmt.Sprintf("change %d: %s", c.OrderNum, c.Description)
-		if ro, ok := state.Get[model.RolloutRow](t.r, c.Plan); ok {
-			e.Plan = ro.ID
+		if ro, ok := state.Get[model.RolloutRow](t.r, c.Rollout); ok {
+			e.Rollout = ro.ID
 		}
 		switch {
 		case !c.Done:

@@ -14,8 +14,8 @@ func agentBinary(string) (version, digest string, err error) { return "2.0", "di
 func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	upgrade := client.Op{Name: "host.instance.upgrade_agent", Params: host()}
-	reenrol := client.Op{Name: "host.instance.reenrol", Params: host()}
+	upgrade := client.Op{Name: "host.machine.upgrade_agent", Params: host()}
+	reenrol := client.Op{Name: "host.machine.reenrol", Params: host()}
 	for group, op := range map[string]client.Op{"readonly": upgrade, "auditors": reenrol} {
 		if err := s.user("in-"+group, group, "acme").Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by the group %s: %v", op.Name, group, err)

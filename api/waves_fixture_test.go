@@ -141,7 +141,7 @@ func (w *waveSite) write(method, path, body string, headers ...string) string {
 	if a.status >= 300 {
 		w.t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 	}
-	return inAcme + "/plans/" + a.header.Get(spec.HeaderPlan)
+	return inAcme + "/rollouts/" + a.header.Get(spec.HeaderRollout)
 }
 
 func (w *waveSite) setPort(value, query string) string {

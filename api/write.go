@@ -65,7 +65,7 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		c.awaitReplayedRollout(key.rollout, index)
 		return answer, nil
 	}
-	c.setPlanHeader(c.rolloutID())
+	c.setRolloutHeader(c.rolloutID())
 	for _, warning := range c.warnings {
 		c.header.Add(spec.HeaderWarning, warning)
 	}

@@ -242,7 +242,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		a, err = c.retry(ctx, once)
 	}
 	if err == nil {
-		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderPlan), a.header.Get(spec.HeaderBatch) != "")
+		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
 		if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
 			c.cfg.Warn(warnings)
 		}

@@ -13,16 +13,16 @@ import (
 type Rollout struct {
 	c *Client
 
-	mu    sync.Mutex
-	plans []plan
+	mu     sync.Mutex
+	writes []trackedWrite
 
-	succeeded sync.Map // the final model.PlanProgress by plan, which is not asked for again
+	succeeded sync.Map // the final model.RolloutProgress of each write, which is not asked for again
 }
 
-// plan identifies the changes that one write caused.
-type plan struct {
-	org, token string
-	inWaves    bool
+// trackedWrite identifies the changes that one write caused.
+type trackedWrite struct {
+	org, id string
+	inWaves bool
 }
 
 // TrackRollout returns a client like c, and the rollout of all its writes.
@@ -39,34 +39,34 @@ func (f *Rollout) Add(org, id string) { f.note(org, id, false) }
 func (f *Rollout) InWaves() (ids []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.plans {
+	for _, p := range f.writes {
 		if p.inWaves {
-			ids = append(ids, p.token)
+			ids = append(ids, p.id)
 		}
 	}
 	return ids
 }
 
 // note adds the changes that the answer to a write names.
-func (f *Rollout) note(org, token string, inWaves bool) {
-	if f == nil || token == "" || org == "" {
+func (f *Rollout) note(org, id string, inWaves bool) {
+	if f == nil || id == "" || org == "" {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if p := (plan{org, token, inWaves}); !slices.Contains(f.plans, p) {
-		f.plans = append(f.plans, p)
+	if p := (trackedWrite{org, id, inWaves}); !slices.Contains(f.writes, p) {
+		f.writes = append(f.writes, p)
 	}
 }
 
 // Progress counts the hosts that the caller may read by state. Of several writes it describes one that has stopped, or else the first that
 // has not succeeded. It returns the errors of Call.
-func (f *Rollout) Progress(ctx context.Context) (model.PlanProgress, error) {
+func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Lock()
-	plans := slices.Clone(f.plans)
+	writes := slices.Clone(f.writes)
 	f.mu.Unlock()
-	all := model.PlanProgress{Failures: []model.PlanFailure{}}
-	for _, p := range plans {
+	all := model.RolloutProgress{Failures: []model.RolloutFailure{}}
+	for _, p := range writes {
 		one, err := f.progressOf(ctx, p)
 		if model.CodeOf(err) == model.NotFound {
 			continue // the changes were deleted, or concern hosts that the caller may not read
@@ -83,11 +83,11 @@ func (f *Rollout) Progress(ctx context.Context) (model.PlanProgress, error) {
 	return all, nil
 }
 
-func (f *Rollout) progressOf(ctx context.Context, p plan) (progress model.PlanProgress, err error) {
+func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress model.RolloutProgress, err error) {
 	if known, ok := f.succeeded.Load(p); ok {
-		return known.(model.PlanProgress), nil
+		return known.(model.RolloutProgress), nil
 	}
-	err = f.c.Call(ctx, Op{Name: "plans.show", Params: map[string]string{"org": p.org, "plan": p.token}}, &progress)
+	err = f.c.Call(ctx, Op{Name: "rollouts.show", Params: map[string]string{"org": p.org, "rollout": p.id}}, &progress)
 	if err == nil && progress.State == model.RolloutSucceeded {
 		f.succeeded.Store(p, progress)
 	}
@@ -96,7 +96,7 @@ func (f *Rollout) progressOf(ctx context.Context, p plan) (progress model.PlanPr
 
 // Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress. report, unless nil, is
 // called with each progress. While no node answers or leads, Wait tries again. If ctx ends, the error is its cause.
-func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(model.PlanProgress)) (last model.PlanProgress, err error) {
+func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(model.RolloutProgress)) (last model.RolloutProgress, err error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {

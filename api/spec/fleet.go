@@ -9,7 +9,7 @@ func fleet() []Section {
 			{GET, "{O}/hosts/", "fleet.hosts.list", 200, "q, sort, group, offset, limit, cursor", "", "HostList"},
 			{GET, "{O}/hosts/_suggest", "fleet.suggest", 200, "q", "", "list of Suggestion"},
 			{GET, "{O}/hosts/_history", "fleet.history", 200, "since", "", "list of HostCounts"},
-			{GET, "{O}/compliance/", "fleet.compliance.list", 200, "q, sort, group, resource, offset, limit, cursor", "", "DriftList"},
+			{GET, "{O}/drift/", "fleet.drift.list", 200, "q, sort, group, resource, offset, limit, cursor", "", "DriftList"},
 			{GET, "{O}/_search", "fleet.search", 200, "q, limit, cursor", "", "SearchResults"},
 		}},
 		{Own, "Saved selectors and label rules", typeRows("selector", "")},

@@ -12,23 +12,23 @@ import (
 func inventory() []Section {
 	return []Section{
 		{Own, "Inventory", []Row{
-			{POST, "{O}/runs/", "runs.create", 201, "", "RunRequest", "Run"},
-			{GET, "{O}/runs/", "runs.list", 200, "", "", "list of Run"},
-			{GET, "{O}/runs/{run}", "runs.show", 200, "after, values=true or false", "", "RunProgress"},
-			{PUT, "{O}/runs/{run}/_cancel", "runs.cancel", 200, "", "empty", "Run"},
-			{GET, "{H}/documents/", "host.documents.list", 200, "", "", "list of Document"},
-			{GET, "{H}/documents/{command}", "host.documents.show", 200, "version, at, path", "", "Document with its value"},
-			{DELETE, "{H}/documents/{command}", "host.documents.delete", 204, "", "", "ignored"},
-			{GET, "{H}/documents/{command}/versions/", "host.documents.versions.list", 200, "", "", "list of Document"},
-			{GET, "{H}/documents/{command}/diff", "host.documents.diff.show", 200, "from, to, other=ENVIRONMENT/HOST", "", "DocumentDiff"},
-			{GET, "{O}/documents/", "documents.list", 200, "command, q, path, at", "", "list of Document"},
-			{GET, "{O}/packages/", "packages.list", 200, "name, q, older_than", "", "list of InstalledPackage"},
+			{POST, "{O}/inventory/runs/", "inventory.runs.create", 201, "", "RunRequest", "Run"},
+			{GET, "{O}/inventory/runs/", "inventory.runs.list", 200, "", "", "list of Run"},
+			{GET, "{O}/inventory/runs/{run}", "inventory.runs.show", 200, "after, values=true or false", "", "RunProgress"},
+			{PUT, "{O}/inventory/runs/{run}/_cancel", "inventory.runs.cancel", 200, "", "empty", "Run"},
+			{GET, "{H}/inventory/documents/", "host.inventory.documents.list", 200, "", "", "list of Document"},
+			{GET, "{H}/inventory/documents/{command}", "host.inventory.documents.show", 200, "version, at, path", "", "Document with its value"},
+			{DELETE, "{H}/inventory/documents/{command}", "host.inventory.documents.delete", 204, "", "", "ignored"},
+			{GET, "{H}/inventory/documents/{command}/versions/", "host.inventory.documents.versions.list", 200, "", "", "list of Document"},
+			{GET, "{H}/inventory/documents/{command}/diff", "host.inventory.documents.diff.show", 200, "from, to, other=ENVIRONMENT/HOST", "", "DocumentDiff"},
+			{GET, "{O}/inventory/documents/", "inventory.documents.list", 200, "command, q, path, at", "", "list of Document"},
+			{GET, "{O}/inventory/packages/", "inventory.packages.list", 200, "name, q, older_than", "", "list of InstalledPackage"},
 		}},
 		{Own, "Views", []Row{
-			{GET, "{O}/designs/", "designs.list", 200, "", "", "list of Design"},
-			{PUT, "{O}/designs/", "designs.load", 200, "", "Designs", "list of Design"},
-			{DELETE, "{O}/designs/{design}", "designs.delete", 204, "", "", "ignored"},
-			{GET, "{O}/designs/{design}/views/{view}", "designs.views.show", 200, "q, key, startkey, endkey, descending, reduce, group, group_level, limit", "", "ViewResult"},
+			{GET, "{O}/inventory/designs/", "inventory.designs.list", 200, "", "", "list of Design"},
+			{PUT, "{O}/inventory/designs/", "inventory.designs.load", 200, "", "Designs", "list of Design"},
+			{DELETE, "{O}/inventory/designs/{design}", "inventory.designs.delete", 204, "", "", "ignored"},
+			{GET, "{O}/inventory/designs/{design}/views/{view}", "inventory.designs.views.show", 200, "q, key, startkey, endkey, descending, reduce, group, group_level, limit", "", "ViewResult"},
 		}},
 	}
 }

@@ -4,19 +4,19 @@ package spec
 func rollouts() []Section {
 	const waves = "batch, max_failures, canary"
 	return []Section{{Own, "Rollouts and actions on selections", []Row{
-		{GET, "{O}/changes/", "changes.list", 200, "state, actor, since, until, limit, cursor", "", "list of Rollout: the writes that changed hosts, the newest first"},
-		{GET, "{O}/plans/{plan}/hosts/", "plans.hosts.list", 200, "state", "", "list of RolloutHost"},
-		{PUT, "{O}/plans/{plan}/_pause", "plans.pause", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/plans/{plan}/_resume", "plans.resume", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/plans/{plan}/_cancel", "plans.cancel", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/plans/{plan}/_retry", "plans.retry", 200, "host", "empty", "Rollout"},
-		{PUT, "{O}/plans/{plan}/_revert", "plans.revert", 200, waves, "empty", "Rollout: the new one"},
-		{POST, "{O}/hosts/_run", "hosts.run", 200, waves, "ActionRequest", "Rollout"},
+		{GET, "{O}/rollouts/", "rollouts.list", 200, "state, actor, since, until, limit, cursor", "", "list of Rollout: the writes that changed hosts, the newest first"},
+		{GET, "{O}/rollouts/{rollout}/hosts/", "rollouts.hosts.list", 200, "state", "", "list of RolloutHost"},
+		{PUT, "{O}/rollouts/{rollout}/_pause", "rollouts.pause", 200, "", "empty", "Rollout"},
+		{PUT, "{O}/rollouts/{rollout}/_resume", "rollouts.resume", 200, "", "empty", "Rollout"},
+		{PUT, "{O}/rollouts/{rollout}/_cancel", "rollouts.cancel", 200, "", "empty", "Rollout"},
+		{PUT, "{O}/rollouts/{rollout}/_retry", "rollouts.retry", 200, "host", "empty", "Rollout"},
+		{PUT, "{O}/rollouts/{rollout}/_revert", "rollouts.revert", 200, waves, "empty", "Rollout: the new one"},
+		{POST, "{O}/rollouts/_start", "rollouts.start", 200, waves, "ActionRequest", "Rollout"},
 		{PUT, "{H}/_pause", "hosts.pause", 200, "", "HostAction with for and reason", "Pause"},
 		{GET, "{H}/enforcement", "host.enforcement.show", 200, "resources", "", "Enforcement"},
 		{PUT, "{H}/_resume", "hosts.resume", 200, "", "empty", "non-empty JSON"},
-		{PUT, "{H}/compliance/_fix", "host.compliance.fix", 200, "resource", "empty", "the change, or non-empty JSON if nothing has drifted"},
-		{PUT, "{H}/compliance/applications/{app}/{type}/{file}/_fix", "host.compliance.resource.fix", 200, "", "empty", "Change"},
+		{PUT, "{H}/drift/_reapply", "host.drift.reapply", 200, "resource", "empty", "the change, or non-empty JSON if nothing has drifted"},
+		{PUT, "{H}/drift/applications/{app}/{type}/{file}/_reapply", "host.drift.resource.reapply", 200, "", "empty", "Change"},
 		{GET, "{H}/timeline", "host.timeline.show", 200, "since, until, kind, limit", "", "list of TimelineEntry: the newest entries, the oldest first"},
 	}}}
 }
@@ -41,7 +41,7 @@ type TimelineEntry struct {
 	Step    string `json:"step,omitempty"`    // of provisioning
 	Attempt int    `json:"attempt,omitempty"` // of that step
 	Change  *int   `json:"change,omitempty"`  // its number
-	Plan    string `json:"plan,omitempty"`    // id of the rollout
+	Rollout string `json:"rollout,omitempty"` // id of the rollout
 }
 
 // Timeline is the timeline of a host. It is not divided into pages: ask for earlier entries with the parameter until.

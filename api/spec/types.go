@@ -59,7 +59,7 @@ const (
 	HeaderAge       = "X-Muster-Age-Ms"
 	HeaderReplayed  = "Idempotency-Replayed"
 	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
-	HeaderPlan      = "X-Muster-Plan"     // of a write that causes changes: their id in GET {O}/plans/{plan}
+	HeaderRollout   = "X-Muster-Rollout"  // of a write that causes changes: their id in GET {O}/rollouts/{rollout}
 	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its answer: "under way"
 	HeaderWarning   = "X-Muster-Warning"  // of a write whose changes have warnings: one for each
 	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"

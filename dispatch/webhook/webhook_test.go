@@ -181,7 +181,7 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 	stop := r.lead()
 	r.waitForMark()
 	stop()
-	r.hook("compliance.created")
+	r.hook("drift.created")
 	drift := &model.ComplianceRow{OrgID: r.org, Sync: model.SyncDrifted, Message: "/etc/motd: missing"}
 	r.do(func(tx *state.Tx) error {
 		e, err := orchestrate.CreateEnvironment(tx, r.org, model.Environment{Name: "Dev"})

@@ -106,7 +106,7 @@ type Change struct {
 	Order       string       `json:"order,omitempty"` // id of its order, if any
 	Epoch       uint64       `json:"epoch,omitempty"` // in which it was created
 	Done        bool         `json:"done,omitempty"`
-	Plan        string       `json:"plan,omitempty"`      // key of its rollout, or else of its deferred plan
+	Rollout     string       `json:"rollout,omitempty"`   // key of its rollout, or else of its deferred plan
 	Held        bool         `json:"held,omitempty"`      // it waits for its wave, and so do all later changes of the host
 	Retries     string       `json:"retries,omitempty"`   // id of the change whose failed tasks it repeats
 	Cancelled   bool         `json:"cancelled,omitempty"` // cancellation was requested; the agent may not know yet

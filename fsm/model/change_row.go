@@ -73,7 +73,7 @@ type ChangeView struct {
 	Created      string     `json:"created"`
 	Started      string     `json:"started,omitempty"`
 	Ended        string     `json:"ended,omitempty"`
-	Plan         string     `json:"plan,omitempty"` // id of its rollout
+	Rollout      string     `json:"rollout,omitempty"` // id of its rollout
 	Actor        string     `json:"actor,omitempty"`
 	Cause        string     `json:"cause,omitempty"`   // the message of the audit record of the request that caused it
 	Request      string     `json:"request,omitempty"` // id of this request, as in the audit record

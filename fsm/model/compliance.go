@@ -55,7 +55,7 @@ type DriftOutput struct {
 }
 
 // Table names the table of compliance errors.
-func (*ComplianceRow) Table() string { return "compliance" }
+func (*ComplianceRow) Table() string { return "drift" }
 
 // Key is made of the host's id and a digest of the application's id or name, the collection word and the resource's name. It is short
 // whatever the name is, since one commit has to delete all errors of a host.

@@ -98,27 +98,27 @@ type UpcomingChange struct {
 	Actor       string `json:"actor,omitempty"`
 }
 
-// PlanProgress is the progress of a rollout on the hosts that the caller may read.
-type PlanProgress struct {
-	Processed int            `json:"processed"`
-	Failed    int            `json:"failed"`  // of the processed
-	Pending   int            `json:"pending"` // a deferred plan counts as one
-	Failures  []PlanFailure  `json:"failures"`
-	Waiting   []PlanWait     `json:"waiting,omitempty"` // the first of the pending hosts
-	Errors    []RolloutError `json:"errors,omitempty"`  // the most frequent first
+// RolloutProgress is the progress of a rollout on the hosts that the caller may read.
+type RolloutProgress struct {
+	Processed int              `json:"processed"`
+	Failed    int              `json:"failed"`  // of the processed
+	Pending   int              `json:"pending"` // a deferred plan counts as one
+	Failures  []RolloutFailure `json:"failures"`
+	Waiting   []RolloutWait    `json:"waiting,omitempty"` // the first of the pending hosts
+	Errors    []RolloutError   `json:"errors,omitempty"`  // the most frequent first
 	Rollout
 }
 
-// PlanWait is a pending change with the reason why it is not done yet.
-type PlanWait struct {
+// RolloutWait is a pending change with the reason why it is not done yet.
+type RolloutWait struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	OrderNum    int    `json:"orderNum"`
 	Waiting     string `json:"waiting"`
 }
 
-// PlanFailure is a failed change with its first failed task.
-type PlanFailure struct {
+// RolloutFailure is a failed change with its first failed task.
+type RolloutFailure struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	OrderNum    int    `json:"orderNum"`
@@ -126,8 +126,8 @@ type PlanFailure struct {
 	Error       string `json:"error"`
 }
 
-// PendingPlan is a deferred plan in progress.
-type PendingPlan struct {
+// PendingRollout is a large write whose hosts are still getting their changes.
+type PendingRollout struct {
 	UpcomingChange
 	Done int `json:"done,omitempty"` // hosts that have their changes; for administrators of the organization
 }

@@ -71,7 +71,7 @@ type InstanceRow struct {
 }
 
 // Table names the table of instances.
-func (*InstanceRow) Table() string { return "instance" }
+func (*InstanceRow) Table() string { return "machine" }
 
 // Key returns the host's id.
 func (i *InstanceRow) Key() string { return i.HostID }

@@ -24,7 +24,7 @@ export const inWords = (text) =>
   sentence(text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"));
 
 /** The options of useData for lists of hosts, and of changes. */
-export const onHosts = { on: ["host", "environment", "compliance", "setting", "selector", "hostgroup", "group"] };
+export const onHosts = { on: ["host", "environment", "drift", "setting", "selector", "hostgroup", "group"] };
 export const onChanges = { on: ["change", "rollout", "host", "presence"] };
 
 /** fleetPath returns the path that lists the hosts of an organization. */
@@ -41,7 +41,7 @@ export function useFleet(org) {
 }
 
 /** useOpenChanges reads the changes that are running, paused or stopped. */
-export const useOpenChanges = (org) => useData(org && withQuery(orgPath(org, "changes", ""), { state: "open" }), onChanges);
+export const useOpenChanges = (org) => useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
 
 /** finished returns the number of hosts on which a change has ended. */
 export const finished = ({ hosts, counts }) => hosts - (counts.pending ?? 0) - (counts.running ?? 0);

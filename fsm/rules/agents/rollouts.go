@@ -12,10 +12,10 @@ func Withheld(r state.Reader, c *model.Change) string {
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok && h.Pause != nil {
 		return h.Pause.String()
 	}
-	if c.Plan == "" {
+	if c.Rollout == "" {
 		return ""
 	}
-	ro, ok := state.Get[model.RolloutRow](r, c.Plan)
+	ro, ok := state.Get[model.RolloutRow](r, c.Rollout)
 	switch {
 	case !ok:
 	case ro.Halt != "" && (c.Held || ro.Halt != model.RolloutStopped):
@@ -34,7 +34,7 @@ func MaySend(r state.Reader, a *model.Agent) bool {
 		return false
 	}
 	p, known := state.Get[model.Presence](r, a.ID)
-	return first.Plan == "" || !known || p.Up
+	return first.Rollout == "" || !known || p.Up
 }
 
 // DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the result and reason.
@@ -58,10 +58,10 @@ func recordInRollout(tx *state.Tx, c *model.Change) error {
 }
 
 func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool) {
-	if c.Plan == "" {
+	if c.Rollout == "" {
 		return nil, false
 	}
-	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(c.Plan, c.HostID))
+	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(c.Rollout, c.HostID))
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 

@@ -46,18 +46,18 @@ func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChang
 	return out
 }
 
-// PendingPlans lists the writes whose changes are still being planned, the oldest first. Error: NotFound.
-func PendingPlans(r state.Reader, orgID string) ([]model.PendingPlan, error) {
+// PendingRollouts lists the writes whose changes are still being planned, the oldest first. Error: NotFound.
+func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, error) {
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return nil, err
 	}
-	out := []model.PendingPlan{}
+	out := []model.PendingRollout{}
 	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
 		progress, ok := state.Get[model.DeferredProgress](r, p.Key())
 		if !ok {
 			progress = &model.DeferredProgress{}
 		}
-		out = append(out, model.PendingPlan{UpcomingChange: DescribeDeferred(r, p), Done: progress.Done})
+		out = append(out, model.PendingRollout{UpcomingChange: DescribeDeferred(r, p), Done: progress.Done})
 	}
 	return out, nil
 }

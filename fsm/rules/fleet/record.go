@@ -190,7 +190,7 @@ func (rec *record) readStatus(r state.Reader) {
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
 		s.Status = model.StatusUpdating
 		if c := agents.FirstOpen(r, s.UUID); c != nil {
-			s.Reason, since, rec.rollout = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c)), c.Created, c.Plan
+			s.Reason, since, rec.rollout = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c)), c.Created, c.Rollout
 		}
 	case len(host.Failed) > 0:
 		s.Status = model.StatusFailed

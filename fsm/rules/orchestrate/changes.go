@@ -60,7 +60,7 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: hostID, OrderNum: counter.Next, Description: d.Description, Created: tx.Now(), Actor: from.Actor, Cause: from.Cause,
-		Tasks: d.Tasks, Epoch: tx.Epoch(), Plan: deferred, Retries: d.Retries, Secrets: counter.Secrets, Warnings: d.Warnings,
+		Tasks: d.Tasks, Epoch: tx.Epoch(), Rollout: deferred, Retries: d.Retries, Secrets: counter.Secrets, Warnings: d.Warnings,
 	}
 	counter.Next++
 	if err := state.Put(tx, counter); err != nil {
@@ -144,8 +144,8 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Cancelled: c.Cancelled, From: c.Cause,
 		Waiting: agents.ChangeWaits(r, first, c), Started: model.FormatTime(c.Started), Ended: model.FormatTime(c.Ended), Warnings: c.Warnings,
 	}
-	if ro, ok := state.Get[model.RolloutRow](r, c.Plan); ok {
-		v.Plan = ro.ID
+	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
+		v.Rollout = ro.ID
 	}
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		v.Environment = e.Name

@@ -110,7 +110,7 @@ func OwnChanges(tx *state.Tx) []*model.Change {
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		own[p.Key()] = true
 	}
-	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool { return !own[c.Plan] }))
+	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool { return !own[c.Rollout] }))
 }
 
 // concerns reports whether a host has one of the changes, or may get one from the plans.
@@ -162,7 +162,7 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 // enlist adds a new change to a rollout.
 func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	c := *queued
-	c.Plan, c.Held = ro.Key(), ro.InWaves()
+	c.Rollout, c.Held = ro.Key(), ro.InWaves()
 	if ro.Replaces != "" {
 		needed, err := takeOver(tx, ro, &c)
 		if err != nil {
@@ -202,7 +202,7 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (needed bool,
 			continue
 		}
 		earlier = lookup.WithTasks(tx, earlier)
-		apps, replaced := applicationsOf(earlier), earlier.Plan == old.Rollout
+		apps, replaced := applicationsOf(earlier), earlier.Rollout == old.Rollout
 		if !slices.Contains(apps, app) {
 			continue
 		}
@@ -251,12 +251,12 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	}
 	var apps []string
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		if c.Order != "" || c.Plan == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
+		if c.Order != "" || c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
 			continue
 		}
 		reason, own := "", applicationsOf(lookup.WithTasks(tx, c))
 		switch {
-		case c.Plan == ro.Key():
+		case c.Rollout == ro.Key():
 			apps = append(apps, own...)
 		case slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) }):
 			reason = "it depended on rollout " + ro.ID + ", which was cancelled"
@@ -274,10 +274,10 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 // is rendered from the newest description, so it would take that change along.
 func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 	for _, c := range state.List[model.Change](r, model.OpenChangesOf(row.HostID)) {
-		if c.Plan == row.Rollout || c.OrderNum < row.First || c.Order != "" {
+		if c.Rollout == row.Rollout || c.OrderNum < row.First || c.Order != "" {
 			continue
 		}
-		later, ok := state.Get[model.RolloutRow](r, c.Plan)
+		later, ok := state.Get[model.RolloutRow](r, c.Rollout)
 		if !ok || later.Reverts || !c.Held && later.Halt != model.RolloutPaused {
 			continue
 		}

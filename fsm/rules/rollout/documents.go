@@ -32,7 +32,7 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 			return ro, nil
 		}
 	}
-	return nil, model.Errorf(model.NotFound, "there is no such rollout: use an id from muster rollout list, or the header X-Muster-Plan of a write")
+	return nil, model.Errorf(model.NotFound, "there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
 }
 
 // load returns a rollout with its hosts, including the selected ones that have no row yet.
@@ -276,10 +276,10 @@ const (
 )
 
 // Progress returns the document of a rollout with its first failed and waiting hosts.
-func (v Viewer) Progress(ro *model.RolloutRow) model.PlanProgress {
+func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
 	s, _ := v.visible(all)
-	p := model.PlanProgress{Rollout: v.describe(all, s), Failures: []model.PlanFailure{}}
+	p := model.RolloutProgress{Rollout: v.describe(all, s), Failures: []model.RolloutFailure{}}
 	p.Failed, p.Pending = p.Counts.Failed, p.Counts.Pending+p.Counts.Running
 	p.Processed = p.Hosts - p.Pending
 	if s.planning && s.Action == nil {
@@ -289,7 +289,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.PlanProgress {
 	for _, h := range v.hosts(s, s.in(model.RolloutFailed)) {
 		shared[h.Error]++
 		if len(p.Failures) < maxFailures {
-			p.Failures = append(p.Failures, model.PlanFailure{
+			p.Failures = append(p.Failures, model.RolloutFailure{
 				Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Description: cmp.Or(h.Step, p.Description), Error: h.Error,
 			})
 		}
@@ -307,7 +307,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.PlanProgress {
 		waiting = s.in(model.RolloutPending)
 	}
 	for _, h := range v.hosts(s, waiting[:min(len(waiting), maxWaits)]) {
-		p.Waiting = append(p.Waiting, model.PlanWait{Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Waiting: cmp.Or(h.Reason, "its driver is at work")})
+		p.Waiting = append(p.Waiting, model.RolloutWait{Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Waiting: cmp.Or(h.Reason, "its driver is at work")})
 	}
 	return p
 }

@@ -37,7 +37,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	row.Changes = nil
 	for _, queued := range changes {
 		c := *queued
-		c.Plan, c.Held, c.Cause = ro.Key(), false, ro.Cause
+		c.Rollout, c.Held, c.Cause = ro.Key(), false, ro.Cause
 		if err := state.Put(tx, &c); err != nil {
 			return err
 		}

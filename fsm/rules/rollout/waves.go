@@ -202,7 +202,7 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 		return h.Pause.String()
 	}
 	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(h.ID))) {
-		if c.Plan == s.Key() {
+		if c.Rollout == s.Key() {
 			break
 		}
 		if why := agents.Withheld(r, c); why != "" && unsent(c) {

@@ -89,7 +89,7 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 // runOnAgents starts a run through the API, and follows it to its end.
 func runOnAgents(ctx context.Context, admin *client.Client, command string, agents int) error {
 	var run spec.Run
-	if err := admin.Call(ctx, client.Op{Name: "runs.create", Params: in(), Body: spec.RunRequest{Command: command, Q: "agent-*"}}, &run); err != nil {
+	if err := admin.Call(ctx, client.Op{Name: "inventory.runs.create", Params: in(), Body: spec.RunRequest{Command: command, Q: "agent-*"}}, &run); err != nil {
 		return err
 	}
 	return admin.FollowRun(ctx, fleetOrg, run.ID, false, func(p spec.RunProgress) (bool, error) {

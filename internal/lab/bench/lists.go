@@ -46,7 +46,7 @@ func listings() []listing {
 		{name: "filtered by an expression", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
 		{name: "grouped by a label", route: hosts, query: url.Values{"group": {"label.tier"}}},
 		{name: "sorted by address", route: hosts, query: url.Values{"sort": {"-address"}}},
-		{name: "drift grouped by resource", route: "fleet.compliance.list"},
+		{name: "drift grouped by resource", route: "fleet.drift.list"},
 		{name: "search", route: "fleet.search", query: url.Values{"q": {"web"}}},
 		{name: "the first page after a write to a host, with the write", route: hosts, write: describe("hosts.update", "env", "prod", "host", fleetseed.Name(0))},
 		{name: "the first page after a write to an environment, with the write", route: hosts, write: describe("environments.update", "env", "prod")},

@@ -182,7 +182,7 @@ func (f *fleet) clear(ctx context.Context) error {
 // planned waits until no planning is pending.
 func (f *fleet) planned(ctx context.Context) error {
 	return poll.Wait(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
-		left, err := client.List[model.PendingPlan](ctx, f.clients[0], client.Op{Name: "plans.list", Params: in()})
+		left, err := client.List[model.PendingRollout](ctx, f.clients[0], client.Op{Name: "rollouts.pending.list", Params: in()})
 		return err == nil && len(left) == 0, err
 	})
 }

@@ -62,7 +62,7 @@ func (r *rig) desktopName() string {
 	r.must(err)
 	address := url.URL{
 		Scheme: "ws", User: url.UserPassword("admin", strings.TrimSpace(string(password))), Host: r.node.HTTP,
-		Path: "/api/organizations/acme/environments/Dev/hosts/web1/instance/vnc/ws",
+		Path: "/api/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws",
 	}
 	socket, _, err := websocket.Dial(ctx, address.String(), &websocket.DialOptions{HTTPClient: &http.Client{Transport: &http.Transport{DialContext: r.Dial}}})
 	r.must(err)

@@ -157,7 +157,7 @@ func (r *platformRig) enrol(host string) {
 	r.t.Helper()
 	file := filepath.Join(r.dir, host+".token")
 	var token spec.EnrolToken
-	r.call(client.Op{Name: "host.instance.token", Params: r.params("host", host)}, &token)
+	r.call(client.Op{Name: "host.machine.token", Params: r.params("host", host)}, &token)
 	err := os.WriteFile(file, []byte(token.Token), 0o600)
 	if err == nil {
 		_, err = r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: file, Root: r.t.TempDir(), Prefix: r.hv.Prefix()})

@@ -49,7 +49,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	}
 	r.site.Nodes[leader].Kill()
 	r.mark(false, "hold-web12")
-	r.call(client.Op{Name: "changes.list", Params: r.params()}, nil)
+	r.call(client.Op{Name: "rollouts.list", Params: r.params()}, nil)
 	r.run(3, "rollout show --wait", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
 	chosen, err := os.ReadDir(r.shared("chosen"))
 	if err != nil || len(chosen) != 1 {

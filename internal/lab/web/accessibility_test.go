@@ -20,7 +20,7 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		.observe(announcement, { subtree: true, childList: true, characterData: true }))`)
 	m.edit("web1")
 	m.block("web2")
-	change := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/hosts/_run", `{"q": "name:web2", "action": "reapply"}`))
+	change := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/rollouts/_start", `{"q": "name:web2", "action": "reapply"}`))
 
 	const host = "/hosts/Production/web1/"
 	for _, screen := range [][2]string{

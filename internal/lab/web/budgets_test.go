@@ -139,7 +139,7 @@ func measureMemory(p *Page) {
 			}
 			p.server.Do("PUT", "{O}/environments/Events/settings/", map[string]any{"newOrUpdatedSettings": settings})
 		}
-		p.server.Do("POST", "{O}/hosts/_run", fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
+		p.server.Do("POST", "{O}/rollouts/_start", fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
 		painted(p, `document.querySelector('[aria-busy=false] [aria-rowcount="101"]')`)
 	}
 	_, err = chromedp.Call(p.Ctx, heapprofiler.CollectGarbage, struct{}{})

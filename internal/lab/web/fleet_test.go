@@ -133,7 +133,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	p.Click("Run handler")
 	p.Click("restart")
 	submit(p)
-	m.WaitFor("{O}/changes/?limit=1", `"state":"succeeded"`)
+	m.WaitFor("{O}/rollouts/?limit=1", `"state":"succeeded"`)
 	if _, err := os.Stat(m.roots["web1"] + "/srv/cache"); !os.IsNotExist(err) {
 		t.Errorf("the cancelled install has run: %v", err)
 	}

@@ -20,7 +20,7 @@ func BenchmarkPictures(b *testing.B) {
 	m.power(drivers.Off, hosts[93:]...)
 	m.waitHosts("state:drifted", 7)
 	m.Do("POST", "{E}/settings/", `{"key": "port", "value": 8443}`)
-	m.WaitFor("{O}/changes/?state=open", `"succeeded":90,"failed":3`)
+	m.WaitFor("{O}/rollouts/?state=open", `"succeeded":90,"failed":3`)
 
 	p := m.Open("{O}")
 	p.See("3 causes on 10 hosts")

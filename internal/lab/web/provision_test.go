@@ -128,7 +128,7 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	node := strings.TrimPrefix(s.URL, "http://")
 	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.Out.URL.Scheme, r.Out.URL.Host = "http", node
-		if strings.HasSuffix(r.In.URL.Path, "/web-01/instance/vnc/ws") {
+		if strings.HasSuffix(r.In.URL.Path, "/web-01/machine/vnc/ws") {
 			r.Out.URL = &url.URL{Scheme: "http", Host: vnc, Path: "/"}
 		}
 	}})

@@ -77,7 +77,7 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	p.See("3 selected", "Not provisioned 9,500")
 	const place = `[scrollY, document.activeElement.dataset.row, [...document.querySelectorAll("[aria-selected=true]")].map((row) => row.dataset.row), ` + shownNames + "]"
 	before := p.Eval(place)
-	s.Do("POST", "{O}/hosts/_run", `{"q": "-state:not-provisioned", "action": "forget"}`)
+	s.Do("POST", "{O}/rollouts/_start", `{"q": "-state:not-provisioned", "action": "forget"}`)
 	p.See("Not provisioned 10,000", "rows changed, sort again")
 	waitText(p, "[aria-selected=true] .host-state", "Not provisioned|Not provisioned|Not provisioned")
 	if after := p.Eval(place); after != before {
@@ -112,8 +112,8 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 	// The last host is off, so the change cannot end before the leader does. The node of the page dies with it.
 	before := s.lastChanges()
 	m.power(drivers.Off, hosts[213])
-	change := decodeAs[struct{ ID string }](t, s.Do("POST", "{O}/hosts/_run?batch=40", `{"q": "*", "action": "set", "key": "port", "value": 8443}`))
-	p.Visit("{O}/changes/" + change.ID)
+	change := decodeAs[struct{ ID string }](t, s.Do("POST", "{O}/rollouts/_start?batch=40", `{"q": "*", "action": "set", "key": "port", "value": 8443}`))
+	p.Visit("{O}/rollouts/" + change.ID)
 	p.Wait(`document.querySelector(".grid .succeeded")`)
 	p.Eval(`(window.statuses = [], setInterval(() => statuses.push(document.querySelector(".topbar > [role=status]").innerText), 50))`)
 	leader, err := nodes.Leader(t.Context())

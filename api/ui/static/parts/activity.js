@@ -10,6 +10,7 @@ const nouns = {
   enroltokens: "an enrolment token",
   hostgroups: "host group",
   instance: "the machine",
+  machine: "the machine",
   notifications: "channel",
   plans: "a change",
   selectors: "view",
@@ -17,7 +18,7 @@ const nouns = {
 const pastTense = {
   cancel: "cancelled",
   clone: "cloned",
-  fix: "reapplied",
+  reapply: "reapplied",
   pause: "paused",
   rebuild: "applied the configuration of",
   restart: "restarted",
@@ -44,8 +45,8 @@ export function describeRecord(message) {
   const levels = [];
   for (const parts = path.split("/"); parts.length > 0;) {
     const type = parts.shift();
-    const single = ["instance", "platform", "distribution"].includes(type);
-    if (type !== "compliance" && type !== "content") levels.push({ type, name: single ? undefined : parts.shift() });
+    const single = ["instance", "machine", "platform", "distribution"].includes(type);
+    if (!["compliance", "drift", "inventory", "content"].includes(type)) levels.push({ type, name: single ? undefined : parts.shift() });
   }
   if (levels.length === 0) return [message];
   const { type, name } = levels.pop();

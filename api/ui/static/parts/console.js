@@ -92,7 +92,7 @@ function Remote({ path, onEnd }) {
 /** A picture of the screen of the instance at a path, and on request the screen itself, with keyboard and mouse. */
 export function Display({ path }) {
   const [{ connected, reason }, setState] = useState({ connected: false, reason: "" });
-  const screen = useData(!connected && `${path}screen`, { as: "blob", reveal: true, on: ["instance"] });
+  const screen = useData(!connected && `${path}screen`, { as: "blob", reveal: true, on: ["machine"] });
   const picture = usePicture(screen.data);
   if (connected) return html`<${Remote} path="${path}vnc/ws" onEnd=${(why) => setState({ connected: false, reason: why })} />`;
   return html`

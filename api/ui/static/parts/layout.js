@@ -28,7 +28,7 @@ function useStateAnnouncement({ total, states }) {
 function Sidebar({ onClose }) {
   const org = organization.value;
   const fleet = useFleet(org);
-  const drift = useData(org && orgPath(org, "compliance", "") + "?limit=1", { on: ["compliance", "group"] }).data;
+  const drift = useData(org && orgPath(org, "drift", "") + "?limit=1", { on: ["drift", "group"] }).data;
   const counts = { Hosts: fleet.total, Drift: drift?.hosts, Changes: useOpenChanges(org).data?.count };
   const groups = Object.groupBy(sections(org), (section) => section.group);
   useStateAnnouncement(fleet);

@@ -30,29 +30,29 @@ export function useProgressAnnouncement(change) {
   useEffect(() => void (text && announce(change.id, text)), [text]);
 }
 
-/** notify shows a short text. With an organization and a plan it also shows the progress of that change. */
-export function notify(text, org = "", plan = "") {
-  notes.value = [...notes.value.filter((note) => !plan || note.plan !== plan).slice(-2), { key: Math.random(), text, org, plan }];
+/** notify shows a short text. With an organization and a rollout it also shows the progress of that change. */
+export function notify(text, org = "", rollout = "") {
+  notes.value = [...notes.value.filter((note) => !rollout || note.rollout !== rollout).slice(-2), { key: Math.random(), text, org, rollout }];
   announce("notification", text);
 }
 
 /** write sends a request. If it causes a change, a notification with the title shows the progress. */
 export async function write(request, title = "") {
   const answer = await send(request);
-  const plan = answer.headers.get("X-Muster-Plan");
-  if (plan) notify(title, decodeURIComponent(request.path.split(/[/?]/)[2]), plan);
+  const rollout = answer.headers.get("X-Muster-Rollout");
+  if (rollout) notify(title, decodeURIComponent(request.path.split(/[/?]/)[2]), rollout);
   return answer;
 }
 
 function Notification({ note }) {
-  const { text, org, plan } = note;
-  const { data: change, error } = useData(plan && orgPath(org, "plans", plan), onChanges);
+  const { text, org, rollout } = note;
+  const { data: change, error } = useData(rollout && orgPath(org, "rollouts", rollout), onChanges);
   const [inUse, setInUse] = useState(false);
-  const url = orgURL(org, "changes", plan);
+  const url = orgURL(org, "rollouts", rollout);
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
-  const expires = !inUse && (!plan || error?.status === 404 || ["succeeded", "cancelled"].includes(change?.state));
+  const expires = !inUse && (!rollout || error?.status === 404 || ["succeeded", "cancelled"].includes(change?.state));
   useProgressAnnouncement(change);
-  const onItsScreen = plan && pathname.value === url;
+  const onItsScreen = rollout && pathname.value === url;
   useEffect(() => {
     if (onItsScreen) return close();
     const timer = expires && setTimeout(close, 8000);

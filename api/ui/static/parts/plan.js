@@ -97,12 +97,11 @@ export function affectedHosts(plan) {
 function objectsText(objects) {
   const nouns = {
     applicationkey: "key",
-    compliance: "compliance error",
+    drift: "drifted resource",
     context: "installation",
     enroltoken: "enrolment token",
     git: "Git source",
     hostgroup: "host group",
-    instance: "machine",
     machinework: "machine operation",
     notification: "notification channel",
     rpmmodule: "RPM module",

@@ -52,7 +52,7 @@ export function SettingForm({ name, levels, preferred = levels.at(-1), parameter
   };
   const done = (answer) => {
     close();
-    if (!answer.headers.has("X-Muster-Plan")) notify(`Saved ${key}`);
+    if (!answer.headers.has("X-Muster-Rollout")) notify(`Saved ${key}`);
   };
   const remove = () =>
     confirmDelete({

@@ -16,7 +16,7 @@ function contents(app) {
 }
 
 export default function Applications({ org }) {
-  const { data } = useData(`${orgPath(org, "compliance", "")}?limit=1000`, { on: ["host"] });
+  const { data } = useData(`${orgPath(org, "drift", "")}?limit=1000`, { on: ["host"] });
   const drifted = (app) => data?.items.filter((resource) => resource.application === app.name).length ?? 0;
   const columns = [
     { title: "Contents", value: contents, class: "muted truncate optional", width: "24%" },

@@ -16,7 +16,7 @@ function Proposal({ adoption }) {
 }
 
 function Review({ org, env, host, resource, onAgain, onClose }) {
-  const asked = { method: "PUT", path: hostPath(org, env, host, "compliance", "_adopt"), body: { resource } };
+  const asked = { method: "PUT", path: hostPath(org, env, host, "drift", "_adopt"), body: { resource } };
   const { plan, error } = usePlan(asked);
   const [outdated, setOutdated] = useState(false);
   const proposal = plan?.adoption.proposal;

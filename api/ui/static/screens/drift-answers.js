@@ -20,7 +20,7 @@ export async function revokeWaiver(org, { environment: env, host, resource }) {
     title: `Revoke the waiver for ${parseResource(resource).name} on ${host}`,
     verb: "Revoke",
     text: "The drift counts again. If the resource is enforced, the agent corrects it.",
-    request: { method: "PUT", path: hostPath(org, env, host, "compliance", "_revoke"), body: { resource } },
+    request: { method: "PUT", path: hostPath(org, env, host, "drift", "_revoke"), body: { resource } },
     command: command("drift", "revoke", host, resource, { org, env }),
   });
 }

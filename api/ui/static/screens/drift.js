@@ -20,7 +20,7 @@ import { hostFacets, HostQuery } from "./hosts.js";
 
 const diffsShownAtOnce = 3;
 
-const driftPath = (org, query) => withQuery(orgPath(org, "compliance", ""), query);
+const driftPath = (org, query) => withQuery(orgPath(org, "drift", ""), query);
 
 async function driftCSV(org, q) {
   const rows = [["Environment", "Host", "Application", "Resource", "Difference", "Since"]];

@@ -127,7 +127,7 @@ const Unconnected = ({ org, host }) => html`
 
 function Repair({ org, host }) {
   const { environment: env, name } = host;
-  const request = { method: "PUT", path: hostPath(org, env, name, "compliance", "_fix") };
+  const request = { method: "PUT", path: hostPath(org, env, name, "drift", "_reapply") };
   const reapply = () =>
     confirmWrite({
       title: `Reapply on ${name}`,
@@ -148,7 +148,7 @@ function Repair({ org, host }) {
 export default function Guide({ org }) {
   const host = useFleet(org).first;
   const [seenDrift, setSeenDrift] = useState(false);
-  const lastDrift = useData(orgPath(org, "compliance", ""), onHosts).data?.lastDrift;
+  const lastDrift = useData(orgPath(org, "drift", ""), onHosts).data?.lastDrift;
   const connected = Boolean(host) && host.agent !== "none";
   const installing = host?.lastChange?.result !== "succeeded" && /install/i.test(host?.lastChange?.description);
   const configured = connected && host.applications.includes(example.name) && !installing;

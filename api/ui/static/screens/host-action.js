@@ -214,7 +214,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
 
   const complete = fields.every((field) => field.optional || values[field.name]);
   const request = complete
-    ? { method: "POST", path: orgPath(org, "hosts", "_run"), body: { q, yes: true, action, ...body(values) } }
+    ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
   const needsAgent = ["fix", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);

@@ -40,7 +40,7 @@ function Detail({ org, env, host, path, act, change }) {
     const confirm = () => confirmWrite({ title: `${verb} on ${host}`, verb, text, request, command: line });
     return act && html`<div class="form-footer"><button class="btn" onClick=${confirm}>${verb}</button></div>`;
   };
-  const whole = change.plan && html`<a class="link" href=${orgURL(org, "changes", change.plan)}>All hosts</a>`;
+  const whole = change.rollout && html`<a class="link" href=${orgURL(org, "rollouts", change.rollout)}>All hosts</a>`;
   return html`
     <${Card} class="sticky" title=${inWords(change.description)} actions=${whole}>
       <${Steps} key=${changePath} path=${changePath} />

@@ -59,7 +59,7 @@ function Attributes({ expected, actual }) {
 
 /** Reapply has its plan beside its button; the diff is above. */
 function Reapply({ host, path, item, online, children }) {
-  const request = { method: "PUT", path: `${path}/compliance/_fix`, query: { resource: item.id } };
+  const request = { method: "PUT", path: `${path}/drift/_reapply`, query: { resource: item.id } };
   const { plan, error } = usePlan(request);
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
@@ -106,7 +106,7 @@ function Handling({ path, found }) {
 
 function Detail({ org, env, host, path, summary, act, item }) {
   const { id, found, notApplied, application, name } = item;
-  const everywhere = useData(found && withQuery(orgPath(org, "compliance", ""), { resource: id }), { on: ["compliance"] });
+  const everywhere = useData(found && withQuery(orgPath(org, "drift", ""), { resource: id }), { on: ["drift"] });
   const others = everywhere.data?.items[0]?.hosts - (item.sync === "WAIVED" ? 0 : 1);
   const isFile = item.type === "files";
   const reason = found?.currentState.present === false && found.currentState.reason;
@@ -163,7 +163,7 @@ function NoDrift({ summary }) {
 export default function HostDrift(props) {
   const { path, summary, act } = props;
   const sync = useData(`${path}/sync`);
-  const errors = useData(`${path}/compliance/`, { on: ["compliance", "host", "application", "waiver", "question"] });
+  const errors = useData(`${path}/compliance/`, { on: ["drift", "host", "application", "waiver", "question"] });
   const failure = html`<${ErrorMessage} error=${sync.error ?? errors.error} />`;
   if (!sync.data || !errors.data) return failure;
   const items = sync.data.resources.map((resource) => describe(resource, errors.data.items));

@@ -13,7 +13,7 @@ import { Time } from "../parts/time.js";
 import { confirmWrite } from "../parts/write.js";
 
 const nativeDocuments = ["facts", "packages", "commands"];
-const polled = { on: ["instance", "run"], every: 10_000 }; // sensors and documents have no events
+const polled = { on: ["machine", "run"], every: 10_000 }; // sensors and documents have no events
 
 const text = (value) => (typeof value === "string" ? value : JSON.stringify(value));
 
@@ -84,16 +84,16 @@ function Document({ path, latest }) {
 }
 
 function Properties({ path }) {
-  const source = useData(`${path}/instance/`, { on: ["instance"] });
+  const source = useData(`${path}/instance/`, { on: ["machine"] });
   const rows = source.data?.properties.map(({ key, value }) => ({ name: key, value }));
   return html`<div><${List} source=${source} rows=${rows} columns=${columns} noun="value" /></div>`;
 }
 
 function RunMenu({ org, path, doc }) {
-  const commands = useData(`${path}/documents/commands`, polled).data?.value?.commands ?? [];
+  const commands = useData(`${path}/inventory/documents/commands`, polled).data?.value?.commands ?? [];
   const q = term("id", doc.uuid);
   const item = ({ name, description }) => {
-    const request = { method: "POST", path: orgPath(org, "runs", ""), body: { command: name, q } };
+    const request = { method: "POST", path: orgPath(org, "inventory", "runs", ""), body: { command: name, q } };
     const dialog = {
       title: `Run ${name} on ${doc.name}`,
       text: description,
@@ -109,7 +109,7 @@ function RunMenu({ org, path, doc }) {
 /** HostFacts shows the sensors, properties and inventory documents of a machine. */
 export default function HostFacts({ org, path, doc, summary, act }) {
   const hasMachine = doc.state !== "DEFINED";
-  const { data, error } = useData(hasMachine && `${path}/documents/`, polled);
+  const { data, error } = useData(hasMachine && `${path}/inventory/documents/`, polled);
   if (!hasMachine) return html`<${Card}><${EmptyState} title="No facts" text="This host has no machine yet." /><//>`;
   if (!data) return html`<${ErrorMessage} error=${error} />`;
   const readable = data.items.filter((item) => !item.hidden);
@@ -133,7 +133,7 @@ export default function HostFacts({ org, path, doc, summary, act }) {
       <div class="stack">
         ${
           current
-            ? html`<${Document} key=${current.command} path=${path + apiPath("documents", current.command)} latest=${current} />`
+            ? html`<${Document} key=${current.command} path=${path + apiPath("inventory", "documents", current.command)} latest=${current} />`
             : html`<${Properties} path=${path} />`
         }
       </div>

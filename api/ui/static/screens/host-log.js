@@ -31,8 +31,8 @@ export default function HostLog({ org, env, host, path }) {
     .sort((a, b) => Date.parse(a.time) - Date.parse(b.time))
     .map((entry, id) => ({ ...entry, id }))
     .reverse();
-  const href = ({ change, plan }) =>
-    change === undefined ? plan && orgURL(org, "changes", plan) : withQuery(hostURL(org, env, host, "changes"), { change });
+  const href = ({ change, rollout }) =>
+    change === undefined ? rollout && orgURL(org, "rollouts", rollout) : withQuery(hostURL(org, env, host, "changes"), { change });
   const columns = [
     { title: "Time", class: "muted", width: 76, value: (row) => row.time, cell: (row) => html`<${Time} value=${row.time} form="clock" />` },
     { title: "Kind", class: "muted optional", width: 108, facet: true, value: (row) => sentence(row.kind) },

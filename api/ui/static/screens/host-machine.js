@@ -118,7 +118,7 @@ function Consoles({ org, env, host, path, instance }) {
   return html`
     <${Card} class="consoles">
       <${Tabs} label="Consoles" current=${current} tabs=${[tab("serial", "Serial console"), seesScreen && tab("screen", "Screen")]} />
-      <${current === "screen" ? Display : SerialConsole} key=${instance.uuid} path="${path}/instance/" state=${`${instance.state} ${instance.waiting}`} />
+      <${current === "screen" ? Display : SerialConsole} key=${instance.uuid} path="${path}/machine/" state=${`${instance.state} ${instance.waiting}`} />
     <//>
   `;
 }
@@ -127,7 +127,7 @@ export default function HostMachine(props) {
   const { org, env, host, path, doc } = props;
   const defined = doc.state === "DEFINED";
   const { data: instance } = useData(!defined && `${path}/instance/`);
-  const timeline = useData(`${path}/instance/timeline`);
+  const timeline = useData(`${path}/machine/timeline`);
   const entries = timeline.data?.items ?? [];
   const working = doc.state === "PROVISIONING" || entries.some((entry) => entry.result === "running");
   useEffect(() => {

@@ -13,7 +13,7 @@ import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { closed, SettingForm } from "../parts/setting-form.js";
 
-const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "instance"] };
+const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "machine"] };
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
 const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
 

@@ -30,7 +30,7 @@ function headline(total, inSync = 0) {
 
 function Summary({ org, fleet: { total, states } }) {
   const heading = usePage({ title: "Overview", command: command("host", "count", { by: "environment", org }) });
-  const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["compliance"] }).data?.items ?? [];
+  const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["drift"] }).data?.items ?? [];
   const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
   const key = (state) => html`
     <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, `state:${state}`)}>
@@ -52,7 +52,7 @@ function Summary({ org, fleet: { total, states } }) {
 /** useCauses returns why hosts need attention: each drifted resource once, and each other reason once. Failures come first. */
 function useCauses(org) {
   const others = "state:failed,offline,not-applied";
-  const drift = useData(withQuery(orgPath(org, "compliance", ""), { limit: maxCauses }), onHosts).data;
+  const drift = useData(withQuery(orgPath(org, "drift", ""), { limit: maxCauses }), onHosts).data;
   const rest = useData(fleetPath(org, { q: others, group: "reason", limit: 1 }), onHosts).data;
   const waiting = useData(fleetPath(org, { q: "state:updating agent:offline", group: "agent", limit: 1 }), onHosts).data;
   if (!drift || !rest) return {};
@@ -141,7 +141,7 @@ function Environments({ org, environments }) {
 function RunningChanges({ org }) {
   const changes = useOpenChanges(org).data?.items;
   const entry = (change) => html`
-    <a key=${change.id} class="change" href=${orgURL(org, "changes", change.id)}>
+    <a key=${change.id} class="change" href=${orgURL(org, "rollouts", change.id)}>
       <div class="row">
         <b class="truncate grow">${inWords(change.description)}</b>
         <span class="num muted">${number(finished(change))} of ${number(change.hosts)}</span>
@@ -155,7 +155,7 @@ function RunningChanges({ org }) {
     </a>
   `;
   return html`
-    <${Card} title="Running changes" actions=${link(orgURL(org, "changes"), "All changes")}>
+    <${Card} title="Running changes" actions=${link(orgURL(org, "rollouts"), "All changes")}>
       ${changes?.slice(0, 5).map(entry)}${changes?.length === 0 && html`<p class="padded muted">No change is running.</p>`}
     <//>
   `;

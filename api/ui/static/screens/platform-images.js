@@ -13,7 +13,7 @@ const columns = [
 ];
 
 export default function PlatformImages({ org, path }) {
-  const source = useData(`${path}/images`, { on: ["platform", "instance", "image", "machinework"] });
+  const source = useData(`${path}/images`, { on: ["platform", "machine", "image", "machinework"] });
   const empty = html`
     <${EmptyState} title="No images yet" text="An image is a disk from which new machines start. Create one in the tab Machine of a host."
       command=${command("host", "image", "HOST", "NAME", { org })} />

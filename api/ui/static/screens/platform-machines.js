@@ -19,7 +19,7 @@ const OWNERSHIP = {
 };
 
 export default function PlatformMachines({ org, name, path }) {
-  const source = useData(`${path}/machines/`, { on: ["platform", "instance"] });
+  const source = useData(`${path}/machines/`, { on: ["platform", "machine"] });
   const adopt = (machine) =>
     openEdit({
       title: `Adopt ${machine.name}`,
@@ -31,7 +31,7 @@ export default function PlatformMachines({ org, name, path }) {
       }),
       toRequest: ({ env, host }) => ({
         method: "PUT",
-        path: hostPath(org, env, host, "instance", "_adopt"),
+        path: hostPath(org, env, host, "machine", "_adopt"),
         query: { machine: machine.id },
         body: undefined,
       }),

@@ -45,13 +45,13 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 		return "package", resource
 	case "host.compliance.rebuild":
 		return "reapply", nil
-	case "host.compliance.fix":
+	case "host.drift.reapply":
 		return "fix", set(func(s *session, a *model.HostAction) { a.Resource = strings.Join(s.args, "") })
-	case "host.compliance.waive", "host.compliance.revoke", "host.compliance.ask":
+	case "host.drift.waive", "host.drift.revoke", "host.drift.ask":
 		return verb, answerAction
-	case "host.instance.upgrade_agent":
+	case "host.machine.upgrade_agent":
 		return "upgrade", set(func(s *session, a *model.HostAction) { a.For = s.text("trial") })
-	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.instance.reboot":
+	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.machine.reboot":
 		return "power", set(func(s *session, a *model.HostAction) {
 			if a.Verb = verb; len(s.args) > 1 {
 				a.Verb = s.args[1]
@@ -146,7 +146,7 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 		s.args = slices.Insert(s.args, 0, "")
 	}
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
-	op := client.Op{Name: "hosts.run", Body: req}
+	op := client.Op{Name: "rollouts.start", Body: req}
 	if err = s.fill(&op, nil); err == nil && complete != nil {
 		err = complete(s, &req.HostAction)
 	}
@@ -219,7 +219,7 @@ func hostActions() []command {
 func power(s *session) error {
 	verbs, verb := []string{"start", "stop", "off", "reboot", "pause", "resume"}, s.args[1]
 	all := machineCommands()
-	i := slices.IndexFunc(all, func(c command) bool { return c.route == "host.instance."+verb })
+	i := slices.IndexFunc(all, func(c command) bool { return c.route == powerRoute(verb) })
 	if i < 0 || !slices.Contains(verbs, verb) {
 		return usagef("%q is no power action: give one of %s", verb, strings.Join(verbs, ", "))
 	}

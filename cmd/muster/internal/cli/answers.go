@@ -34,7 +34,7 @@ It is repeated until somebody reapplies, adopts or waives, or the drift ends. Un
 // answerCommands returns the subcommands of muster drift for the answers to drift.
 func answerCommands() []command {
 	return append(closingAnswers(), []command{
-		{use: "ask HOST RESOURCE", short: "Ask somebody what to do about drift", long: askHelp + resourceHelp, route: "host.compliance.ask", extra: 1,
+		{use: "ask HOST RESOURCE", short: "Ask somebody what to do about drift", long: askHelp + resourceHelp, route: "host.drift.ask", extra: 1,
 			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Is this edit to stay?'",
 			request: answerRequest, send: printAnswered(questionColumns(), "asked about"),
 			flags: func(f *pflag.FlagSet) {
@@ -42,11 +42,11 @@ func answerCommands() []command {
 				f.StringP("message", "m", "", "the question")
 				f.String("remind", "1d", "time between reminders, from 1m to 30d")
 			}},
-		{use: "answer HOST RESOURCE ANSWER", short: "Answer a question with reapply, adopt or waive", route: "host.compliance.adopt", extra: 2,
+		{use: "answer HOST RESOURCE ANSWER", short: "Answer a question with reapply, adopt or waive", route: "host.drift.adopt", extra: 2,
 			long:    "Answer a question. This is the same as muster drift reapply, adopt or waive, and takes their flags." + resourceHelp,
 			example: "  muster drift answer web1 /etc/motd reapply --wait\n  muster drift answer web1 /etc/motd waive --for 7d --reason 'until the release'",
 			waits:   waitsForAll, run: answerQuestion, flags: func(f *pflag.FlagSet) { adoptFlags(f); waiveFlags(f) }},
-		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.compliance.revoke", extra: 1,
+		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.drift.revoke", extra: 1,
 			example: "  muster drift revoke web1 /etc/motd", request: answerRequest, send: printAnswered(waiverColumns(), "revoked the waiver for")},
 		{use: "waivers " + selectorArgument, short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
 			example: "  muster drift waivers\n  muster drift waivers env:prod"},
@@ -63,14 +63,14 @@ func answerCommands() []command {
 // closingAnswers returns the commands that close a question.
 func closingAnswers() []command {
 	return []command{
-		{use: "reapply HOST [RESOURCE]", short: "Put the described state back", route: "host.compliance.fix", extra: 1, waits: waitsForHost, run: reapplyDrift,
+		{use: "reapply HOST [RESOURCE]", short: "Put the described state back", route: "host.drift.reapply", extra: 1, waits: waitsForHost, run: reapplyDrift,
 			long:    "Reapply one drifted resource, or all of a host. A waived resource is reapplied only if you name it and its host." + resourceHelp,
 			example: "  muster drift reapply web1 --wait\n  muster drift reapply applications/web/files/site -q env:Prod --batch 10%"},
 		{use: "adopt HOST RESOURCE", short: "Make the actual state the described one, after a review", long: adoptHelp + resourceHelp,
-			route: "host.compliance.adopt", extra: 1, waits: waitsForAll, flags: adoptFlags, send: adoptDrift,
+			route: "host.drift.adopt", extra: 1, waits: waitsForAll, flags: adoptFlags, send: adoptDrift,
 			example: "  muster drift adopt web1 /etc/motd\n  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait"},
 		{use: "waive HOST RESOURCE", short: "Accept drift until a date, with a reason", long: waiveHelp + resourceHelp,
-			route: "host.compliance.waive", extra: 1, flags: waiveFlags, request: answerRequest, send: printAnswered(waiverColumns(), "waived"),
+			route: "host.drift.waive", extra: 1, flags: waiveFlags, request: answerRequest, send: printAnswered(waiverColumns(), "waived"),
 			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'notice of the migration'\n" +
 				"  muster drift waive applications/web/services/nginx -q env:Dev --for 12h --reason 'load test'"},
 	}
@@ -192,7 +192,7 @@ func reapplyDrift(s *session) error {
 	if len(s.args) > 1 && s.args[1] == "" { // as from a variable that is not set
 		return usagef("RESOURCE is empty: name one, or leave it out for all")
 	}
-	c := command{route: "host.compliance.fix", extra: len(s.args) - 1, waits: waitsForHost}
+	c := command{route: "host.drift.reapply", extra: len(s.args) - 1, waits: waitsForHost}
 	if s.cmd.Name() == "answer" { // it waits for the rollout
 		c.waits = waitsItself
 	}

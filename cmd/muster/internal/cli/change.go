@@ -42,7 +42,7 @@ func changeCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Int("after", 0, "wait for changes after this number, also if they are processed already")
 			}},
-		{use: "coming", short: "List writes of the organization whose changes are still being planned, host by host", route: "plans.list", list: true,
+		{use: "coming", short: "List writes of the organization whose changes are still being planned, host by host", route: "rollouts.pending.list", list: true,
 			columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
 	}
 }

@@ -43,7 +43,7 @@ func complianceCommand() command {
 				}
 				return err
 			}},
-			{use: "fix [ID]", short: "Reapply what has drifted, or one drifted resource", route: "host.compliance.fix", extra: 1, waits: waitsForHost,
+			{use: "fix [ID]", short: "Reapply what has drifted, or one drifted resource", route: "host.drift.reapply", extra: 1, waits: waitsForHost,
 				example: "  muster compliance fix --host web1 --wait\n  muster compliance fix applications/web/files/site -q env:Prod --batch 10%",
 				request: func(s *session, op *client.Op) error { op.Query.Set("resource", strings.Join(s.args, "")); return nil }},
 			{use: "rebuild", short: "Send the whole description to the agent again", route: "host.compliance.rebuild", waits: waitsForHost},

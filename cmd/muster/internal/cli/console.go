@@ -16,13 +16,13 @@ import (
 // consoleCommands returns the commands that show what a machine prints.
 func consoleCommands() []command {
 	return []command{
-		{use: "console HOST", short: "Print the output of the serial console of a host's machine", route: "host.instance.console.show", send: printConsole,
+		{use: "console HOST", short: "Print the output of the serial console of a host's machine", route: "host.machine.console.show", send: printConsole,
 			long: "The leader records the console while a machine is created, started or stopped and while you read it, and keeps the\n" +
 				"last 256 KiB. Known secrets are masked. After a failed installation you also get the end of the installer's log.",
 			example: "  muster host provision web1 && muster host console web1 --follow",
 			flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") }},
 		{use: "screen HOST PATH", short: "Write a screenshot of a host's machine to a path, as PNG (- writes standard output)",
-			route: "host.instance.screen.show", extra: 1, send: download, example: "  muster host screen web1 web1.png -O acme -E Dev"},
+			route: "host.machine.screen.show", extra: 1, send: download, example: "  muster host screen web1 web1.png -O acme -E Dev"},
 	}
 }
 

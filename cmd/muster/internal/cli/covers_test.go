@@ -20,9 +20,9 @@ func uncovered() map[string]string {
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,
 		"account.verify":                    "how the published client logs in; muster login begins a session instead",
-		"hosts.run":                         "needs hosts that match -q: TestSelectorBecomesAnAction",
-		"host.compliance.resource.fix":      "muster compliance fix asks for it as host.compliance.fix",
-		"host.instance.timeline.show":       "used by muster host provision --wait",
+		"rollouts.start":                    "needs hosts that match -q: TestSelectorBecomesAnAction",
+		"host.drift.resource.reapply":       "muster compliance fix asks for it as host.drift.reapply",
+		"host.machine.timeline.show":        "used by muster host provision --wait",
 		"platforms.machines.delete":         "muster platform clean, for each orphan in the list",
 		"links.show":                        "an address for machines without a login; muster host link makes it",
 		"login.show":                        "for browsers",
@@ -30,7 +30,7 @@ func uncovered() map[string]string {
 		"boot.files.show":                   "for installers",
 		"boot.token.show":                   "for installers",
 		"boot.report":                       "for installers",
-		"host.instance.vnc.ws.show":         "for browsers",
+		"host.machine.vnc.ws.show":          "for browsers",
 		"login.oidc.begin":                  "for browsers",
 		"login.oidc.callback":               "for browsers",
 		"account.identities.link":           "for browsers",
@@ -40,8 +40,8 @@ func uncovered() map[string]string {
 		"host.compliance.files.show":        "muster compliance show asks for it as host.compliance.show",
 		"host.compliance.packages.show":     "muster compliance show asks for it as host.compliance.show",
 		"schedule.show":                     "for forms; muster job list shows the next run",
-		"host.documents.list":               "muster document list asks for any number of hosts",
-		"designs.load":                      "needs a folder of views: TestVogelerSession",
+		"host.inventory.documents.list":     "muster document list asks for any number of hosts",
+		"inventory.designs.load":            "needs a folder of views: TestVogelerSession",
 		"openapi.show":                      "for programs and browsers",
 		"organizations.import":              "needs a file that can be read: the test of muster organization import",
 		"cluster.snapshot.restore":          "needs a snapshot that can be read: TestSnapshotCommands",
@@ -86,7 +86,7 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "hostgroup", all)
 	nounLines(lines, "selectors", "selector", all)
-	lines["fleet.hosts.list"], lines["fleet.compliance.list"], lines["fleet.search"] = "host list app:x", "drift", "search x"
+	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift", "search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
 	nounLines(lines, "webhooks", "webhook", all)
 	nounLines(lines, "notifications", "notification", all)
@@ -161,16 +161,16 @@ func hostLines(lines map[string]string, file string) {
 		"host.applications.packages.install": "install-package h a p", "host.applications.packages.update": "update-package h a p",
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "instance h",
 		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
-		"host.instance.console.show": "console h", "host.instance.screen.show": "screen h -",
+		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
 		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
 		"host.instance.pause": "power h pause", "host.instance.resume": "power h resume",
-		"host.instance.reenrol": "reenrol h", "host.instance.upgrade_agent": "upgrade-agent h",
-		"host.instance.token": "token h", "host.instance.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h", "host.orchestrations.list": "orchestrations h",
+		"host.machine.reenrol": "reenrol h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
+		"host.machine.token": "token h", "host.machine.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h", "host.orchestrations.list": "orchestrations h",
 		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
-	for v := range strings.FieldsSeq("start stop off reboot forget lock unlock") {
+	for v := range strings.FieldsSeq("start stop off forget lock unlock") {
 		lines["host.instance."+v] = "muster host " + v + " h -E e"
 	}
 	for _, what := range []string{"platform", "distribution"} {
@@ -197,7 +197,7 @@ func hostLines(lines map[string]string, file string) {
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "quota mine",
-		"platforms.machines.list": "platform machines x", "host.instance.adopt": "platform adopt x --host h -E e",
+		"platforms.machines.list": "platform machines x", "host.machine.adopt": "platform adopt x --host h -E e",
 		"platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",
 		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",
@@ -215,12 +215,12 @@ func siteLines(lines map[string]string, file string) {
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
 		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "snapshot save " + file + ".snap",
-		"changes.list": "rollout list", "plans.show": "rollout show x", "plans.hosts.list": "rollout hosts x", "plans.pause": "rollout pause x",
-		"plans.resume": "rollout resume x", "plans.cancel": "rollout cancel x", "plans.retry": "rollout retry x", "plans.revert": "rollout revert x",
-		"host.compliance.adopt": "drift adopt e/h x --accept p", "host.compliance.waive": "drift waive e/h x --for 1h --reason r",
-		"host.compliance.revoke": "drift revoke e/h x", "host.compliance.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
-		"host.compliance.fix": "compliance fix --host h -E e",
-		"audit.export":        "audit export", "plans.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
+		"rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
+		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
+		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
+		"host.drift.reapply": "compliance fix --host h -E e",
+		"audit.export":       "audit export", "rollouts.pending.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
 		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "audit", "site.audit.export": "audit export",
 	} {
@@ -229,12 +229,12 @@ func siteLines(lines map[string]string, file string) {
 }
 
 func inventoryLines(lines map[string]string) {
-	nounLines(lines, "runs", "runs", "list show cancel")
-	nounLines(lines, "designs", "view", "list delete")
+	nounLines(lines, "inventory.runs", "runs", "list show cancel")
+	nounLines(lines, "inventory.designs", "view", "list delete")
 	for row, line := range map[string]string{
-		"runs.create": "run x -n all", "documents.list": "document list", "packages.list": "package list", "designs.views.show": "view query d/v",
-		"host.documents.show": "document show e/h x", "host.documents.delete": "document delete e/h x",
-		"host.documents.versions.list": "document versions e/h x", "host.documents.diff.show": "document diff e/h x",
+		"inventory.runs.create": "run x -n all", "inventory.documents.list": "document list", "inventory.packages.list": "package list", "inventory.designs.views.show": "view query d/v",
+		"host.inventory.documents.show": "document show e/h x", "host.inventory.documents.delete": "document delete e/h x",
+		"host.inventory.documents.versions.list": "document versions e/h x", "host.inventory.documents.diff.show": "document diff e/h x",
 	} {
 		lines[row] = "muster " + line
 	}

@@ -118,24 +118,24 @@ func documentCommand() command {
 		{use: "list [COMMAND]", short: "list documents of many hosts, or one value of each", run: listDocuments,
 			example: "  muster document list -q name:web1\n  muster document list facter --path kernelrelease -q env:prod -o csv",
 			flags:   func(f *pflag.FlagSet) { queryFlag(f); partFlags(f) }},
-		forDocument("host.documents.show", command{use: "show HOST COMMAND", short: "show a document", flags: partFlags, send: showDocument,
+		forDocument("host.inventory.documents.show", command{use: "show HOST COMMAND", short: "show a document", flags: partFlags, send: showDocument,
 			example: "  muster document show web1 facter\n  muster document show web1 packages --at yesterday"}),
-		forDocument("host.documents.versions.list", command{use: "versions HOST COMMAND", alias: "history", short: "list the versions of a document", list: true,
+		forDocument("host.inventory.documents.versions.list", command{use: "versions HOST COMMAND", alias: "history", short: "list the versions of a document", list: true,
 			example: "  muster document versions web1 packages",
 			columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "BYTES", "size")}),
-		forDocument("host.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "compare a document between two times or two hosts", send: diffDocuments,
+		forDocument("host.inventory.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "compare a document between two times or two hosts", send: diffDocuments,
 			long:    "Without flags, it shows the last change, or how the other host differs now. Lists and texts are compared by their lines, in any order.",
 			example: "  muster document diff web1 packages --from 7d\n  muster document diff web1 packages Staging/web2",
 			flags: func(f *pflag.FlagSet) {
 				whenFlag(f, "from", "the first document")
 				whenFlag(f, "to", "the second document")
 			}}),
-		forDocument("host.documents.delete", command{use: "delete HOST COMMAND", short: "delete a document with all its versions", example: "  muster document delete web1 ps"}),
+		forDocument("host.inventory.documents.delete", command{use: "delete HOST COMMAND", short: "delete a document with all its versions", example: "  muster document delete web1 ps"}),
 	}}
 }
 
 func listDocuments(s *session) error {
-	op, err := s.acrossHosts("documents.list", "command")
+	op, err := s.acrossHosts("inventory.documents.list", "command")
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func factCommand() command {
 	const example = "  muster fact list kernel -q env:prod"
 	return command{use: "fact", alias: "facts", short: "system, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "show HOST", short: "show all facts of a host", flags: atFlag, run: func(s *session) error {
-			op, err := s.onDocument("host.documents.show", model.DocumentFacts)
+			op, err := s.onDocument("host.inventory.documents.show", model.DocumentFacts)
 			if err != nil {
 				return err
 			}
@@ -260,7 +260,7 @@ func listFact(s *session) error {
 	if _, known := inventory.FactName(s.args[0]); !known {
 		return usagef("there is no fact %q; there are %s", s.args[0], strings.Join(inventory.FactNames(), ", "))
 	}
-	op, err := s.acrossHosts("documents.list", "path")
+	op, err := s.acrossHosts("inventory.documents.list", "path")
 	if err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func listPackages(s *session) error {
 	if len(s.args) > 0 && strings.ContainsAny(s.args[0], "<=>") {
 		return usagef("%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'", s.args[0])
 	}
-	op, err := s.acrossHosts("packages.list", "name")
+	op, err := s.acrossHosts("inventory.packages.list", "name")
 	if err != nil {
 		return err
 	}

@@ -150,7 +150,7 @@ func listCompliance(s *session) error {
 }
 
 func listFleetDrift(s *session) error {
-	op, err := s.fleetOperation("fleet.compliance.list", s.givenSelector())
+	op, err := s.fleetOperation("fleet.drift.list", s.givenSelector())
 	if err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func machineCommands() []command {
 		timelineCommand(),
 		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster host destroy web1 -O acme -E Dev\n  muster machine list"},
 		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
-		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.instance.upgrade_agent", waits: waitsForHost,
+		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.machine.upgrade_agent", waits: waitsForHost,
 			long: "Queue a change that replaces the agent by the binary in the nodes' folder of agent packages. The agent gets it over\n" +
 				"the bus and tries it first. If the new binary does not reach the bus, the old one continues, and the change fails\n" +
 				"with the reason. An agent that has this binary already is left alone.",
@@ -51,12 +51,12 @@ func machineCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
 			}},
-		{use: "reenrol HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.instance.reenrol", send: printInstallLine, flags: tokenOnlyFlag,
+		{use: "reenrol HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.machine.reenrol", send: printInstallLine, flags: tokenOnlyFlag,
 			long: "The host keeps its changes, settings and applications, and the applications are installed again when the machine\n" +
 				"enrols. The keys of its present agent are refused at once, and pending changes are cancelled. The token works once,\n" +
 				"for this host, within a day; run the command again for another.",
 			example: "  muster host reenrol web1 -O acme -E Dev      # paste the printed line on the machine"},
-		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrols again", route: "host.instance.separate", send: printToken,
+		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrols again", route: "host.machine.separate", send: printToken,
 			long: "If a machine was copied together with its agent's state directory, both have the same identity, and the host gets no\n" +
 				"changes while both run. This command refuses the keys of both. The machine whose agent gets the printed token is the\n" +
 				"host from then on; its pending changes follow, and its applications are installed again. The token is valid for a day;\n" +
@@ -66,7 +66,7 @@ func machineCommands() []command {
 		{use: "lock HOST", short: "Protect the machine of a host against being destroyed, stopped and turned off", route: "host.instance.lock"},
 		{use: "unlock HOST", short: "End the protection of a host's machine", route: "host.instance.unlock"},
 		{use: "vnc HOST", short: "Print the VNC address of a host's machine", route: "host.instance.vnc.show", send: console},
-		{use: "token HOST", short: "Print the token with which the agent of a host's new machine enrols", route: "host.instance.token", send: printToken,
+		{use: "token HOST", short: "Print the token with which the agent of a host's new machine enrols", route: "host.machine.token", send: printToken,
 			example: "  muster host provision web1 && muster host token web1 > token\n  muster-agent run --bus amqps://orchestrator:5671 --token-file token"},
 		{use: "image HOST NAME", short: "Create an image of a host's machine", route: "host.instance.create_image", extra: 1, waits: waitsItself, waitHelp: "wait until the image exists", send: onMachine(isIdle),
 			flags: func(f *pflag.FlagSet) {
@@ -83,10 +83,18 @@ func machineCommands() []command {
 		{"resume", "Resume the paused machine of a host", model.InstanceRunning}, {"stop", "Shut down the machine of a host", model.InstanceStopped},
 		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {"reboot", "Restart the machine of a host", model.InstanceRunning},
 	} {
-		all = append(all, command{use: power.verb + " HOST", short: power.short, route: "host.instance." + power.verb, waits: waitsItself, waitHelp: "wait until it is done",
+		all = append(all, command{use: power.verb + " HOST", short: power.short, route: powerRoute(power.verb), waits: waitsItself, waitHelp: "wait until it is done",
 			send: onMachine(func(m machine) (bool, error) { return !m.working() && m.instance.State == power.state, m.failure() })})
 	}
 	return all
+}
+
+// powerRoute returns the route that changes the power of a machine. ComodIT has all but that for reboot.
+func powerRoute(verb string) string {
+	if verb == "reboot" {
+		return "host.machine.reboot"
+	}
+	return "host.instance." + verb
 }
 
 // pairs parses the values of a flag with the format KEY=VALUE.

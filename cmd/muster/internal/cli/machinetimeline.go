@@ -19,7 +19,7 @@ type machineSteps struct {
 }
 
 func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
-	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.instance.timeline.show", Params: t.host})
+	all, err := client.List[model.MachineEntry](ctx, t.cl, client.Op{Name: "host.machine.timeline.show", Params: t.host})
 	if err != nil {
 		return nil, err
 	}

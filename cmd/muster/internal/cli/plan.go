@@ -47,7 +47,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 	}
 	nouns := map[string]string{
 		"applicationkey":      "key",
-		"compliance":          "compliance error",
+		"drift":               "drifted resource",
 		"context":             "installation",
 		"distributioncontext": "distribution assignment",
 		"enroltoken":          "enrolment token",

@@ -64,7 +64,7 @@ func platformCommands(name string) []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("yes", false, "do not ask")
 			}},
-		{use: "adopt ID", short: "Make an orphaned machine that of a host", route: "host.instance.adopt", extra: 1, columns: instanceColumns(),
+		{use: "adopt ID", short: "Make an orphaned machine that of a host", route: "host.machine.adopt", extra: 1, columns: instanceColumns(),
 			long: "The host needs the machine's platform and must have no machine. You can start, stop and destroy the machine at once.\n" +
 				"The host is ready when the agent has enrolled again: run the line of muster host reenrol on the machine.",
 			example: "  muster platform adopt 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7 --host web1 -O acme -E Dev",

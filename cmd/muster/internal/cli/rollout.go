@@ -91,7 +91,7 @@ func setPeriod(op *client.Op) {
 
 func listRollouts(s *session) error {
 	const page = 500
-	op := client.Op{Name: "changes.list"}
+	op := client.Op{Name: "rollouts.list"}
 	limit, err := s.cmd.Flags().GetInt("limit")
 	if err := cmp.Or(err, s.fill(&op, nil)); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		err := s.fill(&op, s.args)
 		return op, err
 	}
-	list := client.Op{Name: "changes.list", Params: map[string]string{}}
+	list := client.Op{Name: "rollouts.list", Params: map[string]string{}}
 	if err := s.named("org", list.Params); err != nil {
 		return op, err
 	}
@@ -151,7 +151,7 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 }
 
 func (s *session) controlRollout(verb string) error {
-	op, err := s.rolloutOp("plans."+verb, verb)
+	op, err := s.rolloutOp("rollouts."+verb, verb)
 	if err != nil {
 		return err
 	}
@@ -200,16 +200,16 @@ func (s *session) noteNextSteps(ro model.Rollout) {
 }
 
 func showRollout(s *session) error {
-	op, err := s.rolloutOp("plans.show", "")
+	op, err := s.rolloutOp("rollouts.show", "")
 	if err != nil {
 		return err
 	}
 	var result error
 	if s.on("wait") {
-		s.rollout.Add(op.Params["org"], op.Params["plan"])
+		s.rollout.Add(op.Params["org"], op.Params["rollout"])
 		result = s.waitForRollout()
 	}
-	var p model.PlanProgress
+	var p model.RolloutProgress
 	if err := s.cl.Call(s.ctx, op, &p); err != nil {
 		return cmp.Or(result, err)
 	}
@@ -245,7 +245,7 @@ func showRollout(s *session) error {
 }
 
 func listRolloutHosts(s *session) error {
-	op, err := s.rolloutOp("plans.hosts.list", "")
+	op, err := s.rolloutOp("rollouts.hosts.list", "")
 	if err != nil {
 		return err
 	}

@@ -47,14 +47,14 @@ func TestWaitForRollout(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		asked := 0
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if !strings.Contains(r.URL.Path, "/plans/") {
+			if !strings.Contains(r.URL.Path, "/rollouts/") {
 				if c.plan != "" && r.Method != http.MethodGet {
-					w.Header().Set(spec.HeaderPlan, c.plan)
+					w.Header().Set(spec.HeaderRollout, c.plan)
 				}
 				_, _ = io.WriteString(w, `{"name": "x", "count": 0, "items": []}`)
 				return
 			}
-			if !strings.HasSuffix(r.URL.Path, "/organizations/o/plans/"+c.plan) {
+			if !strings.HasSuffix(r.URL.Path, "/organizations/o/rollouts/"+c.plan) {
 				t.Errorf("asked for %s", r.URL.Path)
 			}
 			answer := c.progress[min(asked, len(c.progress)-1)]
@@ -95,7 +95,7 @@ func TestWaitForRollout(t *testing.T) {
 func TestSelectorBecomesAnAction(t *testing.T) {
 	sent := make(chan string, 2)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if body, _ := io.ReadAll(r.Body); strings.HasSuffix(r.URL.Path, "/hosts/_run") {
+		if body, _ := io.ReadAll(r.Body); strings.HasSuffix(r.URL.Path, "/rollouts/_start") {
 			sent <- r.URL.RawQuery + " " + string(body)
 		}
 		_, _ = io.WriteString(w, `{"total": 1, "items": [{"name": "h"}], "selected": ["e/h"]}`)
@@ -152,8 +152,8 @@ func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
 		switch {
 		case r.Method != http.MethodGet:
 			writes <- r.URL.Path
-			w.Header().Set(spec.HeaderPlan, strings.Repeat("a", len(writes)))
-		case !strings.Contains(r.URL.Path, "/plans/"):
+			w.Header().Set(spec.HeaderRollout, strings.Repeat("a", len(writes)))
+		case !strings.Contains(r.URL.Path, "/rollouts/"):
 			w.WriteHeader(http.StatusNotFound)
 		}
 		_, _ = io.WriteString(w, `{"state": "failed", "failed": 1}`)

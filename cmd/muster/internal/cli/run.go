@@ -52,12 +52,12 @@ func runCommand() command {
 func runsCommand() command {
 	const example = "  muster runs list"
 	return command{use: "runs", short: "earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
-		{use: "list", short: "list the runs, newest first", route: "runs.list", list: true, columns: columns(
+		{use: "list", short: "list the runs, newest first", route: "inventory.runs.list", list: true, columns: columns(
 			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
-		{use: "show RUN", short: "show the answers to a run, and the hosts that it waits for", route: "runs.show", flags: followFlags,
+		{use: "show RUN", short: "show the answers to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
 			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
 			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
-		{use: "cancel RUN", short: "stop asking the hosts that have not answered", route: "runs.cancel"},
+		{use: "cancel RUN", short: "stop asking the hosts that have not answered", route: "inventory.runs.cancel"},
 	}}
 }
 
@@ -68,7 +68,7 @@ func startRun(s *session) (err error) {
 	} else if len(s.args) > 0 {
 		request.Command = s.args[0]
 	}
-	op := client.Op{Name: "runs.create", Body: &request}
+	op := client.Op{Name: "inventory.runs.create", Body: &request}
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	}
 	var doc spec.Document
 	op := client.Op{
-		Name: "host.documents.show", Query: url.Values{"version": {strconv.Itoa(a.Version)}},
+		Name: "host.inventory.documents.show", Query: url.Values{"version": {strconv.Itoa(a.Version)}},
 		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
 	}
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {

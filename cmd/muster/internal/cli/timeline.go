@@ -67,7 +67,7 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 	if s.tabular() || len(docs) == 0 && s.on("follow") {
 		return nil
 	}
-	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor", "MESSAGE", "message", "ROLLOUT", "plan"))
+	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor", "MESSAGE", "message", "ROLLOUT", "rollout"))
 }
 
 func timelineLine(e spec.TimelineEntry) string {
@@ -82,8 +82,8 @@ func timelineLine(e spec.TimelineEntry) string {
 	if e.Actor != "" && e.Kind != spec.TimelineChange {
 		text += ", by " + e.Actor
 	}
-	if e.Plan != "" && e.Kind == spec.TimelineEdit {
-		text += ", rollout " + e.Plan
+	if e.Rollout != "" && e.Kind == spec.TimelineEdit {
+		text += ", rollout " + e.Rollout
 	}
 	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, took, text)
 	for i := range lines {

@@ -29,11 +29,11 @@ func viewCommand() command {
 	const example = "  muster view load ./_design\n  muster view query reports/by_os --group"
 	return command{use: "view", alias: "views", short: "reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "load DIR", short: "load the design documents in a folder, and replace those of the same names", long: viewHelp,
-			example: "  muster view load ./_design", route: "designs.load", extra: 1, send: loadDesigns},
-		{use: "list", short: "list the views", route: "designs.list", send: listViews},
+			example: "  muster view load ./_design", route: "inventory.designs.load", extra: 1, send: loadDesigns},
+		{use: "list", short: "list the views", route: "inventory.designs.list", send: listViews},
 		{use: "query DESIGN/VIEW", alias: "show", short: "compute a view", run: queryView, flags: viewFlags,
 			example: "  muster view query system_records/by_name\n  muster view query reports/by_os --group -q env:prod -o csv"},
-		{use: "delete DESIGN", short: "delete a design document with its views", route: "designs.delete"},
+		{use: "delete DESIGN", short: "delete a design document with its views", route: "inventory.designs.delete"},
 	}}
 }
 
@@ -124,7 +124,7 @@ func queryView(s *session) error {
 	if design == "" || view == "" {
 		return usagef("name the view as DESIGN/VIEW: see muster view list")
 	}
-	op := client.Op{Name: "designs.views.show"}
+	op := client.Op{Name: "inventory.designs.views.show"}
 	if err := s.fill(&op, []string{design, view}); err != nil {
 		return err
 	}

@@ -113,7 +113,7 @@ func (s *session) noteFailures(ch client.Change) (failed int) {
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
 		line, last := newStatusLine(s.cmd.ErrOrStderr()), model.Rollout{}
-		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.PlanProgress) {
+		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
 			text := progressText(p.Rollout)
 			if len(p.Waiting) > 0 {
 				text += "; " + planWait(p.Waiting[0])
@@ -151,7 +151,7 @@ func (s *session) waitForRollout() error {
 	})
 }
 
-func planWait(w model.PlanWait) string {
+func planWait(w model.RolloutWait) string {
 	return fmt.Sprintf("%s waits: %s", hostChange(w.Environment, w.Host, w.OrderNum), w.Waiting)
 }
 
@@ -182,7 +182,7 @@ func (s *session) paceWrites(line *statusLine) func() error {
 	limit, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
 	return func() error {
 		return s.wait(func(ctx context.Context) error {
-			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.PlanProgress) {
+			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
 				if len(p.Waiting) > 0 {
 					line.set(planWait(p.Waiting[0]))
 				}

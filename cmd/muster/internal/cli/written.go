@@ -48,7 +48,7 @@ func (s *session) noteWritten(op client.Op, answer []byte, later bool) {
 // objectOf describes the object of a route in words, like "file motd of application web", and returns the organization with a colon,
 // unless that is the object. name is the name of a new object in a collection.
 func objectOf(route spec.Route, params map[string]string, name string) (org, object string) {
-	words := map[string]string{"instance": "machine", "platform": "platform", "distribution": "distribution", "totp": "one-time codes", "thumb": "picture", "compliance": "compliance errors"}
+	words := map[string]string{"instance": "machine", "machine": "machine", "platform": "platform", "distribution": "distribution", "totp": "one-time codes", "thumb": "picture", "compliance": "drift", "drift": "drift"}
 	var parts []string
 	path := strings.Split(strings.Trim(strings.ReplaceAll(route.Pattern, "{type}", params["type"]), "/"), "/")
 	for i := 0; i < len(path); i++ {

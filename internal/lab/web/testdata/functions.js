@@ -62,7 +62,7 @@ async (load) => {
   );
 
   check(() => ui.describeRecord("created environments/Prod/settings/port"), ["created setting", "port", "in Prod"]);
-  check(() => ui.describeRecord("fix environments/Prod/hosts/content/compliance"), ["reapplied host", "content", "in Prod"]);
+  check(() => ui.describeRecord("reapply environments/Prod/hosts/content/drift"), ["reapplied host", "content", "in Prod"]);
   check(() => ui.describeRecord("created environments/Prod/hosts/a/applications/web"), ["installed", "web", "on a"]);
   check(() => ui.inWords("reapply applications/web/files/site on a"), "Reapply file site of web on a");
   check(() => ["Mozilla/5.0 (X11; Linux) Chrome/1 Safari/2", "muster login"].map(ui.clientName), ["Chrome on Linux", "muster login"]);

@@ -34,7 +34,7 @@ const columnsOf = (org) => [
     title: "Change",
     class: "truncate wide",
     value: (change) => inWords(change.description),
-    href: (change) => orgURL(org, "changes", change.id),
+    href: (change) => orgURL(org, "rollouts", change.id),
   },
   { title: "Hosts", class: "muted nowrap optional", width: 180, value: (change) => change.hosts, cell: Result },
   { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (change) => change.environment },
@@ -52,7 +52,7 @@ const columnsOf = (org) => [
 export default function Changes({ org }) {
   const [limit, setLimit] = useState(100);
   const query = { limit: param("q") ? maxLimit : limit, cursor: param("cursor") };
-  const source = useData(withQuery(orgPath(org, "changes", ""), query), { ...onChanges, keep: true });
+  const source = useData(withQuery(orgPath(org, "rollouts", ""), query), { ...onChanges, keep: true });
   const open = useOpenChanges(org).data?.items ?? [];
   const rows = source.data && [...new Map([...open, ...source.data.items].map((change) => [change.id, change])).values()];
   const empty = html`

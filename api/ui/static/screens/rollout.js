@@ -38,7 +38,7 @@ function describeActions({ counts }) {
   };
 }
 
-/** laterSteps returns the plan of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
+/** laterSteps returns the rollout of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
 function laterSteps(change, action, rows) {
   const state = { retry: "failed", resume: "pending" }[action];
   const step = (row) => ({ description: row.step ? `From step ${row.step}` : change.description });
@@ -53,17 +53,17 @@ function confirmAction(org, change, action, rows, host = "") {
     ...description,
     verb,
     title: `${verb}: ${inWords(change.description)}`,
-    request: { method: "PUT", path: orgPath(org, "plans", change.id, `_${action}`), query: { host } },
+    request: { method: "PUT", path: orgPath(org, "rollouts", change.id, `_${action}`), query: { host } },
     command: command("rollout", action, change.id, { host, org }),
     known: laterSteps(change, action, rows),
     noWaves: action !== "revert",
-    onDone: ({ data }) => data.id && data.id !== change.id && navigate(orgURL(org, "changes", data.id)),
+    onDone: ({ data }) => data.id && data.id !== change.id && navigate(orgURL(org, "rollouts", data.id)),
   });
 }
 
 function Origin({ org, change }) {
   const { environment, query, waves } = change;
-  const other = (id, text) => id && html`<a class="link" href=${orgURL(org, "changes", id)}>${text}</a>`;
+  const other = (id, text) => id && html`<a class="link" href=${orgURL(org, "rollouts", id)}>${text}</a>`;
   const audit = withQuery(orgURL(org, "audit"), { q: change.request });
   return html`
     <div class="meta">
@@ -173,9 +173,9 @@ function HostSteps({ org, row }) {
 }
 
 /** Change follows one change on all of its hosts. */
-export default function Change({ org, plan }) {
-  const { data: change, error } = useData(orgPath(org, "plans", plan), onChanges);
-  const hosts = useData(orgPath(org, "plans", plan, "hosts", ""), onChanges).data?.items ?? [];
+export default function Change({ org, rollout }) {
+  const { data: change, error } = useData(orgPath(org, "rollouts", rollout), onChanges);
+  const hosts = useData(orgPath(org, "rollouts", rollout, "hosts", ""), onChanges).data?.items ?? [];
   useProgressAnnouncement(change);
   const offered = change ? Object.entries(describeActions(change)).filter(([action]) => change.actions?.includes(action)) : [];
   const button = ([action, { verb, danger = false }]) => html`
@@ -183,7 +183,7 @@ export default function Change({ org, plan }) {
   `;
   const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;
   return html`
-    <${Page} title=${inWords(change?.description) || "Change"} note=${note} command=${command("rollout", "show", plan, { org })}>
+    <${Page} title=${inWords(change?.description) || "Change"} note=${note} command=${command("rollout", "show", rollout, { org })}>
       ${offered.map(button)}
     <//>
     ${change && html`<${Origin} org=${org} change=${change} />`}
