@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/agenttest"
+	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -21,7 +23,7 @@ import (
 const runAsAgent = "MUSTER_TEST_AS_AGENT"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(runAsAgent) != "" {
+	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) { // plugins run below a copy of the agent
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
 	os.Exit(m.Run())
