@@ -111,3 +111,34 @@ func TestLinkCheckFindsMissingFilesAndHeadings(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestIndexLeadsToEveryPage(t *testing.T) {
+	files := sources(t, os.DirFS(".."))
+	// Only indexes are followed: a link from another page does not make a page easy to find.
+	listed := []string{"docs/README.md"}
+	for i := 0; i < len(listed); i++ {
+		if path.Base(listed[i]) != "README.md" {
+			continue
+		}
+		for _, reference := range references(listed[i], files[listed[i]]) {
+			if page, _, _ := strings.Cut(reference, "#"); !slices.Contains(listed, page) {
+				listed = append(listed, page)
+			}
+		}
+	}
+	for name := range files {
+		if strings.HasPrefix(name, "docs/") && path.Ext(name) == ".md" && !slices.Contains(listed, name) {
+			t.Errorf("docs/README.md does not lead to %s", name)
+		}
+	}
+}
+
+func TestReadmeHasAtMost500Words(t *testing.T) {
+	page, err := os.ReadFile("../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := len(strings.Fields(string(page))); n > 500 {
+		t.Errorf("README.md has %d words", n)
+	}
+}

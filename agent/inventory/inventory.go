@@ -22,7 +22,7 @@ import (
 
 // Machine is a real or simulated machine. Its methods may be called concurrently.
 type Machine interface {
-	// Facts returns texts and numbers by the names in docs/how-to/inventory.md.
+	// Facts returns texts and numbers by the names in docs/reference/inventory.md.
 	Facts() map[string]any
 	// Packages returns the versions of the installed packages by name. Spaces separate several versions.
 	Packages(ctx context.Context) (map[string]string, error)

@@ -150,7 +150,7 @@ func TestPackagesOfSeveralManagers(t *testing.T) {
 }
 
 func TestFactsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/how-to/inventory.md")
+	page, err := os.ReadFile("../../docs/reference/inventory.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package plugin makes collections and facts of executables. docs/how-to/plugins.md describes the protocol, and DESIGN.md the limits.
+// Package plugin makes collections and facts of executables. docs/reference/plugins.md describes the protocol, and DESIGN.md the limits.
 package plugin
 
 import (

@@ -136,9 +136,9 @@ func writeCertificate(t *testing.T, dir string) {
 	}
 }
 
-// The table of groups in docs/how-to/command-line.md says what each group may do.
+// The table of groups in docs/reference/access.md says what each group may do.
 func TestTableOfGroupsMatchesRights(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(repository, "docs", "how-to", "command-line.md"))
+	page, err := os.ReadFile(filepath.Join(repository, "docs", "reference", "access.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func TestTableOfGroupsMatchesRights(t *testing.T) {
 			row += " |"
 		}
 		if !strings.Contains(string(page), row+"\n") {
-			t.Errorf("docs/how-to/command-line.md lacks the row %s", row)
+			t.Errorf("docs/reference/access.md lacks the row %s", row)
 		}
 	}
 }

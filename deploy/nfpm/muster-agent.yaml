@@ -10,6 +10,7 @@ contents:
   - {dst: /etc/muster-agent/plugins, type: dir}
   - {dst: /usr/share/doc/muster-agent, type: dir}
   - {src: ../docs/how-to/agent.md, dst: /usr/share/doc/muster-agent/agent.md, file_info: {mode: 0o644}}
+  - {src: ../docs/reference/agent.md, dst: /usr/share/doc/muster-agent/agent-reference.md, file_info: {mode: 0o644}}
   - {src: ../LICENSE, dst: /usr/share/doc/muster-agent/copyright, file_info: {mode: 0o644}}
 scripts:
   postinstall: scripts/agent-postinstall

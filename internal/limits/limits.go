@@ -2,7 +2,7 @@
 // fields of Limits, so that they can be compared and documented together; Turns, Rates and Shares enforce them.
 package limits
 
-// Limits are the bounds of one node. docs/how-to/cluster.md lists them for operators.
+// Limits are the bounds of one node. docs/reference/cluster.md lists them for operators.
 type Limits struct {
 	// The REST API. What is more than may run at once waits, or is answered with 429.
 	Renderings       int // requests at once that render templates or read many objects; one of each organization

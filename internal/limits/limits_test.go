@@ -127,14 +127,14 @@ func TestRates(t *testing.T) {
 
 // TestLimitsAreDocumented checks that the table for operators names each field.
 func TestLimitsAreDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/how-to/cluster.md")
+	doc, err := os.ReadFile("../../docs/reference/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	fields := reflect.TypeFor[limits.Limits]()
 	for i := range fields.NumField() {
 		if name := fields.Field(i).Name; !strings.Contains(string(doc), "\n| `"+name+"` | ") {
-			t.Errorf("docs/how-to/cluster.md does not document the limit %s", name)
+			t.Errorf("docs/reference/cluster.md does not document the limit %s", name)
 		}
 	}
 }

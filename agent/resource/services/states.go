@@ -25,7 +25,7 @@ func meaningOf(b bool) meaning {
 	return no
 }
 
-// enabled and running are the table of states, which docs/reference/packages-and-services.md shows to users.
+// enabled and running are the table of states, which docs/reference/collections/services.md shows to users.
 func (u unit) enabled() meaning {
 	switch u.file {
 	case "enabled":

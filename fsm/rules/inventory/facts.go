@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// FactNames returns the names of the facts, without those of network interfaces. docs/how-to/inventory.md describes them.
+// FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes them.
 func FactNames() []string {
 	return []string{
 		"hostname", "os", "osVersion", "osName", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel", "memoryBytes",

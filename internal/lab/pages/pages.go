@@ -24,8 +24,8 @@ type Block struct {
 // String returns the place of the block.
 func (b Block) String() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 
-// Written returns the blocks of README.md and of docs, without generated pages. It fails the test for a code block without a fence
-// or kind. root is the path of the repository.
+// Written returns the blocks of README.md, examples and docs, without generated pages. It fails the test for a code block without a
+// fence or kind. root is the path of the repository.
 func Written(t testing.TB, root string) []Block {
 	t.Helper()
 	var files []string
@@ -43,7 +43,7 @@ func Written(t testing.TB, root string) []Block {
 		t.Fatalf("only %d pages in docs", len(files))
 	}
 	var all []Block
-	for _, file := range append(files, filepath.Join(root, "README.md")) {
+	for _, file := range append(files, filepath.Join(root, "README.md"), filepath.Join(root, "examples", "README.md")) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -64,11 +64,11 @@ func Written(t testing.TB, root string) []Block {
 	return all
 }
 
-// File returns the block for a file, such as /etc/muster/server.yaml.
+// File returns the first block that shows a whole file, such as /etc/muster/server.yaml, and not a part that is "in" it.
 func File(t testing.TB, root, path string) Block {
 	t.Helper()
 	for _, b := range Written(t, root) {
-		if b.File == path {
+		if strings.HasPrefix(b.Text, "# "+path+"\n") {
 			return b
 		}
 	}

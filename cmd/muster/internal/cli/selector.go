@@ -210,7 +210,7 @@ func selectorTopic() *cobra.Command {
   group:shop               a saved selector: see muster selector
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
-quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/how-to/hosts.md has the details.
+quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the details.
 
 A selector covers the whole organization. -E narrows it; MUSTER_ENVIRONMENT does not.`,
 		Example: `  muster host list 'app:web env:prod -state:ready'

@@ -77,7 +77,7 @@ JSON arrays, so an expression for a list begins with [*]:`,
   no access    nothing: the organization, environment or host is hidden
 
 The innermost level at which a user is in a group decides. Administrators of the organization have all rights in it.
-docs/how-to/command-line.md has examples.`,
+docs/how-to/access.md has examples.`,
 			Example: `  muster group add users anna -O acme
   muster group add readonly ben -O acme -E Prod`},
 		{Use: "fields", Short: "What to write in the files given with -f", Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
