@@ -4,10 +4,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // step is a block of commands in the tutorial, with lines that they must print.
@@ -36,7 +39,9 @@ func TestTutorial(t *testing.T) {
 		t.Skip("-short: starts a process for each command of the pages")
 	}
 	t.Run("tutorial", func(t *testing.T) { t.Parallel(); runPage(t, "docs/tutorial/first-steps.md", 9) })
-	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/reference/applications.md", 3) })
+	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/how-to/applications.md", 5) })
+	t.Run("templates", func(t *testing.T) { t.Parallel(); runPage(t, "docs/reference/templates.md", 5) })
+	t.Run("examples", func(t *testing.T) { t.Parallel(); runPage(t, "examples/README.md", 1) })
 }
 
 // runPage runs the commands of a page, which has at least least blocks of them, in a folder beside simulated machines.
@@ -48,22 +53,66 @@ func runPage(t *testing.T, page string, least int) {
 	if strings.HasPrefix(all[0].commands, "muster dev ") { // as startDev does
 		all = all[1:]
 	}
-	bin := musterProgram(t)
-	dir := t.TempDir()
-	_, info := startDev(t, filepath.Join(dir, "muster-dev"), "--http", testPorts(t, 1)[0], "--simulate")
-	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir, "MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
-		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization, "MUSTER_ENVIRONMENT="+info.Environment)
+	shell := devShell(t)
 	for _, s := range all {
-		shell := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", s.commands)
-		shell.Dir, shell.Env = dir, env
-		printed, err := shell.CombinedOutput()
-		if err != nil {
-			t.Fatalf("%v\n%s\nprints\n%s", err, s.commands, printed)
-		}
+		printed := shell(s.commands)
 		for _, line := range strings.Split(strings.TrimSpace(s.want), "\n") {
-			if !strings.Contains(string(printed), line) {
+			if !strings.Contains(printed, line) {
 				t.Errorf("%s\nprints\n%s\nand not %q", s.commands, printed, line)
 			}
 		}
+	}
+}
+
+// The README's example is its only block with output. Its last command is repeated until the drift is reported.
+func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
+	t.Parallel()
+	all := slices.DeleteFunc(steps(t, "README.md"), func(s step) bool { return s.want == "" })
+	if len(all) != 1 {
+		t.Fatalf("README.md has %d examples with output", len(all))
+	}
+	commands := strings.Split(strings.TrimSpace(all[0].commands), "\n")
+	shell := devShell(t)
+	printed := shell(all[0].commands)
+	poll.Until(t, "the drift", func() bool {
+		printed = shell(commands[len(commands)-1])
+		return strings.Contains(printed, "differs")
+	})
+	for line := range strings.Lines(all[0].want) {
+		if !strings.Contains(printed, line) {
+			t.Errorf("the example prints\n%s\nand not %q", printed, line)
+		}
+	}
+}
+
+// The lab tests create machines from the driver's templates, so they cover the example only while it has the same.
+func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
+	for name, want := range libvirt.New().Defaults().Files {
+		if mustRead(t, filepath.Join(repository, "examples", "platforms", "kvm", "files", name)) != string(want) {
+			t.Errorf("copy drivers/libvirt/%s to examples/platforms/kvm/files", name)
+		}
+	}
+}
+
+// devShell starts muster dev --simulate. It returns a function that runs commands beside it and a copy of examples, and returns their
+// output.
+func devShell(t *testing.T) func(commands string) string {
+	bin := musterProgram(t)
+	dir := t.TempDir()
+	if err := os.CopyFS(filepath.Join(dir, "examples"), os.DirFS(filepath.Join(repository, "examples"))); err != nil {
+		t.Fatal(err)
+	}
+	_, info := startDev(t, filepath.Join(dir, "muster-dev"), "--http", testPorts(t, 1)[0], "--simulate")
+	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir, "MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
+		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization, "MUSTER_ENVIRONMENT="+info.Environment)
+	return func(commands string) string {
+		t.Helper()
+		shell := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", commands)
+		shell.Dir, shell.Env = dir, env
+		printed, err := shell.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v\n%s\nprints\n%s", err, commands, printed)
+		}
+		return string(printed)
 	}
 }
