@@ -1,0 +1,71 @@
+//go:build unix
+
+package testenv
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// binVariable names the directory of programs that are already built. The Makefile sets it.
+const binVariable = "MUSTER_TEST_BIN"
+
+// Programs returns the directory of muster and muster-agent. Without $MUSTER_TEST_BIN it runs make build. Callers in all
+// processes wait for one another, so only the first one links.
+func Programs(t testing.TB) string {
+	t.Helper()
+	if dir := os.Getenv(binVariable); dir != "" {
+		return dir
+	}
+	dir, err := build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func build() (string, error) {
+	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module: %w", err)
+	}
+	return buildIn(strings.TrimSpace(string(root)))
+}
+
+func buildIn(root string) (string, error) {
+	lock, err := os.Open(filepath.Join(root, "Makefile"))
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return "", fmt.Errorf("wait for another build: %w", err)
+	}
+	if dir := os.Getenv(binVariable); dir != "" { // a parallel test has built them
+		return dir, nil
+	}
+	if out, err := exec.Command("make", "-s", "-C", root, "build").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("make build: %w\n%s", err, out)
+	}
+	dir := filepath.Join(root, "bin")
+	if err := listSources(root, dir); err != nil {
+		return "", err
+	}
+	return dir, os.Setenv(binVariable, dir)
+}
+
+// listSources lists each directory of the source tree. go test then drops its cached result when a source of the programs changes.
+func listSources(root, bin string) error {
+	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && path != root && (path == bin || strings.HasPrefix(d.Name(), ".")) {
+			return filepath.SkipDir
+		}
+		return err
+	})
+}
