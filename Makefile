@@ -10,13 +10,19 @@ FUZZTIME ?= 10s
 TEMPLATETIME ?= 60s
 SERVER_ARCHS ?= amd64 arm64
 LONG     ?= 10m
-RACE     ?= $(shell go list ./... | grep -v /internal/lab/)
 
-# Programs, tests and checks are compiled alike, so that each package is compiled once.
+# The packages whose goroutines share memory.
+RACE ?= ./agent ./agent/inventory ./agent/journal ./agent/sys ./api ./api/auth ./cluster/... ./cmd/muster/internal/serve ./dispatch/... \
+	./drivers/... ./fsm ./fsm/state ./internal/limits
+
+# Programs, tests and checks are compiled alike, so that each package is compiled once. nomsgpack drops a codec of Gin.
 export CGO_ENABLED := 0
-export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+export GOFLAGS := $(filter-out -trimpath -tags=%,$(shell go env GOFLAGS)) -tags=nomsgpack -trimpath
 
-.PHONY: help build packages setup test test-short test-lab race check fuzz fuzz-templates torture bench bench-agent demo demo-provision clean
+# Tests use the programs of the target build.
+export MUSTER_TEST_BIN := $(CURDIR)/bin
+
+.PHONY: help build packages setup test test-lab race check fuzz fuzz-templates torture bench bench-agent demo demo-provision clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
@@ -32,42 +38,44 @@ packages: ## deb and rpm packages of agent and server in dist/, for amd64 and ar
 	for a in $(SERVER_ARCHS); do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-linux-$$a ./cmd/muster; done
 	deploy/build-packages '$(VERSION)' .cache/packages dist
 
-setup: ## install what tests of real components need (root on Debian or Ubuntu; elsewhere says what is missing)
-	@scripts/setup-tests
+setup: ## install what test-lab and check need, after asking (root on Debian; elsewhere says what is missing)
+	@scripts/setup-lab
 
-test: setup ## all tests; as root on Debian or Ubuntu it installs what they need first
-	@scripts/gotest -timeout 40m ./...
+test: build ## the tests that need only Go, like go test ./...; no root, and no change of the machine
+	@scripts/gotest ./...
 
-test-short: ## the tests without guest systems, real daemons and long loads; needs no root
-	@scripts/gotest -short ./...
-
-test-lab: setup ## only the packages that test with guest systems, real daemons and whole installations (root)
-	@scripts/gotest -timeout 40m ./internal/lab/... ./agent/resource/... ./dispatch/bus/...
+# Lab tests mostly wait, so more of them run at once than there are processors. A load has the machine to itself.
+test-lab: setup build ## the tests with guests, libvirt, RabbitMQ and browsers, then the loads (root on Debian)
+	@scripts/gotest -only lab -p 3 -parallel 3 -timeout 30m ./...
+	@scripts/gotest -only load -p 1 -timeout 30m ./...
 
 .PHONY: test-faults
-test-faults: setup ## make each distinct system call fail also in collections with slow tools (root; 8 minutes)
-	@MUSTER_ALL_FAULTS=1 scripts/gotest -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
+test-faults: setup build ## make each distinct system call fail also in collections with slow tools (root; 8 minutes)
+	@MUSTER_ALL_FAULTS=1 scripts/gotest -only lab -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
 
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.
-race: ## the short tests of everything that runs in one process, under the race detector
-	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 40m $(RACE)
+race: build ## the short tests of the concurrent packages, under the race detector
+	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 20m $(RACE)
 
-check: ## format, vet, static analysis, import table, tidy module, generated files, other platforms
+check: ## format, vet, static analysis, shell scripts, types of the web interface, tidy module, generated files, other platforms
 	@scripts/check
 
 fuzz: ## each fuzz target for FUZZTIME (10s)
 	@scripts/fuzz $(FUZZTIME)
 
-fuzz-templates: setup ## our templates beside Debian's FreeMarker on generated templates, for TEMPLATETIME (60s); SEED repeats one run
+fuzz-templates: ## our templates beside Debian's FreeMarker on generated templates, for TEMPLATETIME (60s); SEED repeats one run
+	@scripts/setup-lab libfreemarker-java default-jdk-headless
 	@mkdir -p .cache && go build -o .cache/fuzztemplates ./internal/freemarker/fuzztemplates
 	@exec .cache/fuzztemplates -time $(TEMPLATETIME) $(if $(SEED),-seed $(SEED))
 
-torture: setup ## inject faults into clusters for LONG (10m) each: in one process, and in real processes behind HAProxy (root)
-	@MUSTER_HISTORIES=$(LONG) scripts/gotest -count=1 -timeout 60m -run 'Linearizable|Checker' ./cluster
-	@MUSTER_TORTURE=$(LONG) scripts/gotest -count=1 -timeout 60m ./internal/lab/torture
-	@MUSTER_BUSY=$(LONG) scripts/gotest -count=1 -timeout 60m -run BusyMachine ./internal/lab/bench
+torture: setup build ## faults in clusters for LONG (10m) each, then the tests that compare times (root, on a machine that does nothing else)
+	@scripts/setup-lab etcd-server
+	@MUSTER_HISTORIES=$(LONG) scripts/gotest -timeout 60m -run 'Linearizable|Checker' ./cluster
+	@MUSTER_TORTURE=$(LONG) scripts/gotest -only load -timeout 60m ./internal/lab/torture
+	@MUSTER_BUSY=$(LONG) scripts/gotest -only torture -p 1 -parallel 1 -timeout 60m ./...
 
 bench: build ## what Muster promises about speed, against etcd and bare Raft (12 minutes, on a machine that does nothing else); ONLY=SECTION runs a part
+	@scripts/setup-lab etcd-server
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin $(if $(ONLY),-only $(ONLY))
 
@@ -83,7 +91,7 @@ bench-agent: build ## the agent against Puppet and CFEngine, which it installs a
 
 .PHONY: bench-web web-pictures
 bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes)
-	@MUSTER_WEB_BIN=$(CURDIR)/bin go test -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
+	@go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
 
 web-pictures: build ## the pictures of docs/how-to/web.md; needs Chromium and pngquant
 	@scripts/web-pictures

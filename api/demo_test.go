@@ -8,18 +8,19 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // The demo applications are returned with all their fields (contract section 3.5).
 func TestDemoApplicationsRoundTrip(t *testing.T) {
 	t.Parallel()
-	demos := filepath.Join("..", "..", "shared", "demo-apps")
+	demos, on := testenv.Shared(t, "demo-apps")
+	if !on {
+		return
+	}
 	found, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(found) == 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("../shared/demo-apps, beside the repository, is absent")
-		}
-		t.Skip("../shared/demo-apps, beside the repository, is absent")
+		t.Fatalf("no definition.json under %s: %v", demos, err)
 	}
 	s := newSite(t)
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil)

@@ -1,3 +1,5 @@
+//go:build lab
+
 package api_test
 
 import (
@@ -28,11 +30,6 @@ type glewlwyd struct {
 	root   string // URL of its API
 	issuer string
 }
-
-const (
-	providerSecret = "secret-of-muster-at-the-provider"
-	redirectBase   = "http://muster.example.org/api"
-)
 
 // newGlewlwyd starts a provider that knows Muster as a client, and these people.
 func newGlewlwyd(t *testing.T, people ...string) *glewlwyd {

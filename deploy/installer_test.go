@@ -42,25 +42,6 @@ func TestScriptRefusesWrongOptions(t *testing.T) {
 	}
 }
 
-// The node has no packages, so the script changes nothing.
-func TestLineChecksScriptOfNodeWithUnknownCA(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("curl is not installed")
-	}
-	server := httptest.NewUnstartedServer(nil)
-	i := Installer{Dir: t.TempDir(), Node: "https://" + server.Listener.Addr().String(), Bus: []string{"amqps://a"}}
-	server.Config.Handler = i
-	server.StartTLS()
-	defer server.Close()
-	for bus, want := range map[string]string{"amqps://a": "no package", "amqps://b": "has changed and was not run"} {
-		i.Bus = []string{bus}
-		line, err := i.Line("muster-enrol-1.abc")
-		if out, code := shell("export no_proxy='*'\n" + line); err != nil || code != 1 || !strings.Contains(out, want) || strings.Count(out, "\n") != 1 {
-			t.Errorf("want %q: status %d, %v: %s", want, code, err, out)
-		}
-	}
-}
-
 func TestOnlyListedFilesAreServed(t *testing.T) {
 	i := Installer{Dir: t.TempDir(), Node: "http://a"}
 	for name, text := range map[string]string{"a.deb": "a", "key": "k", "SHA256SUMS": fmt.Sprintf("%064d  a.deb\n%064d  ./key\n'; injected\n", 0, 0)} {

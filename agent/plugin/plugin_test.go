@@ -42,9 +42,6 @@ const (
 
 // start returns the root directory of a machine, with the resource "a" of the plugin "p".
 func start(t *testing.T) *resourcetest.Directory {
-	if testing.Short() {
-		t.Skip("-short: starts the test binary for each call")
-	}
 	t.Parallel()
 	d := resourcetest.NewDirectory(t, "a")
 	d.Sh("mkdir -p data ." + CollectionDir + " ." + FactDir)
@@ -62,10 +59,12 @@ func write(d *resourcetest.Directory, dir, more, read, apply string) {
 	d.Must(d.Machine.WriteFile(dir+"/p", []byte(script), sys.Attr{Perm: 0o755, UID: -1, GID: -1}))
 }
 
-func TestSuite(t *testing.T) {
+func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
+
+func suite(t *testing.T, run resourcetest.Runner) {
 	d := start(t)
 	write(d, CollectionDir, `,"watch":["/data"]`, readSize, applySize)
-	resourcetest.Run(t, d.Collection, resourcetest.Case{
+	run(t, d.Collection, resourcetest.Case{
 		ID: "a", Want: `{"size":"1.0"}`, Other: `{"size":9007199254740993}`, Absent: `{"ensure":"absent"}`, Slow: true,
 		Invalid:  map[string]string{`{"size":"big"}`: "an integer is required", `{"age":1}`: "readOnly"},
 		BadIDs:   map[string]string{"../a": "rename", "-rf": "rename"},

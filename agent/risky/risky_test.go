@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -117,9 +116,6 @@ func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 }
 
 func TestUndoReportsEditsThatAreLost(t *testing.T) {
-	if _, err := exec.LookPath("git"); err != nil {
-		t.Skip("needs git")
-	}
 	const archive, checkout = `{"path":"$D/app","source":"$D/`, `{"path":"$D/app","force":true,"url":"$D/origin","revision":"`
 	for name, c := range map[string]struct{ collection, id, first, second, content, report string }{
 		"archive":        {"archives", "$D/app#a", archive + `1"}`, archive + `2"}`, "one", "(edits by hand are lost: page (content))"},

@@ -1,3 +1,5 @@
+//go:build lab
+
 package sys_test
 
 import (
@@ -172,7 +174,7 @@ func TestHugeFileIsNotRead(t *testing.T) {
 	}
 	defer f.Close()
 	if err := f.Truncate(15 << 40); err != nil {
-		t.Skipf("-short: this file system has no files of 15 TiB: %v", err)
+		t.Skipf("this file system has no files of 15 TiB: %v", err)
 	}
 	began := time.Now()
 	if _, err := m.Digest(t.Context(), "/huge"); !errors.Is(err, sys.ErrTooLarge) {
@@ -191,7 +193,7 @@ func TestFileKeepsAccessControlList(t *testing.T) {
 	const key = "system.posix_acl_access"
 	for _, name := range []string{dir + "/f", dir + "/alice/f"} {
 		if err := errors.Join(unix.Setxattr(name, key, acl, 0), unix.Setxattr(name, "user.note", []byte("kept"), 0)); err != nil {
-			t.Skipf("-short: the file system of %s has no access control lists: %v", dir, err)
+			t.Skipf("the file system of %s has no access control lists: %v", dir, err)
 		}
 		if err := m.WriteFile(name, []byte("new"), sys.Attr{Perm: 0o640, UID: 0, GID: 0}); err != nil {
 			t.Fatal(err)

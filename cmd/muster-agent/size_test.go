@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // The budgets of docs/explanation/design.md section 7.
@@ -23,15 +24,10 @@ const (
 	memoryBudget = 25 // MB, resident, idle, with 200 watched resources
 )
 
-// build builds the release binary and returns its path and size in megabytes.
-func build(tb testing.TB) (path string, size float64) {
+// releaseBinary returns the path of the built agent and its size in megabytes.
+func releaseBinary(tb testing.TB) (path string, size float64) {
 	tb.Helper()
-	path = filepath.Join(tb.TempDir(), "muster-agent")
-	cmd := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", path, ".")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		tb.Fatalf("build the agent: %v\n%s", err, out)
-	}
+	path = filepath.Join(testenv.Programs(tb), "muster-agent")
 	info, err := os.Stat(path)
 	if err != nil {
 		tb.Fatal(err)
@@ -40,7 +36,7 @@ func build(tb testing.TB) (path string, size float64) {
 }
 
 func TestBinarySize(t *testing.T) {
-	exe, size := build(t)
+	exe, size := releaseBinary(t)
 	t.Logf("%.1f MB", size)
 	if size > binaryBudget {
 		t.Errorf("the agent has %.1f MB on disk; its budget is %d", size, binaryBudget)
@@ -60,7 +56,7 @@ func TestBinarySize(t *testing.T) {
 
 // BenchmarkIdleMemory measures the resident memory and processor time of an idle agent that watches 200 files.
 func BenchmarkIdleMemory(b *testing.B) {
-	exe, size := build(b)
+	exe, size := releaseBinary(b)
 	o := agenttest.Start(b)
 	p := startBinary(b, exe, "run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", b.TempDir(), "--root", b.TempDir())
 	var steps []wire.Step

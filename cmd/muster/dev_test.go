@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // devInfo is the content of dev.json.
@@ -198,10 +199,7 @@ func waitHost(t *testing.T, n *node, info devInfo, name string) {
 
 func TestDevKeepsStateAfterRestart(t *testing.T) {
 	t.Parallel()
-	bin := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", bin+"/muster-agent", "../muster-agent").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	bin := testenv.Programs(t)
 	nodes := "3"
 	if testing.Short() {
 		nodes = "1"

@@ -16,8 +16,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/muster-hq/muster/dispatch/bus"
-	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
-	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/poll"
@@ -196,25 +194,9 @@ func newHubBroker(t testing.TB, change func(*hub.Config)) (*broker, *hub.Hub) {
 	return b, h
 }
 
-func newRabbitBroker(t testing.TB) *broker {
-	t.Helper()
-	b := &broker{rabbit: true, keys: newKeys()}
-	b.policy = bus.NewPolicy(b.keys, bus.PolicyOptions{})
-	r := rabbittest.Start(t, rabbitauth.Handler(b.policy, nil))
-	b.agentURL, b.trustedURL = r.AgentURL, r.URL
-	b.disconnect = func(t *testing.T, user string) {
-		r.Ctl(t, "close_all_user_connections", user, "revoked")
-	}
-	return b
-}
-
 func TestHub(t *testing.T) {
 	b, _ := newHubBroker(t, nil)
 	suite(t, b)
-}
-
-func TestRabbitMQ(t *testing.T) {
-	suite(t, newRabbitBroker(t))
 }
 
 func suite(t *testing.T, b *broker) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 func TestUUIDHasTheContractsForm(t *testing.T) {
@@ -132,13 +133,14 @@ func sameAsGiven(t *testing.T, given []byte) {
 }
 
 func TestDemoApplicationsAreReturnedAsGiven(t *testing.T) {
+	demos, on := testenv.Shared(t, "demo-apps")
+	if !on {
+		return
+	}
 	for _, name := range []string{"lb", "web", "db"} {
-		text, err := os.ReadFile(filepath.Join("..", "..", "..", "shared", "demo-apps", name, "definition.json"))
+		text, err := os.ReadFile(filepath.Join(demos, name, "definition.json"))
 		if err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatal(err)
-			}
-			t.Skipf("the demo applications are not here: %v", err)
+			t.Fatal(err)
 		}
 		t.Run(name, func(t *testing.T) {
 			sameAsGiven(t, text)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // failure renders and gives the error it must end with.
@@ -157,12 +159,9 @@ func TestRenderConcurrently(t *testing.T) {
 
 // TestDemoMySQL gives the database's application the settings its schema describes.
 func TestDemoMySQL(t *testing.T) {
-	demos := demoFolder(t)
-	if demos == "" {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("../shared/demo-apps, beside the repository, is absent")
-		}
-		t.Skip("../shared/demo-apps, beside the repository, is absent")
+	demos, on := testenv.Shared(t, "demo-apps")
+	if !on {
+		return
 	}
 	const data = `{"root_pass": "r", "dbs": ["a", "b"], "users": [{"name": "u", "password": "p"}, {"name": "v", "password": "q", "host": "h"}],
 		"grants": [{"priv_type": "ALL", "db": "a", "tab": "*", "user": "u", "host": "h"}], "mysql_port": 3306}`
@@ -188,35 +187,12 @@ func TestDemoMySQL(t *testing.T) {
 	}
 }
 
-// demoFolder is where the demo applications lie, "" when they are absent.
-func demoFolder(t *testing.T) string {
-	t.Helper()
-	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for dir != filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			demos := filepath.Join(dir, "..", "shared", "demo-apps")
-			if _, err := os.Stat(demos); err == nil {
-				return demos
-			}
-			return ""
-		}
-		dir = filepath.Dir(dir)
-	}
-	return ""
-}
-
 // TestDemoApplications renders each file of the demo applications with the defaults of its parameters, and a text
 // for one that is required and has none.
 func TestDemoApplications(t *testing.T) {
-	demos := demoFolder(t)
-	if demos == "" {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("../shared/demo-apps, beside the repository, is absent")
-		}
-		t.Skip("../shared/demo-apps, beside the repository, is absent")
+	demos, on := testenv.Shared(t, "demo-apps")
+	if !on {
+		return
 	}
 	definitions, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(definitions) == 0 {

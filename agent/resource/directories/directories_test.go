@@ -45,9 +45,11 @@ func tree(t *testing.T, dir string) string {
 	return b.String()
 }
 
-func TestSuite(t *testing.T) {
+func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
+
+func suite(t *testing.T, run resourcetest.Runner) {
 	c, dir := collection(t, sys.Options{})
-	resourcetest.Run(t, c, resourcetest.Case{
+	run(t, c, resourcetest.Case{
 		ID: "/srv/www/site", Want: `{"mode":"750"}`, Other: `{"mode":"2775"}`, Absent: `{"ensure":"absent"}`,
 		Invalid: map[string]string{
 			`{"owner":"no-such-user"}`: `user "no-such-user" does not exist on this machine; create it first or change owner`,

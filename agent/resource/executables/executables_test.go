@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/sys"
@@ -134,56 +132,6 @@ func TestDoneReturnsErrOutcomeUnknown(t *testing.T) {
 	}
 	if s, err := c.Read(t.Context(), "/srv/none"); err != nil || s["present"] != false {
 		t.Errorf("Read = %v, %v", s, err)
-	}
-}
-
-func TestRunAsOtherUser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("in CI this may not be skipped: it needs root")
-		}
-		t.Skip("it needs root")
-	}
-	m, err := sys.New(sys.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := executables.New(m, executables.Options{})
-	out, err := c.Act(t.Context(), "id", resource.Action{Verb: "run", Args: json.RawMessage(`{"argv":["sh","-c","id -un; id -Gn; echo $HOME"],"user":"nobody"}`)})
-	if err != nil || !strings.HasPrefix(out.Stdout, "nobody\nnogroup\n/nonexistent\n") {
-		t.Errorf("Act = %+v, %v", out, err)
-	}
-}
-
-func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root to mount a file system")
-	}
-	c, dir := collection(t, "")
-	if err := os.Mkdir(dir+"/noexec", 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", dir+"/noexec", "tmpfs", unix.MS_NOEXEC, "size=64k"); err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Unmount(dir+"/noexec", unix.MNT_DETACH) //nolint:errcheck // the folder of the test goes away
-	for _, s := range []struct{ path, text, advice string }{
-		{"/srv/crlf", "#!/bin/sh\r\necho a\r\n", "save it with LF only"},
-		{"/srv/crlf-env", "#!/usr/bin/env sh\r\necho a\r\n", "save it with LF only"},
-		{"/srv/crlf-option", "#!/bin/sh -e\r\necho a\r\n", "save it with LF only"},
-		{"/srv/plain", "echo a\n", "begin it with one, such as #!/bin/sh"},
-		{"/srv/empty", "", "begin it with one, such as #!/bin/sh"},
-		{"/srv/marked", "\ufeff#!/bin/sh\n", "byte order mark"},
-		{"/srv/missing", "#! /usr/bin/none -x\n", "its interpreter /usr/bin/none does not exist"},
-		{"/noexec/a", "#!/bin/sh\n", "mounted with noexec"},
-	} {
-		if err := os.WriteFile(dir+s.path, []byte(s.text), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		_, err := c.Act(t.Context(), s.path, resource.Action{Verb: "run"})
-		if err == nil || !strings.Contains(err.Error(), s.advice) {
-			t.Errorf("%s: %v, want %q", s.path, err, s.advice)
-		}
 	}
 }
 

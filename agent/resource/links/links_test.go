@@ -1,7 +1,6 @@
 package links
 
 import (
-	"os"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource"
@@ -15,13 +14,15 @@ func start(t *testing.T) *resourcetest.Directory {
 	return d
 }
 
-func TestSuite(t *testing.T) {
+func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
+
+func suite(t *testing.T, run resourcetest.Runner) {
 	for kind, other := range map[string]string{"symbolic": `{"path":"$D/link","target":"b"}`, "hard": ""} {
 		t.Run(kind, func(t *testing.T) {
 			d := start(t)
 			d.Sh("touch a")
 			want := d.Expand(`{"path":"$D/link","target":"$D/a","type":"` + kind + `"`)
-			resourcetest.Run(t, d.Collection, resourcetest.Case{
+			run(t, d.Collection, resourcetest.Case{
 				ID: d.ID, Want: want + "}", Other: d.Expand(other), Absent: want + `,"ensure":"absent"}`,
 				Invalid: map[string]string{
 					d.Expand(`{"path":"$D/link"}`):                   "target is missing",
@@ -59,15 +60,6 @@ func TestHardLinkToReplacedTargetIsDriftAndStays(t *testing.T) {
 	d.Refuses(`{"path":"$D/link","target":"$D/here/link","type":"hard","ensure":"absent"}`, "itself")
 	uninstall(resource.Stays)
 	d.Expect("cat link", "old")
-}
-
-func TestUserCannotRedirectHardLink(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-	d := start(t)
-	d.Sh("mkdir home private; touch private/a; ln -s ../private home/dir; chown -h nobody home home/dir")
-	d.Refuses(`{"path":"$D/link","target":"$D/home/dir/a","type":"hard"}`, "unsafe path")
 }
 
 func TestUndoKeepsWhatAnEarlierChangeReplaced(t *testing.T) {

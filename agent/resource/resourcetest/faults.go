@@ -22,9 +22,6 @@ type stage struct {
 
 // faults makes each system call of Check and Apply fail once. It begins and ends with the resource as in Want.
 func (s suite) faults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: runs strace hundreds of times")
-	}
 	var cycle []stage
 	for _, want := range []string{s.c.Other, s.c.Absent, s.c.Want} {
 		if want != "" {

@@ -37,12 +37,30 @@ type Case struct {
 
 // Run tests that a collection fulfils the contracts of resource.Collection, Watcher and Restorer. System calls are made to fail
 // with strace, on the goroutine that calls the collection.
-func Run(t *testing.T, col resource.Collection, c Case) {
-	t.Helper()
+func Run(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, true) }
+
+// RunWithoutFaults runs the parts of Run that need no strace.
+func RunWithoutFaults(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, false) }
+
+// RunFaults runs the part of Run that needs strace.
+func RunFaults(t *testing.T, col resource.Collection, c Case) {
+	s := newSuite(col, c)
+	s.mustApply(t, c.Want)
+	s.faults(t)
+}
+
+// Runner is Run or one of its parts.
+type Runner func(*testing.T, resource.Collection, Case)
+
+func newSuite(col resource.Collection, c Case) suite {
 	if c.Stable == nil {
 		c.Stable = c.Snapshot
 	}
-	s := suite{col: col, c: c}
+	return suite{col: col, c: c}
+}
+
+func (s suite) run(t *testing.T, withFaults bool) {
+	c := s.c
 	t.Run("unknown attribute is refused", s.unknown)
 	t.Run("invalid wants are refused and change nothing", s.invalid)
 	t.Run("check changes nothing", s.check)
@@ -51,7 +69,9 @@ func Run(t *testing.T, col resource.Collection, c Case) {
 		t.Run("drift is detected and repaired", s.drift)
 	}
 	t.Run("a change causes an event", s.watch)
-	t.Run("each system call fails once", s.faults)
+	if withFaults {
+		t.Run("each system call fails once", s.faults)
+	}
 	if c.Other != "" && !c.KeepsChanges {
 		t.Run("what was changed is restored", func(t *testing.T) { s.restore(t, c.Other) })
 	}

@@ -1,3 +1,5 @@
+//go:build lab
+
 package system
 
 import (
@@ -23,9 +25,6 @@ type host = resourcetest.Host
 
 // TestInGuest also tests the collections of package entries, which saves a guest.
 func TestInGuest(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: boots a guest")
-	}
 	if !guest.Inside() {
 		g, repo := guest.Boot(t, guest.Options{}), guest.NewRepo(t)
 		repo.Fetch(t, "cron", "busybox-static", "p11-kit", "openssh-server")

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 func TestInstallPlan(t *testing.T) {
@@ -388,13 +389,13 @@ func TestRetry(t *testing.T) {
 
 func TestDemoLoadBalancer(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join("..", "..", "..", "..", "shared", "demo-apps", "lb")
+	dir, on := testenv.Shared(t, "demo-apps/lb")
+	if !on {
+		return
+	}
 	doc, err := os.ReadFile(filepath.Join(dir, "definition.json"))
 	if err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skipf("the demo applications are not here: %v", err)
+		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "files", "nginx.conf"))
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build torture
+
 package main
 
 import (
@@ -12,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // Three nodes with default settings share their machine with processes that keep it busy, while clients write 100
@@ -19,12 +23,6 @@ import (
 // with its defaults are killed in turn: the time without a leader depends on the timeouts then, not on luck. Set
 // MUSTER_BUSY to a duration for a longer run.
 func TestLeaderStaysOnBusyMachine(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: keeps all processors busy for a minute")
-	}
-	if _, err := exec.LookPath("etcd"); err != nil && os.Geteuid() != 0 {
-		t.Skip("etcd is missing, and only root can install it")
-	}
 	busy := time.Minute
 	if text := os.Getenv("MUSTER_BUSY"); text != "" {
 		var err error
@@ -33,10 +31,7 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 		}
 	}
 	t.Chdir(filepath.Join("..", "..", "..")) // where the benchmark runs
-	r := &run{options: options{store: storeWAL, bin: t.TempDir()}, dir: t.TempDir()}
-	if out, err := exec.Command("go", "build", "-o", r.bin, "./cmd/muster").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	r := &run{options: options{store: storeWAL, bin: testenv.Programs(t)}, dir: t.TempDir()}
 	load, err := BuildLoad(t.Context(), r.dir)
 	if err != nil {
 		t.Fatal(err)

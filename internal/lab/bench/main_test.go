@@ -68,22 +68,6 @@ func TestMissingRowDoesNotHold(t *testing.T) {
 	}
 }
 
-// TestCommitsSection runs real nodes of both systems for a short time.
-func TestCommitsSection(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: runs real clusters")
-	}
-	lines, err := results(t, options{sections: []section{commitsSection()}, store: storeWAL, quick: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, l := range lines {
-		if strings.Contains(l, `"ratio":0,`) {
-			t.Errorf("not measured: %s", l)
-		}
-	}
-}
-
 func TestFilledStateHasReadyHosts(t *testing.T) {
 	db := statetest.New(t, orchestrate.Tables()...)
 	err := db.Update(t.Context(), func(tx *state.Tx) error {

@@ -116,14 +116,11 @@ type Etcd struct {
 	urls  []string
 }
 
-// StartEtcd starts etcd, and installs it if it is missing.
+// StartEtcd starts the etcd of this machine.
 func StartEtcd(ctx context.Context, dir string) (*Etcd, error) {
-	if err := installEtcd(ctx); err != nil {
-		return nil, err
-	}
 	bin, err := exec.LookPath("etcd")
 	if err != nil {
-		return nil, fmt.Errorf("looking for etcd: %w", err)
+		return nil, fmt.Errorf("%w: run scripts/setup-lab etcd-server", err)
 	}
 	const host = "127.0.0.1"
 	ports, err := freeport.Take(host, 6)

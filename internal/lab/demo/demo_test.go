@@ -17,42 +17,16 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
+// TestMain runs the demonstration instead of the tests if it is given the demonstration's flags.
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "muster-demo-bin-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	if len(os.Args) > 1 && os.Args[1] == "-bin" {
+		main()
+		return
 	}
-	os.Setenv(programsIn, dir)
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
-}
-
-// programsIn is the environment variable with the folder of the programs that the tests build.
-const programsIn = "MUSTER_DEMO_TEST_BIN"
-
-// programs builds the demonstration and the programs that it runs, once for all tests, and returns their
-// folder.
-func programs(t *testing.T) string {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: this runs a whole installation")
-	}
-	dir := os.Getenv(programsIn)
-	if _, err := os.Stat(filepath.Join(dir, "demo")); err == nil {
-		return dir
-	}
-	for _, p := range []string{"../../../cmd/muster", "../../../cmd/muster-agent", "../demo"} {
-		cmd := exec.Command("go", "build", "-o", dir+"/", p)
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("go build %s: %v\n%s", p, err, out)
-		}
-	}
-	return dir
+	m.Run()
 }
 
 // output collects what the demonstration prints.
@@ -106,7 +80,7 @@ func waitForExit(t *testing.T, dir string) {
 }
 
 func TestDemo(t *testing.T) {
-	bin, dir := programs(t), t.TempDir()
+	bin, dir := testenv.Programs(t), t.TempDir()
 	var out output
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -120,7 +94,7 @@ func TestDemo(t *testing.T) {
 // TestDemoFailsWhenStepIsSabotaged breaks something before each step. The demonstration must end with an error
 // that names the step, and stop all processes.
 func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
-	bin := programs(t)
+	bin := testenv.Programs(t)
 	cases := []struct {
 		name   string
 		before int // the step that must fail, counted from 1; do runs right before it
@@ -204,7 +178,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 
 // TestDemoExitsWithStatus1WhenAgentFails runs the program with an agent that exits at once.
 func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
-	bin := programs(t)
+	bin := testenv.Programs(t)
 	broken := t.TempDir()
 	if err := os.Symlink(filepath.Join(bin, "muster"), filepath.Join(broken, "muster")); err != nil {
 		t.Fatal(err)
@@ -213,7 +187,7 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	out, err := exec.Command(filepath.Join(bin, "demo"), "-bin", broken, "-dir", dir).CombinedOutput()
+	out, err := exec.Command(os.Args[0], "-bin", broken, "-dir", dir).CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 1 {
 		t.Errorf("it ended with %v", err)
@@ -228,9 +202,9 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 
 // TestDemoStopsEverythingWhenInterrupted interrupts the program in the middle, as Ctrl-C does.
 func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
-	bin, dir := programs(t), t.TempDir()
+	bin, dir := testenv.Programs(t), t.TempDir()
 	var out output
-	cmd := exec.Command(filepath.Join(bin, "demo"), "-bin", bin, "-dir", dir)
+	cmd := exec.Command(os.Args[0], "-bin", bin, "-dir", dir)
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -259,8 +233,8 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 // TestDemoKeepsRunningWithKeep uses the installation that is still running, and stops it, with the commands
 // that were printed.
 func TestDemoKeepsRunningWithKeep(t *testing.T) {
-	bin, dir := programs(t), t.TempDir()
-	out, err := exec.Command(filepath.Join(bin, "demo"), "-bin", bin, "-dir", dir, "-keep").CombinedOutput()
+	bin, dir := testenv.Programs(t), t.TempDir()
+	out, err := exec.Command(os.Args[0], "-bin", bin, "-dir", dir, "-keep").CombinedOutput()
 	kill := regexp.MustCompile(`(?m)^ *kill [0-9 ]+$`).FindString(string(out))
 	if kill != "" {
 		defer func() { _ = exec.Command("sh", "-c", kill).Run() }()

@@ -1,3 +1,5 @@
+//go:build lab
+
 package main
 
 import (
@@ -9,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const (
@@ -29,8 +31,8 @@ type rig struct {
 func newRig(t *testing.T, nodes int) *rig {
 	t.Helper()
 	h, r, dir := hypervisor.New(t), &rig{t: t}, t.TempDir()
-	_, err := site.Build(t.Context(), repository)
-	r.must(err)
+	testenv.Programs(t)
+	var err error
 	r.lab, err = startLab(t.Context(), h, repository, site.Config{Dir: dir, Nodes: nodes, Args: []string{"--agent-packages", dir + "/dist/agent"}})
 	r.must(err)
 	t.Cleanup(func() {
@@ -90,9 +92,7 @@ func (r *rig) write(name, content string) {
 
 func TestDemoProvisionsStopsStartsAndDestroys(t *testing.T) {
 	hypervisor.New(t) // skips where none can run
-	if _, err := site.Build(t.Context(), repository); err != nil {
-		t.Fatal(err)
-	}
+	testenv.Programs(t)
 	var out strings.Builder
 	if err := run(t.Context(), repository, "lxc", &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -117,11 +117,11 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 }
 
 func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
-	r := newRig(t, 1)
-	samples, _ := filepath.Abs(repository + "/../shared/samples-2012")
-	if _, err := os.Stat(samples); err != nil {
-		guest.Skip(t, "../shared/samples-2012, beside the repository, is absent")
+	samples, on := testenv.Shared(t, "samples-2012")
+	if !on {
+		return
 	}
+	r := newRig(t, 1)
 	r.must(os.Symlink(samples, r.dir+"/samples"))
 	r.must(hypervisor.WriteInstaller(t.Context(), r.Pool))
 	r.sh(`muster platform create -f samples/Local.json

@@ -50,7 +50,7 @@ func prepare(ctx context.Context, driver string) error {
 	if os.Geteuid() != 0 {
 		return errors.New("it starts libvirtd, which needs root; make demo needs none")
 	}
-	setup := exec.CommandContext(ctx, "scripts/setup-tests", strings.Fields(hypervisor.Packages)...)
+	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages)...)
 	setup.Stdout, setup.Stderr = os.Stdout, os.Stderr
 	return setup.Run()
 }

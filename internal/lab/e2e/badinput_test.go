@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // badHost is the host of the test's agent.
@@ -86,7 +87,7 @@ func (r *rig) expectRefusal(wants []string, program string, args ...string) stri
 	ctx, cancel := context.WithTimeout(r.ctx, limit)
 	defer cancel()
 	var out bytes.Buffer
-	cmd := exec.CommandContext(ctx, filepath.Join(programs(r.t), program), args...)
+	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), program), args...)
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")

@@ -1,3 +1,5 @@
+//go:build torture
+
 package e2e
 
 import (
@@ -48,9 +50,6 @@ type quiet struct {
 // but not so many that answering them takes all processors, which the three nodes share in this test. The test is about the turns that
 // Muster gives, not about those of the kernel.
 func TestHostileOrganizationDelaysNoOther(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: attacks a whole installation for half a minute")
-	}
 	q := newQuiet(t)
 	before := q.measure()
 	for _, n := range q.site.Nodes {

@@ -11,16 +11,16 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted texts.
 func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, 2*limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(programs(r.t), "muster"), strings.Fields(line)...)
+	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
 	cmd.Env = []string{
 		"MUSTER_API=" + r.site.Nodes[node].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(),
 		"MUSTER_ORGANIZATION=" + r.site.Org, "XDG_CONFIG_HOME=" + r.dir,
@@ -88,11 +88,11 @@ func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 
 // TestVogelerSession follows Vogeler's README with its published plugin files. Scripts stand in for Facter, Ohai and rpm.
 func TestVogelerSession(t *testing.T) {
-	r := startSite(t, site.Config{Nodes: 1})
-	published, err := filepath.Abs("../../../../shared/vogeler-plugins")
-	if _, missing := os.Stat(published); err != nil || missing != nil {
-		guest.Skip(t, "../shared/vogeler-plugins, beside the repository, is missing")
+	published, on := testenv.Shared(t, "vogeler-plugins")
+	if !on {
+		return
 	}
+	r := startSite(t, site.Config{Nodes: 1})
 	r.putFile("bin/facter", "#!/bin/sh\necho 'kernel: Linux'; echo \"argument: $1\"")
 	r.putFile("bin/ohai", "#!/bin/sh\necho '{\"cpu\": {\"total\": 2}}'")
 	r.putFile("bin/rpm", "#!/bin/sh\necho bash-5.1-6.el9.x86_64")

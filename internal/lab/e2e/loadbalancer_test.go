@@ -1,3 +1,5 @@
+//go:build lab
+
 package e2e
 
 import (
@@ -25,6 +27,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const (
@@ -49,12 +52,11 @@ type lbRig struct {
 // TestLoadBalancer installs a published application, which was not written for this test, on a Debian machine
 // with systemd. It runs once with the embedded message bus and once with RabbitMQ.
 func TestLoadBalancer(t *testing.T) {
-	app := filepath.Join("..", "..", "..", "..", "shared", "demo-apps", "lb")
-	if _, err := os.Stat(app); errors.Is(err, fs.ErrNotExist) {
-		guest.Skip(t, "../shared/demo-apps, beside the repository, is missing")
+	app, on := testenv.Shared(t, "demo-apps/lb")
+	if !on {
+		return
 	}
 	guest.Require(t)
-	programs(t)
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "nginx")
 	t.Run("embedded hubs", func(t *testing.T) { loadBalancer(t, app, debs, embeddedHubs) })
@@ -159,7 +161,7 @@ func (r *lbRig) serve(text string) string {
 
 func (r *lbRig) startAgent(flags string) {
 	r.t.Helper()
-	r.guest.Put(r.t, filepath.Join(programs(r.t), "muster-agent"), "/usr/local/bin/muster-agent", 0o755)
+	r.guest.Put(r.t, filepath.Join(testenv.Programs(r.t), "muster-agent"), "/usr/local/bin/muster-agent", 0o755)
 	r.guest.Put(r.t, r.enrolToken(1), "/etc/muster-token", 0o600)
 	r.write("/etc/systemd/system/muster-agent.service", fmt.Sprintf(lbAgent, flags))
 	r.guest.MustRun(r.t, "systemctl", "daemon-reload")

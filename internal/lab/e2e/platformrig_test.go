@@ -1,3 +1,5 @@
+//go:build lab
+
 package e2e
 
 import (
@@ -27,6 +29,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // platformRig is a site that runs on a hypervisor.
@@ -59,7 +62,7 @@ func startOn(t *testing.T, hv *hypervisor.Hypervisor, nodes int) *platformRig {
 
 // try runs muster with the words of line and further arguments.
 func (r *platformRig) try(line string, more ...string) (string, error) {
-	cmd := r.hv.Command(r.ctx, slices.Concat([]string{filepath.Join(programs(r.t), "muster")}, strings.Fields(line), more)...)
+	cmd := r.hv.Command(r.ctx, slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
 	out, err := cmd.CombinedOutput()

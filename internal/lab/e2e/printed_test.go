@@ -1,3 +1,5 @@
+//go:build lab
+
 package e2e
 
 import (
@@ -18,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // rabbitConfig is tested by TestPrintedRabbitMQConfigurationStarts.
@@ -37,7 +40,7 @@ type printedRig struct {
 // any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and addresses that the pages use.
 func TestPrintedConfigurationsStart(t *testing.T) {
 	guest.Require(t)
-	bin := programs(t)
+	bin := testenv.Programs(t)
 	at := time.Now()
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "haproxy", "curl")

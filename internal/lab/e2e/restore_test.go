@@ -12,13 +12,14 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // muster runs the command-line client against the first node, as the administrator.
 func (r *rig) muster(args ...string) string {
 	r.t.Helper()
 	args = append(args, "--api", r.site.Nodes[0].API(), "--user", "admin", "--password-file", r.site.AdminPasswordFile())
-	out, err := exec.CommandContext(r.ctx, filepath.Join(programs(r.t), "muster"), args...).CombinedOutput()
+	out, err := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), args...).CombinedOutput()
 	if err != nil {
 		r.t.Fatalf("muster %s: %v\n%s", strings.Join(args, " "), err, out)
 	}

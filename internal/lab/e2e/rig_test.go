@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"os"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // limit bounds each wait.
@@ -27,25 +27,10 @@ type rig struct {
 	site *site.Site
 }
 
-// programs builds muster and muster-agent once for this test process and returns their folder.
-func programs(t *testing.T) string {
-	t.Helper()
-	dir, err := build()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
-var build = sync.OnceValues(func() (string, error) { return site.Build(context.Background(), "../../..") })
-
 // startSite starts nodes and creates the site's organization and environment. The nodes stop after the test.
 func startSite(t *testing.T, cfg site.Config) *rig {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: runs a whole installation")
-	}
-	cfg.Bin = programs(t)
+	cfg.Bin = testenv.Programs(t)
 	cfg.Dir = t.TempDir()
 	s, err := site.Start(t.Context(), cfg)
 	if err != nil {

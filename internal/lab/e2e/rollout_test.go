@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one host of
@@ -111,7 +112,7 @@ func (r rolloutRig) waitUntil(what string, cond func() bool) {
 func (r rolloutRig) run(status int, line string, parts ...string) {
 	r.t.Helper()
 	node := r.site.Nodes[slices.IndexFunc(r.site.Nodes, (*site.Node).Running)]
-	cmd := exec.CommandContext(r.ctx, filepath.Join(programs(r.t), "muster"), strings.Fields(line)...)
+	cmd := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
 	cmd.Env = []string{
 		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // TestClusterTutorialWorksOnFourMachines runs each block of the tutorial on the machines that its first line names. Only scp is
@@ -45,7 +46,7 @@ func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
 func tutorialMachines(t *testing.T) map[string]*guest.Guest {
 	t.Helper()
 	guest.Require(t)
-	bin, dist := programs(t), t.TempDir()
+	bin, dist := testenv.Programs(t), t.TempDir()
 	if err := site.Pack(t.Context(), repository, "1.0.0", dist, bin+"/muster", bin+"/muster-agent"); err != nil {
 		t.Fatal(err)
 	}

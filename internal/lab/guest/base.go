@@ -25,9 +25,6 @@ func Tools() map[string]string {
 // instead.
 func Require(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: needs a guest system")
-	}
 	if reason := unavailableReason(); reason != "" {
 		Skip(t, "no guest can be booted: "+reason)
 	}

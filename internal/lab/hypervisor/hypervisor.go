@@ -55,7 +55,7 @@ func New(t testing.TB, config ...string) *Hypervisor {
 	guest.Require(t)
 	for _, tool := range []string{"libvirtd", "virsh", "dnsmasq", "qemu-system-x86_64", "syslinux"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			guest.Skip(t, tool+" is not installed: run scripts/setup-tests")
+			guest.Skip(t, tool+" is not installed: run scripts/setup-lab")
 		}
 	}
 	h, err := Start(t.Context(), config...)

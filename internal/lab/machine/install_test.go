@@ -1,3 +1,5 @@
+//go:build lab
+
 package machine
 
 import (
@@ -11,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // leftovers lists the files, units and processes of Muster in a guest.
@@ -20,7 +23,7 @@ const leftovers = `find /etc /usr /var /tmp -iname '*muster*'; systemctl list-un
 func (r *rig) compileAgent(version, arch string) string {
 	r.t.Helper()
 	path := filepath.Join(r.t.TempDir(), "muster-agent-linux-"+arch)
-	r.onHost("env", "CGO_ENABLED=0", "GOARCH="+arch, "go", "build", "-trimpath", "-ldflags", "-s -w -X main.version="+version, "-o", path, "../../../cmd/muster-agent")
+	r.onHost("env", "CGO_ENABLED=0", "GOARCH="+arch, "go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w -X main.version="+version, "-o", path, "../../../cmd/muster-agent")
 	return path
 }
 
@@ -115,8 +118,7 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	guest.Require(t)
 	t.Parallel()
 	r, dist := &rig{t: t}, t.TempDir()
-	bin, err := build()
-	r.must(err)
+	bin := testenv.Programs(t)
 	r.pack("v1.1.0-rc1", dist+"/old", bin+"/muster", bin+"/muster-agent")
 	r.pack("v1.1.0", dist+"/new", bin+"/muster", r.compileAgent("1.1.0", "amd64"), r.compileAgent("1.1.0", "arm64"))
 	files := func(age, format string) []string {

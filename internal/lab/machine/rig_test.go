@@ -1,3 +1,5 @@
+//go:build lab
+
 // Package machine tests what the agent does to a real machine. Each test has one node and a Debian guest that runs
 // the agent under systemd, and uses both as a person would: with the command muster and with a shell.
 package machine
@@ -11,13 +13,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const (
@@ -33,8 +35,6 @@ Restart=always
 [Install]
 WantedBy=multi-user.target
 `
-
-var build = sync.OnceValues(func() (string, error) { return site.Build(context.Background(), "../../..") })
 
 // rig is a node with an organization and an environment, and a guest.
 type rig struct {
@@ -63,10 +63,8 @@ func startNode(t *testing.T, serverArgs ...string) *rig {
 	t.Helper()
 	guest.Require(t)
 	t.Parallel()
-	r := &rig{t: t, dir: t.TempDir(), net: guest.NewNetwork(t)}
+	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), net: guest.NewNetwork(t)}
 	var err error
-	r.bin, err = build()
-	r.must(err)
 	r.site, err = site.Start(t.Context(), site.Config{
 		Bin: r.bin, Dir: t.TempDir(), Nodes: 1, Host: r.net.Address, Prefix: []string{"ip", "netns", "exec", r.net.Name}, Args: serverArgs,
 		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return r.net.Dial(address) },

@@ -1,3 +1,5 @@
+//go:build lab
+
 package managers
 
 import (
@@ -13,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const absent = `{"ensure":"absent"}`
@@ -25,7 +28,8 @@ func TestPackageManagers(t *testing.T) {
 	}
 	var agent string
 	if !inside() {
-		agent = buildAgent(t)
+		requireTools(t)
+		agent = filepath.Join(testenv.Programs(t), "muster-agent")
 	}
 	for _, manager := range managers {
 		t.Run(manager, func(t *testing.T) {
@@ -61,21 +65,13 @@ func TestPackageManagers(t *testing.T) {
 	}
 }
 
-func buildAgent(t *testing.T) string {
-	if testing.Short() {
-		t.Skip("-short: runs package managers hundreds of times")
-	}
+func requireTools(t *testing.T) {
 	guest.Require(t)
 	for _, tool := range strings.Fields("dnf zypper rpmbuild createrepo_c pacman repo-add bsdtar gpg apt-ftparchive") {
 		if _, err := exec.LookPath(tool); err != nil {
-			guest.Skip(t, tool+" is not installed; run scripts/setup-tests")
+			guest.Skip(t, tool+" is not installed; run scripts/setup-lab")
 		}
 	}
-	agent := filepath.Join(t.TempDir(), "muster-agent")
-	if out, err := exec.Command("go", "build", "-o", agent, "../../../cmd/muster-agent").CombinedOutput(); err != nil {
-		t.Fatalf("build the agent: %v\n%s", err, out)
-	}
-	return agent
 }
 
 func detection(m machine) {

@@ -1,3 +1,5 @@
+//go:build lab
+
 // Package managers tests packages and repositories against each real package manager. A test runs on a private overlay of this machine's
 // root directory, which it turns into a machine of that manager, so that the tools are called as in production.
 package managers

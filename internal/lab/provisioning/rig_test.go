@@ -1,3 +1,5 @@
+//go:build lab
+
 // Package provisioning tests the libvirt driver against a real libvirtd: by itself, and through nodes with the real
 // agent. MUSTER_TEST_PROVISION=long adds the tests that boot further virtual machines or need sshd.
 package provisioning

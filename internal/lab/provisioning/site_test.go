@@ -1,3 +1,5 @@
+//go:build lab
+
 package provisioning
 
 import (
@@ -8,18 +10,16 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const repository = "../../.."
-
-var build = sync.OnceValues(func() (string, error) { return site.Build(context.Background(), repository) })
 
 // siteRig is a rig with nodes on the hypervisor, and an image debian.img that has the agent.
 type siteRig struct {
@@ -30,10 +30,10 @@ type siteRig struct {
 
 func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 	r.t.Helper()
-	bin, err := build()
-	r.must(err)
+	bin := testenv.Programs(r.t)
 	s := &siteRig{rig: r, bin: bin, dir: r.t.TempDir()}
 	r.must(hypervisor.Image{Repository: repository}.Write(r.t.Context(), r.Pool+"/debian.img"))
+	var err error
 	s.site, err = site.Start(r.t.Context(), site.Config{
 		Bin: bin, Dir: s.dir, Nodes: nodes, Host: hypervisor.Address, Prefix: r.Prefix(), Dial: r.Dial,
 		Args: append(args, "--platform-allow", "local"),

@@ -1,3 +1,5 @@
+//go:build lab
+
 package provisioning
 
 import (
@@ -50,7 +52,7 @@ func requireProgram(t *testing.T, name, debianPackage string) {
 	t.Helper()
 	guest.Require(t)
 	if _, err := exec.LookPath(name); err != nil {
-		guest.Skip(t, name+" is not installed: run scripts/setup-tests "+debianPackage)
+		guest.Skip(t, name+" is not installed: run scripts/setup-lab "+debianPackage)
 	}
 }
 

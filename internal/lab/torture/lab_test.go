@@ -1,3 +1,5 @@
+//go:build load
+
 // Package torture injects faults into a cluster of real processes and checks that no acknowledged write is lost
 // and that the clients' operations are linearizable. Each node runs in a network namespace and on a disk of its
 // own; clients connect through HAProxy. The package also runs nodes of two versions in one cluster.
@@ -60,7 +62,7 @@ func newLab(t *testing.T, bin string) *lab {
 	l := &lab{t: t, net: guest.NewNetwork(t)}
 	for _, tool := range []string{"haproxy", "nft", "tc", "mkfs.ext4"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			guest.Skip(t, tool+" is not installed (scripts/setup-tests installs it)")
+			guest.Skip(t, tool+" is not installed (scripts/setup-lab installs it)")
 		}
 	}
 	dir := t.TempDir()

@@ -1,3 +1,5 @@
+//go:build load
+
 package torture
 
 import (
@@ -5,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // fault is a way to disturb the cluster. The function that do returns ends it and returns its effect: the
@@ -26,9 +28,6 @@ type fault struct {
 // node has all acknowledged writes. MUSTER_TORTURE is the duration (default: each fault once), MUSTER_SEED
 // repeats an order, and MUSTER_FAULTS is a regular expression that selects faults.
 func TestTorture(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: runs real clusters")
-	}
 	seed := rand.Uint64()
 	if s := os.Getenv("MUSTER_SEED"); s != "" {
 		var err error
@@ -46,7 +45,7 @@ func TestTorture(t *testing.T) {
 		hold = 5 * time.Second
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
-	l := newLab(t, filepath.Dir(build(t, "new")))
+	l := newLab(t, testenv.Programs(t))
 	for began, round := time.Now(), 1; round == 1 || time.Since(began) < duration; round++ {
 		l.round(fmt.Sprint("round", round), r, hold)
 	}

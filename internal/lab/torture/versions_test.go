@@ -1,3 +1,5 @@
+//go:build load
+
 package torture
 
 import (
@@ -21,11 +23,11 @@ import (
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
-// build compiles muster from this source tree.
-func build(t *testing.T, version string, args ...string) string {
+// build compiles muster with another version and other build tags than testenv.Programs.
+func build(t *testing.T, version, tags string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("go", append(append([]string{"build", "-trimpath", "-ldflags", "-s -w -X main.version=" + version}, args...), "-o", dir, "./cmd/muster")...)
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags", "-s -w -X main.version="+version, "-o", dir, "./cmd/muster")
 	cmd.Dir, cmd.Env = filepath.Join("..", "..", ".."), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", version, err, out)
@@ -55,7 +57,7 @@ func (u *upgrade) setBuild(i int, program string) {
 func newUpgrade(t *testing.T) *upgrade {
 	t.Helper()
 	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}}
-	u.old, u.new = build(t, "old"), build(t, "new", "-tags", "muster_schema2")
+	u.old, u.new = build(t, "old", "nomsgpack"), build(t, "new", "nomsgpack,muster_schema2")
 	for i := range u.bins {
 		u.bins[i] = t.TempDir()
 		u.setBuild(i, u.old)
@@ -126,9 +128,6 @@ func (u *upgrade) makeLeader(i int) {
 // while clients read and write. In between, nodes of both builds lead. The schema is raised only after the last
 // node was replaced; from then on the old build refuses to start.
 func TestMixedVersions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: runs real clusters")
-	}
 	newUpgrade(t).run()
 }
 

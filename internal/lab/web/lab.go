@@ -1,6 +1,8 @@
+//go:build lab
+
 // Package web tests the web interface in Chromium, against the built server.
 //
-// MUSTER_WEB_BIN names a folder with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
+// MUSTER_TEST_BIN names a folder with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
 // folder. MUSTER_WEB_SHOTS names a folder for screenshots.
 package web
 
@@ -9,7 +11,6 @@ import (
 	"errors"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -19,15 +20,18 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const repository = "../../.."
 
 // Lab has what all tests share: the programs, one browser and one server. Each starts when a test first needs it.
 type Lab struct {
-	bin     func() (string, error)
 	browser func() (context.Context, error)
-	shared  func() (*Server, error)
+
+	startShared sync.Once
+	shared      *Server
+	sharedErr   error
 
 	stopBrowser, stopServer func()
 
@@ -38,16 +42,6 @@ type Lab struct {
 func NewLab() *Lab {
 	l := &Lab{stopBrowser: func() {}, stopServer: func() {}}
 	l.browser = sync.OnceValues(l.startBrowser)
-	l.bin = sync.OnceValues(func() (string, error) {
-		if dir := os.Getenv("MUSTER_WEB_BIN"); dir != "" {
-			return filepath.Abs(dir)
-		}
-		return site.Build(context.Background(), repository)
-	})
-	l.shared = sync.OnceValues(func() (s *Server, err error) {
-		s, l.stopServer, err = l.startDev()
-		return s, err
-	})
 	return l
 }
 
@@ -60,15 +54,10 @@ func (l *Lab) Close() {
 // Bin returns the folder of muster and muster-agent. It skips the test if it cannot run here.
 func (l *Lab) Bin(t testing.TB) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: needs a browser")
-	}
 	if _, err := findChromium(); err != nil {
 		t.Skip(err)
 	}
-	bin, err := l.bin()
-	must(t, err)
-	return bin
+	return testenv.Programs(t)
 }
 
 // findChromium prefers the build without tabs and toolbars, whose windows cost much less.

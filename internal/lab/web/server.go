@@ -1,3 +1,5 @@
+//go:build lab
+
 package web
 
 import (
@@ -34,10 +36,10 @@ type Server struct {
 // Organization creates an organization with the environment Production on the shared server, which simulates machines.
 func (l *Lab) Organization(t testing.TB, name string) *Server {
 	t.Helper()
-	l.Bin(t)
-	shared, err := l.shared()
-	must(t, err)
-	s := *shared
+	bin := l.Bin(t)
+	l.startShared.Do(func() { l.shared, l.stopServer, l.sharedErr = l.startDev(bin) })
+	must(t, l.sharedErr)
+	s := *l.shared
 	s.t = t
 	s.CreateOrganization(name)
 	return &s
@@ -46,8 +48,7 @@ func (l *Lab) Organization(t testing.TB, name string) *Server {
 // Dev starts muster dev --simulate for this test alone. It has the organization Dev with the environment Default.
 func (l *Lab) Dev(t testing.TB, args ...string) *Server {
 	t.Helper()
-	l.Bin(t)
-	s, stop, err := l.startDev(args...)
+	s, stop, err := l.startDev(l.Bin(t), args...)
 	t.Cleanup(stop)
 	must(t, err)
 	s.t = t
@@ -66,8 +67,7 @@ func (l *Lab) Site(t testing.TB, cfg site.Config) (*Server, *site.Site) {
 	return s, nodes
 }
 
-func (l *Lab) startDev(args ...string) (s *Server, stop func(), err error) {
-	bin, _ := l.bin() // Bin has checked it
+func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err error) {
 	dir, err := os.MkdirTemp("", "muster-web")
 	if err != nil {
 		return nil, func() {}, err

@@ -1,0 +1,21 @@
+//go:build lab
+
+package links
+
+import (
+	"os"
+	"testing"
+
+	"github.com/muster-hq/muster/agent/resource/resourcetest"
+)
+
+func TestEachSystemCallFailsOnce(t *testing.T) { suite(t, resourcetest.RunFaults) }
+
+func TestUserCannotRedirectHardLink(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	d := start(t)
+	d.Sh("mkdir home private; touch private/a; ln -s ../private home/dir; chown -h nobody home home/dir")
+	d.Refuses(`{"path":"$D/link","target":"$D/home/dir/a","type":"hard"}`, "unsafe path")
+}
