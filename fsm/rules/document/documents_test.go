@@ -145,3 +145,48 @@ func TestPlatformDocument(t *testing.T) {
 		t.Errorf("an update left %d settings", n)
 	}
 }
+
+func TestSecretDefaultsAreMaskedOrNotedAsShown(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 0)
+	app, err := lookup.ByID[model.ApplicationRow](s.DB.Local(), s.Org, s.AppID)
+	s.Must(err)
+	for _, c := range []struct {
+		show lookup.Show
+		want string
+	}{{lookup.Show{Obfuscate: true}, lookup.Mask}, {lookup.Show{NoSecret: true}, lookup.Mask}, {lookup.Show{}, `"s3cret-default"`}} {
+		c.show.Clear = new(bool)
+		one, err := document.Parameter(s.DB.Local(), s.Org, s.AppID, "Key", c.show)
+		s.Must(err)
+		all := document.Application(s.DB.Local(), app, c.show).Parameters
+		if string(one.Value) != c.want || string(all[1].Value) != c.want || string(all[0].Value) != `"80"` {
+			t.Errorf("%+v shows %s, and %s in the application", c.show, one.Value, model.ToJSON(all))
+		}
+		if *c.show.Clear != (c.want != lookup.Mask) {
+			t.Errorf("%s is shown, but the note for the audit is %v", c.want, *c.show.Clear)
+		}
+	}
+}
+
+func TestHostgroupOmitsHiddenAndDeletingHosts(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	old := w.Environment("Old")
+	w.Host("shown")
+	hidden := w.Host("hidden")
+	var group *model.HostgroupRow
+	w.Do(func(tx *state.Tx) (err error) {
+		if _, err := orchestrate.CreateHost(tx, w.Org, old, model.Host{Name: "deleting"}); err != nil {
+			return err
+		}
+		group, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: "g", Hosts: []model.GroupedHost{
+			{Position: 0, Environment: "Default", Host: "hidden"}, {Position: 1, Environment: "Old", Host: "deleting"}, {Position: 2, Environment: "Default", Host: "shown"},
+		}}, nil)
+		return err
+	})
+	w.Do(func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, old) })
+	got := document.Hostgroup(w.DB.Local(), group, lookup.Show{}, func(h *model.HostRow) bool { return h.ID != hidden }).Hosts
+	if len(got) != 1 || got[0].CanonicalName != "Default/shown" || got[0].Position != 2 {
+		t.Errorf("the hosts are %+v", got)
+	}
+}

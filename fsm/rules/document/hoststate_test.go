@@ -1,6 +1,7 @@
 package document_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -126,4 +127,44 @@ func TestHostSaysWhatFailed(t *testing.T) {
 	if doc = w.HostDoc(h); !strings.Contains(doc.Reason, "; agent offline since ") {
 		t.Errorf("the failed host is offline: %s", doc.Reason)
 	}
+}
+
+func TestReasonCountsDriftByKind(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	s.SetOnline("h00", true)
+	expect := func(want string) {
+		t.Helper()
+		if h := s.HostDoc(s.IDs["h00"]); fmt.Sprint(h.State, " ", h.Sync, ": ", h.Reason) != want {
+			t.Errorf("the host is %s %s: %s, want %s", h.State, h.Sync, h.Reason, want)
+		}
+	}
+	s.Report("h00", "web", "services/nginx", `{"error": "denied"}`, model.Correction{})
+	expect("ERROR UNCHECKED: a resource cannot be checked")
+	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
+	expect("ERROR DRIFTED: a resource has drifted; a resource cannot be checked")
+	s.Report("h00", "web", "packages/nginx", `{"installed": false}`, model.Correction{Attempts: 5, GaveUp: true})
+	s.Report("h00", "web", "services/nginx", "", model.Correction{})
+	expect("ERROR DRIFTED: 2 resources have drifted; the agent gave up correcting 1")
+	s.Report("h00", "web", "packages/nginx", "", model.Correction{})
+	s.Expect(s.Act(model.Waves{}, `"action": "waive", "resource": "applications/web/files/site.conf", "for": "1h", "reason": "r"`), "succeeded", model.RolloutCounts{Succeeded: 1})
+	expect("READY IN_SYNC: a resource is waived")
+}
+
+func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	s.Set(s.Owner(model.LevelHost, s.IDs["h01"]), rulestest.PlainSetting("port", `"90"`))
+	s.Settle()
+	s.Do(func(tx *state.Tx) error {
+		orchestrate.DeferChanges(tx)
+		return s.SetPort("81")(tx)
+	})
+	s.ExpectJSON(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h00"]), "Run handlers: port changed")
+	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"UPDATING"`, "being planned")
+	if got := document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h01"]); len(got) > 0 {
+		t.Errorf("a host with a port of its own awaits %+v", got)
+	}
+	s.Settle()
+	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"READY"`)
 }

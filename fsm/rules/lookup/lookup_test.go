@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -52,5 +53,75 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 		if err != nil || bytes.Contains(text, []byte(other)) {
 			t.Errorf("what is listed holds the other organization: %s %v", text, err)
 		}
+	}
+}
+
+func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	app := w.App(rulestest.WebApp)
+	host, other := w.Host("h1", "web"), w.OtherOrganization()
+	context, view := w.Context(host, "web"), w.DB.Local()
+	for name, find := range map[string]func(org string) error{
+		"host by id":   func(org string) error { return rulestest.Err(lookup.ByID[model.HostRow](view, org, host)) },
+		"host by name": func(org string) error { return rulestest.Err(lookup.HostByName(view, org, w.Env, "h1")) },
+		"environment":  func(org string) error { return rulestest.Err(lookup.EnvironmentByID(view, org, w.Env)) },
+		"application":  func(org string) error { return rulestest.Err(lookup.TemplatedByID(view, org, app)) },
+		"context": func(org string) error {
+			_, _, err := lookup.ContextByName(view, org, host, "web")
+			return err
+		},
+		"owner": func(org string) error {
+			return lookup.OwnerExists(view, model.Owner{Level: context.Level, OrgID: org, ID: context.ID})
+		},
+	} {
+		if own, foreign := find(w.Org), find(other); own != nil || model.CodeOf(foreign) != model.NotFound {
+			t.Errorf("%s: %v in its organization, %v in another", name, own, foreign)
+		}
+	}
+	if n := len(lookup.Hosts(view, other, w.Env)) + len(lookup.Contexts(view, other, host)); n > 0 {
+		t.Errorf("another organization lists %d of the objects", n)
+	}
+}
+
+func TestDeletingObjectsAreNotFound(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	kept := w.Environment("Kept")
+	w.Do(func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, w.Env) })
+	w.ExpectError(rulestest.Err(lookup.EnvironmentByID(w.DB.Local(), w.Org, w.Env)), model.NotFound, "environment")
+	w.ExpectError(rulestest.Err(lookup.ByName[model.EnvironmentRow](w.DB.Local(), w.Org, "Default")), model.NotFound, `"Default"`)
+	w.Must(rulestest.Err(lookup.EnvironmentByID(w.DB.Local(), w.Org, kept)))
+
+	w.Do(func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.Org) })
+	view := w.DB.Local()
+	w.ExpectError(rulestest.Err(lookup.OrganizationByID(view, w.Org)), model.NotFound, "organization")
+	w.ExpectError(rulestest.Err(lookup.OrganizationByName(view, "Demo")), model.NotFound, `"Demo"`)
+	w.ExpectError(rulestest.Err(lookup.EnvironmentByID(view, w.Org, kept)), model.NotFound, "organization")
+	if lookup.OrganizationThere(view, w.Org) || len(lookup.Organizations(view)) > 0 {
+		t.Error("the organization is still listed")
+	}
+}
+
+func TestListsAreSortedByName(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	names := []string{"d", "b", "e", "a", "c"}
+	for _, name := range names {
+		w.App(`{"name": "` + name + `"}`)
+	}
+	var host, got string
+	for _, name := range names {
+		host = w.Host(name, names...)
+	}
+	view := w.DB.Local()
+	for _, h := range lookup.Hosts(view, w.Org, w.Env) {
+		got += h.Name
+	}
+	for _, c := range lookup.Contexts(view, w.Org, host) {
+		got += lookup.ApplicationName(view, c.AppID)
+	}
+	if got != "abcdeabcde" {
+		t.Errorf("hosts and applications are listed as %s", got)
 	}
 }

@@ -66,3 +66,20 @@ func TestDriverSecretsNeedNoParameter(t *testing.T) {
 		return err
 	})
 }
+
+func TestSecretParameterMasksItsKeyWhereItMayApply(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.App(`{"name": "a", "parameters": [{"name": "Pass", "key": "pass"}]}`)
+	w.App(rulestest.WebApp) // its parameter pass is secret
+	host := w.Host("h1", "a", "web")
+	for owner, want := range map[model.Owner]string{
+		w.Owner(model.LevelHost, host): lookup.Mask, w.Context(host, "web"): lookup.Mask, w.Context(host, "a"): `"word"`,
+	} {
+		w.Set(owner, rulestest.PlainSetting("pass", `"word"`))
+		got, err := lookup.GetSetting(w.DB.Local(), owner, "pass", lookup.Show{Obfuscate: true})
+		if err != nil || string(got.Value) != want {
+			t.Errorf("%s shows %s (%v), want %s", lookup.OwnerPath(w.DB.Local(), owner), got.Value, err, want)
+		}
+	}
+}

@@ -122,9 +122,45 @@ func (w *World) PutTree(appID string, pairs ...string) func(tx *state.Tx) error 
 // HostDoc returns the document of a host.
 func (w *World) HostDoc(id string) model.Host {
 	w.T.Helper()
+	return document.Host(w.DB.Local(), w.HostRow(id), lookup.Show{})
+}
+
+// HostRow returns the current row of a host.
+func (w *World) HostRow(id string) *model.HostRow {
+	w.T.Helper()
 	h, err := lookup.ByID[model.HostRow](w.DB.Local(), w.Org, id)
-	if err != nil {
-		w.T.Fatal(err)
+	w.Must(err)
+	return h
+}
+
+// Environment creates an environment and returns its id.
+func (w *World) Environment(name string) (id string) {
+	w.T.Helper()
+	w.Do(func(tx *state.Tx) error {
+		e, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: name})
+		if err == nil {
+			id = e.ID
+		}
+		return err
+	})
+	return id
+}
+
+// Install returns the write that installs an application on a host.
+func (w *World) Install(hostID, app string) Write {
+	return func(tx *state.Tx) error {
+		return Err(orchestrate.InstallApplication(tx, w.Org, hostID, model.ApplicationContext{Application: app}))
 	}
-	return document.Host(w.DB.Local(), h, lookup.Show{})
+}
+
+// UpdateHost returns the write that changes the fields of a host that the JSON document patch has.
+func (w *World) UpdateHost(hostID, patch string) Write {
+	return func(tx *state.Tx) error { return Err(orchestrate.UpdateHost(tx, w.Org, hostID, []byte(patch))) }
+}
+
+// PutSetting returns the write that creates or replaces a setting and runs its handlers. The value is JSON.
+func (w *World) PutSetting(o model.Owner, key, value string) Write {
+	return func(tx *state.Tx) error {
+		return orchestrate.BulkSettings(tx, o, []model.Setting{PlainSetting(key, value)}, true, orchestrate.Trigger{Handlers: true})
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -54,19 +55,14 @@ func (w *World) Try(fn func(tx *state.Tx) error) error {
 // Do runs a transaction that must succeed.
 func (w *World) Do(fn func(tx *state.Tx) error) {
 	w.T.Helper()
-	if err := w.Try(fn); err != nil {
-		w.T.Fatal(err)
-	}
+	w.Must(w.Try(fn))
 }
 
 // Refused runs a transaction that must fail with a code and a message, and change nothing.
 func (w *World) Refused(code model.Code, text string, fn func(tx *state.Tx) error) {
 	w.T.Helper()
 	before := w.DB.Local().Index()
-	err := w.Try(fn)
-	if model.CodeOf(err) != code || !strings.Contains(fmt.Sprint(err), text) {
-		w.T.Errorf("got %v (%s), want %s with %q", err, model.CodeOf(err), code, text)
-	}
+	w.ExpectError(w.Try(fn), code, text)
 	if after := w.DB.Local().Index(); after != before {
 		w.T.Errorf("a refused request changed the state")
 	}
@@ -219,4 +215,61 @@ func (w *World) Rendered(hostID, app, file string) string {
 		return "error: " + err.Error()
 	}
 	return string(text)
+}
+
+// Must stops the test after an error.
+func (w *World) Must(err error) {
+	w.T.Helper()
+	if err != nil {
+		w.T.Fatal(err)
+	}
+}
+
+// Err returns the error of a function with two results.
+func Err[T any](_ T, err error) error { return err }
+
+// ExpectError checks that an error has a code and contains a message.
+func (w *World) ExpectError(err error, code model.Code, message string) {
+	w.T.Helper()
+	if err == nil || model.CodeOf(err) != code || !strings.Contains(err.Error(), message) {
+		w.T.Errorf("got %v (%s), want %s with %q", err, model.CodeOf(err), code, message)
+	}
+}
+
+// ExpectJSON checks that the JSON encoding of a document contains each of the parts.
+func (w *World) ExpectJSON(doc any, parts ...string) {
+	w.T.Helper()
+	got := string(model.ToJSON(doc))
+	for _, part := range parts {
+		if !strings.Contains(got, part) {
+			w.T.Errorf("%s is not in %s", part, got)
+		}
+	}
+}
+
+// DryRun runs a write that must succeed in a transaction that is not committed, and returns its plan.
+func (w *World) DryRun(write Write) model.Plan {
+	w.T.Helper()
+	tx := state.DryRun(w.DB.Local(), Actor)
+	w.Must(tx.Try(write))
+	p, err := orchestrate.DryRun(w.T.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
+	w.Must(err)
+	return p
+}
+
+// Actor is the user in whose name As writes.
+const Actor = "admin"
+
+// As returns the write in the name of Actor.
+func As(write Write) Write {
+	return func(tx *state.Tx) error {
+		tx.SetActor(Actor)
+		return write(tx)
+	}
+}
+
+// Advance moves the clock of the store forward.
+func (w *World) Advance(d time.Duration) {
+	at, since := w.DB.Now().Add(d), time.Now()
+	w.DB.SetClock(func() time.Time { return at.Add(time.Since(since)) })
 }

@@ -1,0 +1,183 @@
+package drift_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/drift"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// site has the hosts h00, which drifts, and h01, and a channel for notices of drift.
+type site struct {
+	*rulestest.Site
+	content []byte // of site.conf on the machine of h00
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{Site: rulestest.NewSite(t, 2)}
+	s.SetOnline("h00", true)
+	s.Do(func(tx *state.Tx) error {
+		const channel = `{"channel": "mail", "value": "{\"to\": \"ops@example.org\"}", "notifiableViews": [{"actionType": "compError", "active": true}]}`
+		return rulestest.Err(orchestrate.NotificationChannels().CreateJSON(tx, s.Org, s.Org, []byte(channel), true))
+	})
+	return s
+}
+
+func (s *site) host() *model.HostRow { return s.HostRow(s.IDs["h00"]) }
+
+func (s *site) report(resource, observed string) {
+	s.T.Helper()
+	s.Report("h00", "web", resource, observed, model.Correction{})
+}
+
+func (s *site) waive(a model.HostAction) rulestest.Write {
+	return rulestest.As(func(tx *state.Tx) error { return rulestest.Err(drift.Waive(tx, s.host(), a)) })
+}
+
+func (s *site) ask(a model.HostAction) rulestest.Write {
+	return rulestest.As(func(tx *state.Tx) error { return rulestest.Err(drift.Ask(tx, s.host(), a)) })
+}
+
+func (s *site) waivers() (docs []model.HostWaiver) {
+	for _, w := range state.List[model.WaiverRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
+		docs = append(docs, drift.DescribeWaiver(s.DB.Local(), w))
+	}
+	return docs
+}
+
+func (s *site) questions() (docs []model.HostQuestion) {
+	for _, q := range state.List[model.QuestionRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
+		docs = append(docs, drift.DescribeQuestion(s.DB.Local(), q))
+	}
+	return docs
+}
+
+// pass advances the clock and runs the duty.
+func (s *site) pass(d time.Duration) {
+	s.T.Helper()
+	s.Advance(d)
+	s.Must(rulestest.Err(drift.Step(s.T.Context(), s.DB, state.NewWatchSet())))
+}
+
+// expectHost checks the state of h00, how many of its resources are suspended, and how many notices were sent so far.
+func (s *site) expectHost(want model.HostState, suspended, notices int) {
+	s.T.Helper()
+	if got := document.HostState(s.DB.Local(), s.IDs["h00"]); got != want {
+		s.T.Errorf("the host is %s, want %s", got, want)
+	}
+	if got := agents.Suspensions(s.DB.Local(), s.IDs["h00"]); len(got) != suspended {
+		s.T.Errorf("suspended: %v, want %d", got, suspended)
+	}
+	if got := state.List[model.Delivery](s.DB.Local(), model.AllDeliveries); len(got) != notices {
+		s.T.Errorf("notices: %s, want %d", model.ToJSON(got), notices)
+	}
+}
+
+func TestInvalidWaiversAndQuestionsAreRefused(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.Refused(model.Invalid, "reason is missing", s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: " "}))
+	s.Refused(model.Invalid, "needs one end", s.waive(model.HostAction{Resource: "site.conf", Reason: "r"}))
+	s.Refused(model.Invalid, "next ten years", s.waive(model.HostAction{Resource: "site.conf", Until: "2001-01-01", Reason: "r"}))
+	s.Refused(model.NotFound, `host "h00" has no`, s.waive(model.HostAction{Resource: "nginx", For: "1h", Reason: "r"}))
+	s.Refused(model.Invalid, "from 1m", s.ask(model.HostAction{Resource: "site.conf", Remind: "1s"}))
+	s.Refused(model.Invalid, "resource is missing", s.ask(model.HostAction{}))
+}
+
+func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.Do(s.waive(model.HostAction{Resource: "/etc/nginx/site.conf", For: "2d", Reason: "an audit"}))
+	s.ExpectJSON(s.waivers(), `"by":"admin"`)
+	s.report("files/site.conf", "")
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.pass(47 * time.Hour)
+	s.expectHost(model.HostReady, 1, 1)
+
+	s.report("files/site.conf", `{"mode": "0666"}`)
+	s.expectHost(model.HostError, 1, 2)
+	s.ExpectJSON(s.waivers(), `"exceeded":true`)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.pass(time.Hour)
+	s.expectHost(model.HostError, 0, 3)
+
+	all := s.Act(model.Waves{}, `"action": "waive", "resource": "applications/web/files/site.conf", "for": "1d", "reason": "r", "any": true`)
+	s.Expect(all, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 1, Skipped: 1})
+	s.report("files/site.conf", `{"owner": "bin"}`)
+	s.expectHost(model.HostReady, 1, 3)
+	revoke := func(tx *state.Tx) error { return rulestest.Err(drift.Revoke(tx, s.host(), "site.conf")) }
+	s.Do(revoke)
+	s.Refused(model.NotFound, "no waiver", revoke)
+	s.expectHost(model.HostError, 0, 4)
+}
+
+func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.report("files/site.conf", `{"mode": "0600"}`)
+	s.Do(s.ask(model.HostAction{Resource: "site.conf", To: "ops", Message: "keep?", Remind: "1h"}))
+	s.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, s.Org, s.IDs["h00"]) })
+	s.pass(time.Hour)
+	s.pass(time.Minute)
+	s.expectHost(model.HostError, 1, 3)
+	events, _, err := state.Events(s.DB.Local(), state.EventsStart(s.DB.Local()), 10, func(e *state.Event) bool { return e.Kind == "question.updated" })
+	if err != nil || len(events) != 1 || !strings.Contains(events[0].Note, "admin asks ops: keep?") {
+		t.Errorf("events of reminders: %v, %v", events, err)
+	}
+	s.ExpectJSON(s.questions(), `"reminders":1`)
+	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll), "; admin asks ops: keep?; likely cause: a login of root")
+
+	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "r"}))
+	s.ExpectJSON(s.questions(), `"answer":"waive","answeredBy":"admin"`)
+	s.Do(s.ask(model.HostAction{Resource: "site.conf"}))
+	s.Do(func(tx *state.Tx) error { return rulestest.Err(orchestrate.FixDrift(tx, s.host(), "")) })
+	s.ExpectJSON(s.questions(), `"answer":"reapply"`)
+	s.Do(s.ask(model.HostAction{Resource: "site.conf"}))
+	s.report("files/site.conf", "")
+	s.ExpectJSON(s.questions(), `"answer":"none"`)
+	if s.pass(8 * 24 * time.Hour); len(s.questions()) > 0 {
+		t.Errorf("closed questions are kept: %v", s.questions())
+	}
+}
+
+// answerThenUninstall answers the drift of a package that two applications declare, and uninstalls the one for which it was answered.
+func (s *site) answerThenUninstall(answer rulestest.Write) {
+	s.T.Helper()
+	s.App(`{"name": "proxy", "packages": [{"name": "nginx"}]}`)
+	s.Do(s.Install(s.IDs["h00"], "proxy"))
+	s.report("packages/nginx", `{"installed": false}`)
+	s.Do(answer)
+	s.Report("h00", "proxy", "packages/nginx", `{"installed": false}`, model.Correction{})
+	s.Do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h00"], "web", orchestrate.Trigger{Handlers: true})
+	})
+	s.Settle()
+}
+
+func TestWaiverFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.answerThenUninstall(s.waive(model.HostAction{Resource: "packages/nginx", For: "1h", Reason: "r"}))
+	s.expectHost(model.HostReady, 1, 1)
+	s.pass(time.Hour)
+	s.expectHost(model.HostError, 0, 2)
+}
+
+func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.answerThenUninstall(s.ask(model.HostAction{Resource: "packages/nginx"}))
+	if got := s.questions(); len(got) != 1 || got[0].Answer != "" || got[0].Resource != "applications/proxy/packages/nginx" {
+		t.Errorf("the questions are %+v", got)
+	}
+}

@@ -1,0 +1,206 @@
+package fleet_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/lab/fleetseed"
+)
+
+// seededFleet is a world with the hosts of fleetseed. Tests name the hosts by their numbers.
+type seededFleet struct {
+	*rulestest.World
+	index fleet.Index
+}
+
+func newSeededFleet(t *testing.T, hosts int) *seededFleet {
+	f := &seededFleet{World: rulestest.New(t)}
+	f.Must(fleetseed.Seed(t.Context(), f.DB, "Demo", hosts))
+	return f
+}
+
+func (f *seededFleet) current() *fleet.Fleet { return f.index.Get(f.DB.Local(), f.Org) }
+
+func (f *seededFleet) selection(selector string) *fleet.Selection {
+	f.T.Helper()
+	s, err := f.current().Select(selector, fleet.FullAccess())
+	f.Must(err)
+	return s
+}
+
+func (f *seededFleet) host(i int) *model.HostRow { return f.selection(fleetseed.Name(i)).Hosts[0].Row }
+
+func (f *seededFleet) environment(name string) model.Owner {
+	f.T.Helper()
+	e, err := lookup.ByName[model.EnvironmentRow](f.DB.Local(), f.Org, name)
+	f.Must(err)
+	return lookup.OwnerOf(e)
+}
+
+func (f *seededFleet) renameEnvironment(from, to string) rulestest.Write {
+	id := f.environment(from).ID
+	return func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateEnvironment(tx, f.Org, id, model.ToJSON(map[string]string{"name": to})))
+	}
+}
+
+func (f *seededFleet) putDocument(i int, command, value string) {
+	f.T.Helper()
+	h := f.host(i)
+	f.Do(func(tx *state.Tx) error { return inventory.Put(tx, h, command, []byte(value)) })
+}
+
+// lastDigits returns the last digit of the number of each host.
+func lastDigits(hosts []*fleet.Host) (digits []byte) {
+	for _, h := range hosts {
+		digits = append(digits, h.Row.Name[strings.IndexByte(h.Row.Name, '.')-1])
+	}
+	return digits
+}
+
+// expect checks selectors against the numbers of their hosts, or after a "!" against a part of their error.
+func (f *seededFleet) expect(cases map[string]string) {
+	f.T.Helper()
+	for selector, want := range cases {
+		s, err := f.current().Select(selector, fleet.FullAccess())
+		if part, fails := strings.CutPrefix(want, "!"); fails {
+			f.ExpectError(err, model.Invalid, part)
+		} else if err != nil {
+			f.T.Errorf("%s: %v", selector, err)
+		} else if got := string(slices.Sorted(slices.Values(lastDigits(s.Hosts)))); got != want {
+			f.T.Errorf("%s selects %q, want %q", selector, got, want)
+		}
+	}
+}
+
+func TestFleetSelectorsMatchHosts(t *testing.T) {
+	t.Parallel()
+	f := newSeededFleet(t, 10)
+	f.putDocument(5, "facter", `{"os": {"family": "Debian"}, "disks": [{"size": 20}, {"size": 100}]}`)
+	f.putDocument(6, "packages", `{"openssl": "1:3.0.10-1", "libc-bin": "2.a"}`)
+	f.putDocument(7, "packages", `{"libc-bin": "2.a"}`)
+	f.putDocument(7, "facts", `{"os": "rocky", "osFamily": "redhat", "osVersion": "9.10", "ip6.eth0": "fd00::7"}`)
+	id := f.host(8).ID
+	f.expect(map[string]string{
+		"": "0123456789", "*": "0123456789", "web*": "014589", "eb*": "", "WEB fra": "09", "-web": "2367", "10.0.0.3": "2", "fd00::7": "7",
+		strings.ToLower(id[4:20]): "8", "id:" + id: "8", "name:db-00002.lon,db-00006.fra": "26", `name:"db*"`: "", "address:10.0.0.0/30": "012",
+		"app:web env:prod -state:ready": "1", "state:failed,drifted": "12", "state:ERROR": "12", "state:offline": "3", "state:IN_SYNC app:db": "6",
+		"environment:Staging": "49", "env!=prod": "49", "app:db or app:web env:staging": "2469", "-(app:web or app:db)": "37",
+		"agent:offline": "3", "agent.version>1.9 app:db": "26", "os:rocky": "7", `os:"debian 13"`: "1359", "drift:site.conf": "1", "drift>0": "1",
+		"label.tier:db": "26", "label:tier=db": "26", "-label.hold:yes app:db": "26", "-label:tier": "",
+		"fact.operatingsystem:rocky": "7", "fact.cpus>=8": "258", "fact.osVersion>9.9 os:rocky": "7",
+		"-package:openssl": "7", "package:libc-*": "67", "package:openssl<3.0.2": "01", "package.openssl>3.0.9": "6", "package.openssl:3.0.4": "4",
+		"package.openssl>0:4": "6", "package.libc-bin<2.1": "7", // letters are older than digits only for rpm
+		"document:facter": "5", "document.facter.os.family:debian": "5", "document.facter.disks.size>99": "5",
+		"{fact.cpus * 20 > setting.port}": "258", `{name matches "^db-0{4}2" or "cache" in app}`: "237", "{4 < fact.cpus}": "258",
+		`{app not in ["web", "db"]}`: "37", `{package["libc-bin"] != nil}`: "67", "{fact.osVersion == 9.10}": "7", "{len(package) == 2}": "6",
+		"{1 < fact.cpus < 3}": "0369", `{name endsWith ".lon"}`: "258",
+	})
+	f.expect(map[string]string{"-label:teir": "!did you mean"})
+	for selector, asks := range map[string]bool{
+		"app:web -fra": true, "-label.tier:bd": true, "-bd*": true, "-env:prd*": true, "-(app:db or os:debain)": true,
+		"web*": false, "-label.tier:db": false, "-db*": false, "-label.hold:yes": false, "-state:updating": false, "os:debain": false,
+	} {
+		if f.selection(selector).BareWords != asks {
+			t.Errorf("%s needs confirmation: want %v", selector, asks)
+		}
+	}
+}
+
+func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
+	t.Parallel()
+	f := newSeededFleet(t, 2)
+	f.expect(map[string]string{
+		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`, "port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
+		"lable.tier:web": `!mean "label.tier"`, "colour:red": "!use one of", "state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
+		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`, "setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
+		"agent:ofline": `!mean "offline"`, "group:none": "!no group", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
+		"env>a": "!no order", "address:10/99": "!not a network", "app:": "!value is missing", "fact.cpus > 2": "!without spaces",
+		"{" + strings.Repeat("1<(", 60) + "2" + strings.Repeat(")<3", 60) + "}": "!not supported",
+		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported", "{all(app, true)}": "!not a condition",
+		`{name matches "a{900}b{900}"}`: "!too large", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
+	})
+	f.putDocument(0, "large", `"`+strings.Repeat("b", 3<<20)+`"`)
+	f.expect(map[string]string{"document.large:*" + strings.Repeat("b", 1000) + "c": "!too much work"})
+}
+
+func TestFleetSelectsByEffectiveSettings(t *testing.T) {
+	t.Parallel()
+	f := newSeededFleet(t, 10)
+	f.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.CreateHostgroup(tx, f.Org, model.Hostgroup{
+			Name: "g", Hosts: []model.GroupedHost{{Environment: "prod", Host: "db-00002.lon"}}, Settings: []model.Setting{rulestest.PlainSetting("port", "2")},
+		}, nil))
+	})
+	org, host := lookup.OwnerOfOrganizationID(f.Org), func(i int) model.Owner { return lookup.OwnerOf(f.host(i)) }
+	f.Set(org, rulestest.PlainSetting("db", `{"port": 5432}`))
+	f.Set(org, rulestest.PlainSetting("other", "3"))
+	for _, i := range []int{0, 1, 4} {
+		f.Set(host(i), rulestest.PlainSetting("port", "8443"))
+	}
+	f.Set(f.Context(host(1).ID, "web"), rulestest.PlainSetting("port", "1"))
+	f.Set(host(3), model.Setting{Key: "port", Link: "organizations/Demo/settings/other", Value: rulestest.Value("7")})
+	f.Set(f.environment("staging"), model.Setting{Key: "port", Value: rulestest.Value("4"), Schema: rulestest.Value(`{"type": "integer", "final": true}`)})
+	f.expect(map[string]string{
+		"setting.port:8443": "0", "setting.port:1": "1", "setting.port:2": "2", "setting.port:3": "3", "setting.port:4": "49", "setting.port:80": "5678",
+		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2", "group:g": "2",
+	})
+}
+
+// checked returns a write of saved selectors, followed by their checks.
+func (f *seededFleet) checked(write rulestest.Write) rulestest.Write {
+	return func(tx *state.Tx) error {
+		if err := write(tx); err != nil {
+			return err
+		}
+		return f.index.Get(tx, f.Org).CheckSelectors(tx, fleet.FullAccess())
+	}
+}
+
+func TestFleetGroupsAndRules(t *testing.T) {
+	t.Parallel()
+	f, saved := newSeededFleet(t, 10), orchestrate.Selectors()
+	create := func(name, selector string, labels model.Labels) rulestest.Write {
+		return f.checked(func(tx *state.Tx) error {
+			return rulestest.Err(saved.Create(tx, f.Org, f.Org, model.Selector{Name: name, Query: selector, Labels: labels}, true))
+		})
+	}
+	remove := func(name string) rulestest.Write {
+		return f.checked(func(tx *state.Tx) error { return saved.Delete(tx, f.Org, f.Org, name) })
+	}
+	f.Do(create("shop", "app:web env:prod", nil))
+	f.Do(create("north", "group:shop lon", nil))
+	f.Do(create("a", "fact.cpus>4 or setting.port:1", model.Labels{"size": "big", "tier": "other"}))
+	f.Do(create("b", "env:prod", model.Labels{"size": "small"}))
+	f.ExpectJSON(f.current().Host(f.host(2).ID).RuleLabels, `{"size":"big"}`)
+	f.Refused(model.Invalid, "did you mean", create("x", "ap:web", nil))
+	f.Refused(model.Invalid, "give a selector", create("x", "", nil))
+	f.Refused(model.Invalid, "a rule cannot", create("x", "group:shop", model.Labels{"a": "b"}))
+	f.Refused(model.Invalid, "uses itself", f.checked(func(tx *state.Tx) error {
+		return rulestest.Err(saved.Update(tx, f.Org, f.Org, "shop", []byte(`{"q": "group:north"}`), true))
+	}))
+	f.Refused(model.Conflict, "north", remove("shop"))
+
+	f.expect(map[string]string{"group:shop": "0158", "group:north": "58", "label.size:big": "258", "label.size:small": "01367", "label.tier:other": ""})
+	f.putDocument(2, "facts", `{"cpus": 1}`)
+	f.expect(map[string]string{"label.size:big": "58"})
+	staging := f.environment("staging")
+	f.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.CreateSetting(tx, staging, rulestest.PlainSetting("port", "1"), orchestrate.Trigger{}))
+	})
+	f.expect(map[string]string{"label.size:big": "4589"})
+	f.Do(remove("a"))
+	f.Do(f.renameEnvironment("prod", "live"))
+	f.expect(map[string]string{"label:size": "", "-group:shop": `!saved selector "shop": there is no environment`})
+	if warnings := f.selection("").Warnings; len(warnings) != 1 || !strings.Contains(warnings[0], `rule "b"`) {
+		t.Errorf("the warnings are %q", warnings)
+	}
+}

@@ -1,0 +1,225 @@
+package rollout_test
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+type (
+	counts = model.RolloutCounts
+	waves  = model.Waves
+)
+
+// setOwnPort returns the write of the setting port of a host.
+func setOwnPort(s *rulestest.Site, host, port string) rulestest.Write {
+	return s.PutSetting(s.Owner(model.LevelHost, s.IDs[host]), "port", strconv.Quote(port))
+}
+
+func reapply(s *rulestest.Site, host string) rulestest.Write {
+	return func(tx *state.Tx) error { return rulestest.Err(orchestrate.Rebuild(tx, s.Org, s.IDs[host])) }
+}
+
+// control pauses, resumes, cancels or retries a rollout, and returns its id.
+func control(s *rulestest.Site, id, verb string) string {
+	s.T.Helper()
+	s.Do(s.Control(id, verb))
+	return id
+}
+
+func expectNoRevert(s *rulestest.Site, id, why string) {
+	s.T.Helper()
+	s.WritesNothing("a refused revert", func() { s.ExpectError(rulestest.Err(s.TryRevert(id, waves{})), model.Conflict, why) })
+}
+
+func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 70)
+	s.Failing = []string{"h01", "h08"}
+	id := s.Begin(waves{Batch: "10%", MaxFailures: 2, Canary: "h50"}, s.SetPort("81"))
+	s.Expect(id, "stopped", counts{Succeeded: 13, Failed: 2, Pending: 55})
+	s.ExpectWaves(1, 7, 7)
+	v, ro := s.Viewer(), s.Rollout(id)
+	s.ExpectJSON(v.Progress(ro), `"errors":[{"error":"nginx does not start","hosts":2}]`)
+	s.ExpectJSON(v.Hosts(ro, model.RolloutFailed), `"step":"2 of 2: Restart service nginx"`)
+	s.ExpectJSON(s.HostDoc(s.IDs["h60"]), "is stopped")
+	s.Refused(model.Conflict, "you can resume", s.Control(id, rollout.VerbPause))
+	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, ""), `"selected":["Default/h01","Default/h08"]`)
+	s.ExpectJSON(v.Preview(ro, rollout.VerbRetry, s.IDs["h08"]), `"selected":["Default/h08"]`)
+	s.ExpectJSON(v.Preview(ro, rollout.VerbResume, ""), `"count":55`)
+
+	s.Failing = nil
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(rollout.Control(tx, ro, rollout.VerbRetry, s.IDs["h01"]))
+	})
+	s.Expect(id, "stopped", counts{Succeeded: 14, Failed: 1, Pending: 55})
+	s.Expect(control(s, id, rollout.VerbRetry), "stopped", counts{Succeeded: 15, Pending: 55})
+	s.ExpectWaves(1, 1)
+	revert, err := s.TryRevert(id, waves{Batch: model.BatchAll})
+	s.Must(err)
+	s.Expect(revert, "succeeded", counts{Succeeded: 15})
+	s.Expect(id, "reverted", counts{Succeeded: 15, Cancelled: 55})
+	s.ExpectFiles("h50", "listen 81;", "listen 80;")
+	s.ExpectFiles("h60")
+	s.ExpectSync("h60", model.InSync)
+
+	s.TakeWaves()
+	id = s.Begin(waves{}, s.SetPort("82"))
+	s.Refused(model.Unavailable, "would take this one along", s.InWaves(waves{Batch: "40"}, s.SetPort("83"), nil))
+	s.Expect(id, "succeeded", counts{Succeeded: 70})
+	id = s.Begin(waves{Batch: "40"}, s.SetPort("83"))
+	s.Refused(model.Unavailable, "would take this one along", s.InWaves(waves{Batch: "1"}, s.SetPort("84"), nil))
+	s.Expect(id, "succeeded", counts{Succeeded: 70})
+	s.ExpectWaves(70, 40, 30)
+}
+
+func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 5)
+	broken := s.Begin(waves{Canary: "h02", Batch: "2"}, s.SetTemplate("broken ${port}"))
+	s.Begin(waves{}, reapply(s, "h00"))
+	s.Begin(waves{}, setOwnPort(s, "h01", "90"))
+	s.Expect(broken, "stopped", counts{Failed: 1, Pending: 4})
+	s.ExpectWaves(1)
+	s.Expect(s.Begin(waves{}, s.SetTemplate("good ${port}")), "succeeded", counts{Succeeded: 5})
+	s.ExpectWaves(1, 2, 2)
+	s.Expect(broken, "replaced", counts{Failed: 1, Skipped: 4})
+	s.ExpectFiles("h00", "good 80")
+	s.ExpectFiles("h01", "good 90")
+	s.ExpectFiles("h02", "broken 80", "good 80")
+	for _, name := range s.Names {
+		s.ExpectSync(name, model.InSync)
+	}
+	expectNoRevert(s, broken, "edited again")
+}
+
+func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	id := s.Begin(waves{Canary: "h02"}, s.SetTemplate("broken"))
+	s.Begin(waves{}, setOwnPort(s, "h01", "90"))
+	s.Settle()
+	s.ExpectJSON(s.DryRun(func(tx *state.Tx) error {
+		_, _, err := s.Runner().World.Revert(tx, s.Rollout(id), waves{}, nil)
+		return err
+	}), `"count":2`)
+	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 2})
+	s.ExpectFiles("h02", "broken", "listen 80;")
+
+	id = s.Begin(waves{Canary: "h02"}, s.SetTemplate("broken"))
+	later := s.Begin(waves{}, reapply(s, "h00"))
+	s.Settle()
+	s.Expect(control(s, id, rollout.VerbCancel), "cancelled", counts{Failed: 1, Cancelled: 2})
+	s.Expect(later, "cancelled", counts{Cancelled: 1})
+	s.ExpectSync("h00", model.SyncNotApplied)
+	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 1})
+	s.ExpectFiles("h00")
+	s.ExpectFiles("h01", "listen 90;")
+	for _, name := range s.Names {
+		s.ExpectSync(name, model.InSync)
+	}
+}
+
+func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 6)
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateOrganization(tx, s.Org, []byte(`{"waves": {"batch": "2"}}`)))
+	})
+	s.SetOnline("h00", false)
+	s.Do(func(tx *state.Tx) error { return orchestrate.PauseHost(tx, s.Org, s.IDs["h01"], "2h", "new disks") })
+	first := s.Begin(waves{}, s.SetPort("81"))
+	s.Lead()
+	s.Work()
+	control(s, first, rollout.VerbPause)
+	second := s.Begin(waves{Batch: model.BatchAll}, s.SetPort("82"))
+	s.Expect(first, "paused", counts{Succeeded: 2, Pending: 4})
+	s.ExpectFiles("h05")
+	s.Expect(control(s, first, rollout.VerbResume), "running", counts{Succeeded: 4, Pending: 2})
+	s.ExpectJSON(s.Viewer().Progress(s.Rollout(first)), "agent offline since", "new disks")
+	s.SetOnline("h00", true)
+	s.Advance(2 * time.Hour)
+	s.Expect(second, "succeeded", counts{Succeeded: 6})
+	for _, name := range s.Names {
+		s.ExpectFiles(name, "listen 81;", "listen 82;")
+	}
+}
+
+func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	id := s.Begin(waves{Batch: "1"}, s.SetPort("81"))
+	s.Lead()
+	s.SetOnline("h00", false)
+	s.Expect(id, "running", counts{Pending: 3})
+	s.ExpectJSON(s.Viewer().Describe(s.Rollout(id)), "resume without them")
+	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Pending: 1})
+	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.IDs["h00"]) })
+	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, s.Org, s.IDs["h00"]) })
+	s.Expect(id, "cancelled", counts{Succeeded: 2, Cancelled: 1})
+}
+
+func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	id := s.Begin(waves{Canary: "h01"}, s.SetPort("81"))
+	s.Lead()
+	s.Work()
+	s.Do(func(tx *state.Tx) error {
+		service := model.Origin{Application: "web", Type: "services", Name: "nginx"}
+		return agents.PutCompliance(tx, s.IDs["h01"], service, rulestest.Value(`{"running":true}`), rulestest.Value(`{"running":false}`))
+	})
+	s.Expect(id, "stopped", counts{Failed: 1, Pending: 2})
+	s.Expect(control(s, id, rollout.VerbResume), "failed", counts{Failed: 1, Succeeded: 2})
+}
+
+func TestWavesAreNotOvertakenByARevert(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	earlier := s.Begin(waves{}, s.SetPort("81"))
+	s.Settle()
+	broken := s.Begin(waves{Canary: "h00"}, s.SetTemplate("broken ${port}"))
+	s.Settle()
+	expectNoRevert(s, earlier, "revert that one first")
+	revert := s.Revert(broken)
+	s.Settle()
+	s.Expect(s.Revert(revert), "stopped", counts{Failed: 1, Pending: 2})
+	correction := s.Begin(waves{}, s.SetTemplate("good"))
+	s.Settle()
+	s.Expect(s.Revert(correction), "stopped", counts{Failed: 1, Pending: 2})
+	s.ExpectFiles("h02", "listen 81;", "good")
+}
+
+func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	s.Begin(waves{Batch: "1"}, s.SetTemplate("one"))
+	s.Expect(s.Begin(waves{Batch: "1"}, s.SetTemplate("two")), "succeeded", counts{Succeeded: 2})
+	s.ExpectWaves(1, 1, 1, 1)
+	for _, template := range []string{"broken 1", "broken 2", "broken 3", "broken 4"} {
+		s.Begin(waves{Canary: "h00"}, s.SetTemplate(template))
+	}
+	s.Settle()
+	s.Expect(s.Begin(waves{}, s.SetTemplate("good")), "succeeded", counts{Succeeded: 2})
+	s.ExpectFiles("h01", "one", "two", "good")
+}
+
+func TestWavesContinueWhileARetryCannotBegin(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	s.Failing = []string{"h00"}
+	first := s.Begin(waves{Canary: "h00"}, s.SetPort("81"))
+	second := s.Begin(waves{Canary: "h02"}, s.SetTemplate("other")) // it waits for the first, whose retry waits for it
+	s.Settle()
+	s.Failing = nil
+	control(s, first, rollout.VerbRetry)
+	s.Expect(control(s, first, rollout.VerbResume), "succeeded", counts{Succeeded: 3})
+	s.Expect(second, "succeeded", counts{Succeeded: 3})
+}
