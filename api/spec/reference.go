@@ -13,7 +13,7 @@ func Reference() string {
 	b.WriteString("This page is generated from the route table in `api/spec` (`go generate ./api/spec`). The routes are described in\n" +
 		"[the contract](api-contract.md). All paths are below the API root, `/api`. A final `/` and double ones are ignored.\n" +
 		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. Every write accepts `dry_run=true`: it\n" +
-		"returns a Plan with status 200, and changes nothing (contract section 7.9).\n\n" +
+		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
 		"Routes that are not built yet answer 501.\n\n")
 	built, planned := map[Part]int{}, map[Part]int{}
 	for _, r := range Routes() {
