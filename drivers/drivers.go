@@ -1,6 +1,6 @@
-// Package drivers is the contract between provisioning and what makes machines: a hypervisor, a cloud, a boot server, a
-// person. A driver is create, status and destroy; what else it can do are optional interfaces, asked for by type assertion.
-// drivertest is the suite that every driver passes; DESIGN.md says what the contract rests on.
+// Package drivers defines the interface between provisioning and the systems that create machines, such as a hypervisor or a cloud.
+// Every driver implements Driver. Further abilities are optional interfaces, which callers detect by type assertion.
+// Package drivertest has the tests that every driver must pass, and DESIGN.md explains the design.
 package drivers
 
 import (
@@ -11,65 +11,64 @@ import (
 	"time"
 )
 
-// Driver makes machines on platforms of one class. Its methods are called concurrently, but one leader makes only one call
-// at a time that changes the same machine. Each may be called again after any outcome, also when the
-// first call took effect and its answer was lost: the key of the call says that it is the same machine.
+// Driver creates machines on platforms of one class. Its methods are called concurrently, but a leader makes only one changing call
+// at a time for each machine. Any call may be repeated, even if it took effect and its result was lost. Call.Key identifies the machine.
 //
-// An error is temporary, and the call is made again later, unless Final made it. Error texts are shown to people: they name
-// what to change, and hold no secret.
+// Errors are temporary and the call is retried, unless they are wrapped with Final. Users see the messages, so these must say
+// what to change and contain no secrets.
 type Driver interface {
-	// Describe tells what the driver is. It does not fail and asks nobody.
+	// Describe returns the description of the driver. It does not contact the platform.
 	Describe() Description
-	// Create does the next step towards the machine of the key, which it finds by looking at the platform. It is called
-	// again while it returns Preparing: at once if Step or Progress changed, else after a pause or an event. It returns
-	// within seconds, unless it reports progress. It refuses a key that was destroyed with a final error, where it can tell.
+	// Create performs the next step of creating the machine, and finds that step by inspecting the platform. While it returns
+	// Preparing it is called again: immediately if Step or Progress changed, otherwise after a pause or an event. It must return
+	// within seconds unless it reports progress. If it detects that the machine was destroyed, it returns a final error.
 	Create(ctx context.Context, c Call, s Spec) (Machine, error)
-	// Status tells of the machine as it is now; one that is not there is State Gone, and no error.
+	// Status returns the current state of the machine. For a machine that does not exist it returns Gone and no error.
 	Status(ctx context.Context, c Call) (Machine, error)
-	// Destroy takes the machine away, with its disks. One that is not there is no error.
+	// Destroy deletes the machine and its disks. It succeeds if the machine does not exist.
 	Destroy(ctx context.Context, c Call) error
 }
 
-// Description is what a driver is.
+// Description has the name and the timeouts of a driver.
 type Description struct {
-	Name, Text string // for people
-	// Connection is the key of the setting that says where the platform is; "" if there is none.
+	Name, Text string // shown to users
+	// Connection is the key of the setting with the address of the platform, or "".
 	Connection string
-	// EnrolWithin is how long a machine may take until its agent enrols; 0: no limit. InstallWithin replaces it, unless it
-	// is 0, for distributions without the setting "image". The setting "provision.timeout" replaces both.
+	// EnrolWithin is the timeout for the agent of a new machine to enrol; 0 means no limit. For distributions without the
+	// setting "image", InstallWithin replaces it unless it is 0. The setting "provision.timeout" overrides both.
 	EnrolWithin, InstallWithin time.Duration
-	// StopWithin is how long an orderly shutdown may take until it counts as failed; 0: as long as it likes.
+	// StopWithin is the timeout of an orderly shutdown; 0 means no limit.
 	StopWithin time.Duration
 }
 
-// Call is what every call carries: whose machine it is about, and how the platform is reached.
+// Call has the arguments that all methods share: the machine, its owner, and how to reach the platform.
 type Call struct {
-	// Key is the instance's id: one machine, for ever. It is the idempotency key of Create.
+	// Key is the id of the instance, which is never reused. It is the idempotency key of Create.
 	Key string
-	// Handle is what the driver called the machine in its answer to Check or Create; "" before that is known.
+	// Handle is the driver's name for the machine, as Check or Create returned it. It is empty until then.
 	Handle string
-	// Epoch and Term are those of the leader that calls: a driver that can tell refuses calls below the highest it has seen.
+	// Epoch and Term identify the calling leader. A driver that can track them refuses calls below the highest it has seen.
 	Epoch, Term uint64
-	// Settings are those that hold for the machine: of the host's platform context while there is one, else of the platform.
+	// Settings are the effective settings of the host's platform context, or those of the platform if there is no context.
 	Settings map[string]json.RawMessage
-	// Properties are those of the instance, for machines that the driver did not make.
+	// Properties are those of the instance, for machines that the driver did not create.
 	Properties map[string]string
 	// Owner is written on every object that the call creates.
 	Owner Owner
-	// Reach limits where the settings may lead the driver.
+	// Reach limits the addresses to which the driver may connect.
 	Reach Reach
-	// OnProgress receives what Report is given; it may be nil.
+	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
 }
 
-// Report says during a call that a step begins or advances, for the timeline. It is cheap, and renews the call's time limit.
+// Report records in the timeline that a step begins or advances. It is cheap, and restarts the call's timeout.
 func (c Call) Report(step Step, text string) {
 	if c.OnProgress != nil {
 		c.OnProgress(step, text)
 	}
 }
 
-// Owner holds the ids of those to whom an object belongs. Before a driver changes a machine, it compares key and
+// Owner identifies who owns an object on a platform. Before a driver changes a machine, it compares the key and
 // Organization, but not Cluster: a backup may be restored into another cluster.
 type Owner struct{ Cluster, Organization string }
 
@@ -86,7 +85,7 @@ const (
 	StepInstall Step = "install"
 )
 
-// InstallerReport is what the installer on a machine has reported last; "" before its first report.
+// InstallerReport is the latest report of the installer on a machine. It is empty before the first.
 type InstallerReport string
 
 // The reports of an installer.
@@ -96,13 +95,13 @@ const (
 	InstallerFailed  InstallerReport = "failed"
 )
 
-// Spec is what a machine is to become.
+// Spec describes the machine to create.
 type Spec struct {
 	Organization, Environment, Host string
 	HostID                          string
-	// Token is the text of the enrolment token of the machine's agent. It is a secret, good once, for this machine alone.
+	// Token is the enrolment token of the machine's agent. It is secret, and valid once and only for this machine.
 	Token string
-	// Distribution is the operating system; nil when the host has none.
+	// Distribution is the operating system, or nil if the host has none.
 	Distribution *Distribution
 	// Bus holds the addresses of the bus, as machines reach it.
 	Bus []string
@@ -113,63 +112,63 @@ type Spec struct {
 	URLs      map[string]string
 	ReportURL string
 	Installer InstallerReport
-	// Retries counts how often the job was started again after it had failed.
+	// Retries counts how often provisioning was restarted after a failure.
 	Retries int
 	// PlatformFiles holds the names of the platform's files, for Render.
 	PlatformFiles []string
 	// Render renders a file of the platform or of the distribution for the host. vars adds variables that only the driver
-	// knows, such as _mode. For a file that the platform lacks it renders the one of the driver's Defaults.
+	// knows, such as _mode. If the platform lacks the file, it renders the one from the driver's Defaults.
 	Render func(ctx context.Context, of FileOf, name string, vars map[string]any) ([]byte, error)
 }
 
-// FileOf says whose file is rendered.
+// FileOf selects the owner of a file to render.
 type FileOf string
 
-// Whose files there are.
+// The owners of files.
 const (
 	OfPlatform     FileOf = "platform"
 	OfDistribution FileOf = "distribution"
 )
 
-// Distribution is an operating system as a driver needs it.
+// Distribution describes the operating system of a machine.
 type Distribution struct {
 	Name     string
-	Settings map[string]json.RawMessage // that hold for the host, rendered
+	Settings map[string]json.RawMessage // effective for the host, and rendered
 	Files    []string                   // names, for Render
 }
 
-// State is how a machine is.
+// State is the state of a machine.
 type State string
 
 // The states of a machine.
 const (
 	Preparing State = "preparing" // Create has more to do
-	Starting  State = "starting"  // it boots
+	Starting  State = "starting"  // it is booting
 	Running   State = "running"
 	Paused    State = "paused"
 	Stopped   State = "stopped"
-	Failed    State = "failed" // it is there and of no use
-	Gone      State = "gone"   // it is not there
+	Failed    State = "failed" // it exists but is unusable
+	Gone      State = "gone"   // it does not exist
 )
 
-// Machine is a machine as a driver tells of it.
+// Machine is a driver's report about a machine.
 type Machine struct {
-	Handle     string // what the driver calls it, at most 4096 bytes; no secret
+	Handle     string // the driver's name for it; at most 4096 bytes, and not secret
 	State      State
-	Properties map[string]string // such as ip.eth0; shown to all who see the host
+	Properties map[string]string // such as ip.eth0; shown to everyone who can read the host
 	Step       Step              // while Preparing: the step that runs or comes next
 	Progress   string            // while Preparing, such as "copying image debian-13: 41 %"
 	// Reason says why the machine is Paused, Stopped or Failed, or what may keep a Running one from booting.
 	Reason string
 }
 
-// finalError is an error that no further attempt mends.
+// finalError marks an error that retrying cannot fix.
 type finalError struct{ error }
 
-// Unwrap gives the error.
+// Unwrap returns the marked error.
 func (e finalError) Unwrap() error { return e.error }
 
-// Final makes an error final: the call is not made again by itself. nil stays nil.
+// Final marks an error as final, so that the call is not retried automatically. It returns nil for nil.
 func Final(err error) error {
 	if err == nil {
 		return nil
@@ -177,16 +176,16 @@ func Final(err error) error {
 	return finalError{err}
 }
 
-// IsFinal says whether Final made the error, or one that it wraps.
+// IsFinal reports whether err, or an error that it wraps, was marked by Final.
 func IsFinal(err error) bool {
 	var f finalError
 	return errors.As(err, &f)
 }
 
-// Set is the drivers of a server, by the class that platforms name. It is made once and then only read.
+// Set holds the drivers of a server by the class that platforms name. It is read-only once it is built.
 type Set struct {
 	ByClass map[string]Driver
-	// Any answers for every other class, and for platforms without their connection setting; it may be nil.
+	// Any handles all other classes, and platforms that lack their connection setting. It may be nil.
 	Any Driver
 }
 
@@ -196,7 +195,7 @@ const (
 	oldClassPrefix = "com.guardis.cortex.server.services.provisioning."
 )
 
-// For finds the driver of a class.
+// For returns the driver of a class, and whether there is one.
 func (s Set) For(class string) (Driver, bool) {
 	if name, ok := strings.CutPrefix(class, oldClassPrefix); ok {
 		class = ClassPrefix + name

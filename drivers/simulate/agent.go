@@ -19,10 +19,10 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// startAgain is the pause after which an agent that ended with an error is started again, as an init system would.
-const startAgain = 2 * time.Second
+// restartDelay is the pause before a failed agent is restarted, as an init system would do.
+const restartDelay = 2 * time.Second
 
-// start starts the agent of a machine, unless it runs. The machine is locked.
+// start starts the agent of a machine, unless it is running. The caller holds the machine's lock.
 func (d *Driver) start(m *machine) {
 	if m.stop != nil || d.ctx.Err() != nil {
 		return
@@ -31,29 +31,29 @@ func (d *Driver) start(m *machine) {
 	done := make(chan struct{})
 	m.stop = func() { cancel(); <-done }
 	log := d.o.Log.With("machine", m.Host)
-	at, told, token := m.dir, m.told().Properties, m.Token
+	dir, facts, token := m.dir, m.report().Properties, m.Token
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			err := d.work(ctx, at, token, told, log)
+			err := d.runAgent(ctx, dir, token, facts, log)
 			var refused *agent.RefusedError
 			if errors.As(err, &refused) {
-				log.Warn("the agent of a simulated machine is not let in", "error", err)
+				log.Warn("the agent of a simulated machine was refused", "error", err)
 				return
 			}
 			if ctx.Err() != nil {
 				return
 			}
-			log.Warn("the agent of a simulated machine is started again", "error", err)
+			log.Warn("restarting the agent of a simulated machine", "error", err)
 			select {
-			case <-time.After(startAgain):
+			case <-time.After(restartDelay):
 			case <-ctx.Done():
 			}
 		}
 	}()
 }
 
-// halt ends the agent of a machine, if it runs. The machine is locked.
+// halt stops the agent of a machine, if it is running. The caller holds the machine's lock.
 func (d *Driver) halt(m *machine) {
 	if m.stop != nil {
 		m.stop()
@@ -61,8 +61,8 @@ func (d *Driver) halt(m *machine) {
 	}
 }
 
-// work is the whole life of an agent, as that of the agent's own program.
-func (d *Driver) work(ctx context.Context, dir, token string, facts map[string]string, log *slog.Logger) error {
+// runAgent enrols an agent if necessary, and runs it until ctx ends, like muster-agent does.
+func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[string]string, log *slog.Logger) error {
 	state, err := agent.OpenState(filepath.Join(dir, "state"))
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (d *Driver) work(ctx context.Context, dir, token string, facts map[string]s
 	return serve(ctx, a, state.Dir, d.o.URLs)
 }
 
-// sensors are the values of a simulated machine that are not those of the one that simulates it.
+// sensors returns the sensor values in which a simulated machine differs from the real one.
 func sensors(facts map[string]string) map[string]any {
 	ip, out := map[string]string{}, map[string]any{}
 	for key, value := range facts {
@@ -108,42 +108,42 @@ func sensors(facts map[string]string) map[string]any {
 	return out
 }
 
-// serve does the work and talks to the bus. When it is told to stop, the work stops first, then the talk.
+// serve runs the agent and its connection to the bus. When ctx ends, it stops the agent first and then the connection.
 func serve(ctx context.Context, a *agent.Agent, dir string, urls []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	talk, silence := context.WithCancel(context.WithoutCancel(ctx))
-	defer silence()
+	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	defer disconnect()
 	var wg sync.WaitGroup
 	var connectErr error
 	wg.Go(func() {
-		connectErr = a.Connect(talk, dir, urls)
+		connectErr = a.Connect(busCtx, dir, urls)
 		cancel()
 	})
 	err := a.Run(ctx)
-	silence()
+	disconnect()
 	wg.Wait()
 	return errors.Join(err, connectErr)
 }
 
-// collections are those of a simulated machine: files and directories in its folder, the rest on paper. state is the directory of the
-// agent's state.
+// collections returns the collections of a simulated machine. Files and directories are real, below dir; all others are only
+// recorded. state is the agent's state directory.
 func collections(dir, state string) (all []resource.Collection, closeAll func(), err error) {
 	root := filepath.Join(dir, "root")
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: true})
 	if err != nil {
-		return nil, nil, fmt.Errorf("look at the machine: %w", err)
+		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
 	}
 	all = []resource.Collection{
 		files.New(m, files.Options{Contents: agent.ReadContent(state)}), directories.New(m, directories.Options{}), &executables{m},
 	}
-	all = append(all, &pluginShelves{dir: dir, shelf: &shelf{name: "plugin"}, members: map[string]*shelf{}})
+	all = append(all, &fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}})
 	names := []string{"repos", "packages", "services", "users", "groups"}
 	for _, d := range collection.List() {
 		names = append(names, d.Name)
 	}
 	for _, name := range names {
-		s, err := openShelf(name, filepath.Join(dir, name+".json"))
+		s, err := openFake(name, filepath.Join(dir, name+".json"))
 		if err != nil {
 			return nil, nil, errors.Join(err, m.Close())
 		}

@@ -18,7 +18,7 @@ import (
 func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	m, err := d.Status(ctx, c)
 	if err != nil || m.State != drivers.Running {
-		return errors.Join(err, errors.New("the machine does not run"))
+		return errors.Join(err, errors.New("the machine is not running"))
 	}
 	const banner = "Simulated machine %[1]s\r\neth0: %[2]s\r\nStarted muster-agent.service - Muster agent.\r\n\r\n%[1]s login: "
 	_, err = fmt.Fprintf(w, banner, m.Properties["hostname"], m.Properties["ip.eth0"])
@@ -36,7 +36,7 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 	return err
 }
 
-// Screen implements drivers.Screener: an empty text screen with a cursor.
+// Screen implements drivers.Screener. It returns an empty text screen with a cursor.
 func (d *Driver) Screen(_ context.Context, c drivers.Call) ([]byte, error) {
 	if d.machine(c.Key) == nil {
 		return nil, drivers.Final(errors.New("there is no such machine"))

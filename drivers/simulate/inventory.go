@@ -23,14 +23,14 @@ type inventoryMachine struct {
 	properties map[string]string
 	seed       [sha256.Size]byte
 	booted     time.Time
-	shelves    map[string]*shelf
+	fakes      map[string]*fakeCollection
 }
 
 func newInventoryMachine(properties map[string]string, collections []resource.Collection) *inventoryMachine {
-	m := &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), shelves: map[string]*shelf{}}
+	m := &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), fakes: map[string]*fakeCollection{}}
 	for _, c := range collections {
-		if s, ok := c.(*shelf); ok {
-			m.shelves[s.name] = s
+		if s, ok := c.(*fakeCollection); ok {
+			m.fakes[s.name] = s
 		}
 	}
 	return m
@@ -43,7 +43,7 @@ func (m *inventoryMachine) pick(n int, choices ...string) string {
 
 // items returns what was applied to a collection.
 func (m *inventoryMachine) items(collection string) map[string]resource.State {
-	s := m.shelves[collection]
+	s := m.fakes[collection]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.items)

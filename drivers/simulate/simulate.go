@@ -1,6 +1,5 @@
-// Package simulate is a driver whose machines are agents in this process: the real agent with the real protocol, each on a
-// scratch folder of its own. It is for demonstrations and tests of everything around machines. Packages, services, users and
-// groups are written down and not touched on the machine that it runs on, and nothing is executed.
+// Package simulate is a driver for demonstrations and tests. Each of its machines is a real agent that runs in this process, in a
+// directory of its own. Packages, services, users and groups are only recorded, and no program is executed.
 package simulate
 
 import (
@@ -24,17 +23,17 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// Options are what New needs.
+// Options configures a Driver.
 type Options struct {
-	Dir     string   // of the machines; made when absent, and held by this process alone
+	Dir     string   // holds the machines; it is created if missing, and no other process may use it
 	URLs    []string // of the bus
 	Log     *slog.Logger
-	Version string // that the agents tell
-	// Check is how often the agents look at their resources besides events; 0 is the agent's default.
+	Version string // that the agents report
+	// Check is the interval of the agents' periodic checks; 0 means the agent's default.
 	Check time.Duration
 }
 
-// Driver is the driver. It is safe for concurrent use, and may be shared by all nodes of a process.
+// Driver simulates machines. It is safe for concurrent use, and may be shared by all nodes of a process.
 type Driver struct {
 	o    Options
 	ctx  context.Context // of the agents
@@ -46,7 +45,7 @@ type Driver struct {
 	keys     map[string]*sync.Mutex
 }
 
-// record is what of a machine is on disk.
+// record is the stored part of a machine.
 type record struct {
 	Key        string            `json:"key"`
 	Owner      drivers.Owner     `json:"owner"`
@@ -56,11 +55,11 @@ type record struct {
 	Properties map[string]string `json:"properties"`
 }
 
-// machine is a machine; its folder holds record, state (of the agent) and root (what the agent manages).
+// machine is a simulated machine. Its directory holds the record, the agent's state, and root, the tree that the agent manages.
 type machine struct {
 	record
 	dir  string
-	stop func() // ends the agent and waits for it; nil when it does not run
+	stop func() // stops the agent and waits for it; nil if it is not running
 }
 
 const (
@@ -69,13 +68,13 @@ const (
 	destroyedDir = "destroyed"
 )
 
-// New opens the folder, and starts the agents of the machines that ran.
+// New loads the machines from o.Dir, and starts the agents of those that were running.
 func New(o Options) (*Driver, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	d := &Driver{o: o, ctx: ctx, stop: stop, machines: map[string]*machine{}, keys: map[string]*sync.Mutex{}}
 	if err := os.MkdirAll(filepath.Join(o.Dir, destroyedDir), 0o700); err != nil {
 		stop()
-		return nil, fmt.Errorf("the folder of simulated machines: %w", err)
+		return nil, fmt.Errorf("create the directory of simulated machines: %w", err)
 	}
 	if err := errors.Join(d.loadImages(), d.loadMachines()); err != nil {
 		stop()
@@ -98,7 +97,7 @@ func (d *Driver) loadImages() error {
 		err = json.Unmarshal(b, &d.images)
 	}
 	if err != nil {
-		return fmt.Errorf("the images of simulated machines: %w", err)
+		return fmt.Errorf("read the images of simulated machines: %w", err)
 	}
 	return nil
 }
@@ -106,7 +105,7 @@ func (d *Driver) loadImages() error {
 func (d *Driver) loadMachines() error {
 	entries, err := os.ReadDir(d.o.Dir)
 	if err != nil {
-		return fmt.Errorf("the folder of simulated machines: %w", err)
+		return fmt.Errorf("read the directory of simulated machines: %w", err)
 	}
 	for _, e := range entries {
 		m := &machine{dir: filepath.Join(d.o.Dir, e.Name())}
@@ -125,7 +124,7 @@ func (d *Driver) loadMachines() error {
 	return nil
 }
 
-// Close stops all agents, as when the machines lose their power, and waits for them. Their folders stay.
+// Close stops all agents, as if the machines lost power, and waits for them. It keeps their directories.
 func (d *Driver) Close() {
 	d.stop()
 	d.mu.Lock()
@@ -138,7 +137,7 @@ func (d *Driver) Close() {
 	}
 }
 
-// lock makes the machine of a key this call's until the answer is called.
+// lock locks the machine with a key, which need not exist yet, and returns the function that unlocks it.
 func (d *Driver) lock(key string) (unlock func()) {
 	d.mu.Lock()
 	l := d.keys[key]
@@ -162,7 +161,7 @@ func (d *Driver) Describe() drivers.Description {
 	return drivers.Description{Name: "Simulation", Text: "machines that are agents in this process", EnrolWithin: 10 * time.Minute, StopWithin: time.Minute}
 }
 
-// dirOf is the folder of a machine: keys come from callers, and are no names of files.
+// dirOf returns the directory of a machine. It hashes the key, which may not be a safe file name.
 func (d *Driver) dirOf(key string) string {
 	sum := sha256.Sum256([]byte(key))
 	return filepath.Join(d.o.Dir, hex.EncodeToString(sum[:8]))
@@ -174,15 +173,15 @@ func (d *Driver) tombstone(key string) string {
 
 // Create implements drivers.Driver.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
-	return d.make(ctx, c, s, nil)
+	return d.create(ctx, c, s, nil)
 }
 
-// Attach implements drivers.Attacher: the machine that somebody says is there is begun to be simulated.
+// Attach implements drivers.Attacher. It starts simulating a machine with the given properties.
 func (d *Driver) Attach(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
-	return d.make(ctx, c, s, c.Properties)
+	return d.create(ctx, c, s, c.Properties)
 }
 
-func (d *Driver) make(ctx context.Context, c drivers.Call, s drivers.Spec, props map[string]string) (drivers.Machine, error) {
+func (d *Driver) create(ctx context.Context, c drivers.Call, s drivers.Spec, props map[string]string) (drivers.Machine, error) {
 	if c.Key == "" || s.Host == "" || s.Token == "" {
 		return drivers.Machine{}, drivers.Final(errors.New("a machine needs a key, a host and a token"))
 	}
@@ -191,14 +190,14 @@ func (d *Driver) make(ctx context.Context, c drivers.Call, s drivers.Spec, props
 		return drivers.Machine{}, err
 	}
 	if m := d.machine(c.Key); m != nil {
-		return m.told(), nil
+		return m.report(), nil
 	}
 	if _, err := os.Lstat(d.tombstone(c.Key)); err == nil {
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was destroyed"))
 	}
 	m := &machine{dir: d.dirOf(c.Key), record: record{Key: c.Key, Owner: c.Owner, Host: s.Host, Token: s.Token, State: drivers.Running, Properties: facts(c.Key, s.Host, props)}}
 	if err := os.MkdirAll(filepath.Join(m.dir, "root"), 0o700); err != nil {
-		return drivers.Machine{}, fmt.Errorf("make the machine's folder: %w", err)
+		return drivers.Machine{}, fmt.Errorf("create the machine's directory: %w", err)
 	}
 	if err := m.save(); err != nil {
 		return drivers.Machine{}, err
@@ -207,10 +206,10 @@ func (d *Driver) make(ctx context.Context, c drivers.Call, s drivers.Spec, props
 	d.machines[c.Key] = m
 	d.mu.Unlock()
 	d.start(m)
-	return m.told(), nil
+	return m.report(), nil
 }
 
-// facts are what the agent of a machine tells, and its properties: an address made of the key.
+// facts returns the properties of a machine, which its agent also reports as facts. The address is derived from the key.
 func facts(key, host string, given map[string]string) map[string]string {
 	sum := sha256.Sum256([]byte(key))
 	out := map[string]string{
@@ -227,12 +226,12 @@ func (m *machine) save() error {
 		err = atomicfile.Write(filepath.Join(m.dir, recordFile), b)
 	}
 	if err != nil {
-		return fmt.Errorf("write the machine down: %w", err)
+		return fmt.Errorf("save the machine: %w", err)
 	}
 	return nil
 }
 
-func (m *machine) told() drivers.Machine {
+func (m *machine) report() drivers.Machine {
 	return drivers.Machine{Handle: filepath.Base(m.dir), State: m.State, Properties: maps.Clone(m.Properties)}
 }
 
@@ -240,7 +239,7 @@ func (m *machine) told() drivers.Machine {
 func (d *Driver) Status(_ context.Context, c drivers.Call) (drivers.Machine, error) {
 	defer d.lock(c.Key)()
 	if m := d.machine(c.Key); m != nil {
-		return m.told(), nil
+		return m.report(), nil
 	}
 	return drivers.Machine{State: drivers.Gone}, nil
 }
@@ -248,11 +247,11 @@ func (d *Driver) Status(_ context.Context, c drivers.Call) (drivers.Machine, err
 // Destroy implements drivers.Driver.
 func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	if c.Key == "" {
-		return drivers.Final(errors.New("which machine is to be destroyed is not told"))
+		return drivers.Final(errors.New("the key of the machine is missing"))
 	}
 	defer d.lock(c.Key)()
 	if err := os.WriteFile(d.tombstone(c.Key), nil, 0o600); err != nil {
-		return fmt.Errorf("note that the machine is destroyed: %w", err)
+		return fmt.Errorf("mark the machine as destroyed: %w", err)
 	}
 	m := d.machine(c.Key)
 	if m == nil {
@@ -260,7 +259,7 @@ func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	}
 	d.halt(m)
 	if err := os.RemoveAll(m.dir); err != nil {
-		return fmt.Errorf("remove the machine's folder: %w", err)
+		return fmt.Errorf("remove the machine's directory: %w", err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -268,7 +267,7 @@ func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	return nil
 }
 
-// Power implements drivers.Power. A pause stops the agent as a power off does; its journal tells it where it was.
+// Power implements drivers.Power. Pausing stops the agent like powering off; it continues from its journal.
 func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) error {
 	defer d.lock(c.Key)()
 	m := d.machine(c.Key)
@@ -297,7 +296,7 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 	return nil
 }
 
-// Console implements drivers.Consoler: an address as a hypervisor would give it. Nothing listens there.
+// Console implements drivers.Consoler. It returns a plausible address, on which nothing listens.
 func (d *Driver) Console(_ context.Context, c drivers.Call) (drivers.Console, error) {
 	defer d.lock(c.Key)()
 	m := d.machine(c.Key)
@@ -321,7 +320,7 @@ func (d *Driver) ImageParameters() []model.Parameter {
 	}}
 }
 
-// CreateImage implements drivers.Imager: it is noted, there is nothing in it.
+// CreateImage implements drivers.Imager. It records the image without any content.
 func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Image) error {
 	if d.machine(c.Key) == nil {
 		return drivers.Final(errors.New("there is no such machine"))
@@ -339,7 +338,7 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 		err = atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b)
 	}
 	if err != nil {
-		return fmt.Errorf("note the image: %w", err)
+		return fmt.Errorf("save the image: %w", err)
 	}
 	d.images = all
 	return nil
@@ -354,7 +353,7 @@ func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error
 	for _, key := range all {
 		unlock := d.lock(key)
 		if m := d.machine(key); m != nil {
-			t := m.told()
+			t := m.report()
 			out = append(out, drivers.Found{
 				Kind: drivers.KindMachine, ID: key, Name: m.Host, Key: key, Owner: m.Owner, Handle: t.Handle, State: t.State, Properties: t.Properties,
 			})

@@ -36,7 +36,7 @@ func TestSimulation(t *testing.T) {
 	drivertest.Run(t, drivertest.Subject{Driver: open(t, o, t.TempDir()), Spec: spec(o)})
 }
 
-// The machines of a process that ended come back with the next, as after a power cut; those that were off stay off.
+// A new process restarts the machines that were running, as after a power cut.
 func TestMachinesOutliveTheProcess(t *testing.T) {
 	o := agenttest.Start(t)
 	dir := t.TempDir()
@@ -72,8 +72,8 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 	}
 }
 
-// A damaged record is told, not passed over: a machine would be made a second time.
-func TestDamagedRecordIsTold(t *testing.T) {
+// Skipping a damaged record would create its machine a second time.
+func TestNewFailsOnDamagedRecord(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "x"), 0o700); err != nil {
 		t.Fatal(err)
@@ -83,19 +83,18 @@ func TestDamagedRecordIsTold(t *testing.T) {
 	}
 	if d, err := simulate.New(simulate.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}); err == nil {
 		d.Close()
-		t.Error("a damaged record was passed over")
+		t.Error("a damaged record was skipped")
 	}
 }
 
-// A creation whose caller has gone makes nothing.
-func TestGoneCallerMakesNothing(t *testing.T) {
+func TestCancelledCreateCreatesNothing(t *testing.T) {
 	o := agenttest.Start(t)
 	d := open(t, o, t.TempDir())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
 	<-ctx.Done()
 	if _, err := d.Create(ctx, drivers.Call{Key: "k"}, spec(o)("h")); err == nil || drivers.IsFinal(err) {
-		t.Errorf("it was made, or never will be: %v", err)
+		t.Errorf("want a temporary error, got: %v", err)
 	}
 	if m, err := d.Status(t.Context(), drivers.Call{Key: "k"}); err != nil || m.State != drivers.Gone {
 		t.Errorf("%+v, %v", m, err)

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// claim says to all other processes that a port is this one's, until this one ends, and whether none had said so before.
-// The word is a socket in the kernel's abstract namespace (unix(7)), which has no file that could be left behind.
+// claim reserves a port until this process exits. It returns false if the port is already reserved.
+// The reservation is a socket in the abstract namespace (unix(7)), so it leaves no file behind.
 func claim(port int) (bool, error) {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -16,7 +16,7 @@ func claim(port int) (bool, error) {
 	}
 	err = syscall.Bind(fd, &syscall.SockaddrUnix{Name: "@muster-port-" + strconv.Itoa(port)})
 	if err == nil {
-		return true, nil // it is never closed: the server that uses the port may be down for a while
+		return true, nil // the socket stays open, so the port is reserved while its server is down
 	}
 	_ = syscall.Close(fd)
 	if errors.Is(err, syscall.EADDRINUSE) {

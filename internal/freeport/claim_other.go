@@ -2,5 +2,5 @@
 
 package freeport
 
-// claim says yes: what else runs on the machine can't be asked here.
+// claim always succeeds, since only Linux has the abstract sockets that reserve ports across processes.
 func claim(int) (bool, error) { return true, nil }

@@ -1,7 +1,7 @@
-// Package freeport finds ports for servers that will be stopped and started again on the same address.
+// Package freeport reserves ports for servers that are stopped and restarted on the same address.
 //
-// Port 0 is no good for those: the kernel takes such ports from the range that outgoing connections use too,
-// and while the server is down any connection on the machine may get its port.
+// Port 0 does not work for these. The kernel picks it from the ephemeral range, so an outgoing connection can take the port while
+// the server is down.
 package freeport
 
 import (
@@ -15,19 +15,18 @@ import (
 	"strings"
 )
 
-// The ports that are tried lie from lowest up to the first that the kernel hands out by itself.
+// Take tries the ports from lowest up to the start of the ephemeral range.
 const (
-	lowest     = 12000
-	ephemeral  = 32768 // Linux's first, where it does not say
-	smallRange = 1000
-	rangeFile  = "/proc/sys/net/ipv4/ip_local_port_range"
+	lowest    = 12000
+	ephemeral = 32768 // the default start of that range on Linux
+	minPorts  = 1000
+	rangeFile = "/proc/sys/net/ipv4/ip_local_port_range"
 )
 
-// Take gives n different ports of host that are free for TCP and UDP now and that the kernel gives to nobody
-// who did not ask for them by number. On Linux no other call gives them again while this process lives, in whichever
-// process: not before they are used, nor while their server is down. It is safe for concurrent use.
+// Take returns n distinct ports of host that are free for TCP and UDP, outside the ephemeral range if possible. On Linux they stay
+// reserved until this process exits: no call of Take in any process returns them again. It is safe for concurrent use.
 func Take(host string, n int) ([]int, error) {
-	first, size := window()
+	first, size := searchRange()
 	var ports []int
 	var held []io.Closer
 	defer func() {
@@ -35,7 +34,7 @@ func Take(host string, n int) ([]int, error) {
 			_ = c.Close()
 		}
 	}()
-	last := errors.New("none was tried")
+	last := errors.New("no port was tried")
 	for tries := 0; len(ports) < n && tries < 50*n; tries++ {
 		addr := net.JoinHostPort(host, strconv.Itoa(first+rand.IntN(size)))
 		ln, err := net.Listen("tcp", addr)
@@ -54,19 +53,19 @@ func Take(host string, n int) ([]int, error) {
 		if free, err := claim(port); err != nil {
 			return nil, err
 		} else if !free {
-			last = fmt.Errorf("port %d is another process's", port)
+			last = fmt.Errorf("port %d is already reserved", port)
 			continue
 		}
 		ports = append(ports, port)
 	}
 	if len(ports) < n {
-		return nil, fmt.Errorf("%s has no %d free ports: %w", host, n, last)
+		return nil, fmt.Errorf("%s does not have %d free ports: %w", host, n, last)
 	}
 	return ports, nil
 }
 
-// window is where to look: below the kernel's own range, or above it where that begins too low.
-func window() (first, size int) {
+// searchRange returns the ports to try: those below the ephemeral range, or those above it if it starts too low.
+func searchRange() (first, size int) {
 	from, to := ephemeral, 60999
 	if b, err := os.ReadFile(rangeFile); err == nil {
 		if f := strings.Fields(string(b)); len(f) == 2 {
@@ -77,15 +76,16 @@ func window() (first, size int) {
 			}
 		}
 	}
-	return choose(from, to)
+	return outsideOf(from, to)
 }
 
-func choose(from, to int) (first, size int) {
+// outsideOf returns the ports to try, given the bounds of the ephemeral range.
+func outsideOf(from, to int) (first, size int) {
 	switch {
-	case from-lowest >= smallRange:
+	case from-lowest >= minPorts:
 		return lowest, from - lowest
-	case 65536-(to+1) >= smallRange:
+	case 65536-(to+1) >= minPorts:
 		return to + 1, 65536 - (to + 1)
 	}
-	return lowest, 65536 - lowest // the kernel's range is all there is
+	return lowest, 65536 - lowest // the ephemeral range leaves too few ports
 }

@@ -11,16 +11,16 @@ import (
 	"testing"
 )
 
-func TestTake(t *testing.T) {
+func TestTakeReturnsDistinctFreePorts(t *testing.T) {
 	ports, err := Take("127.0.0.1", 24)
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, size := window()
+	first, size := searchRange()
 	seen := map[int]bool{}
 	for _, p := range ports {
 		if seen[p] {
-			t.Errorf("port %d is given twice", p)
+			t.Errorf("port %d is returned twice", p)
 		}
 		seen[p] = true
 		if p < first || p >= first+size {
@@ -38,8 +38,8 @@ func TestTake(t *testing.T) {
 	}
 }
 
-// Packages are tested side by side, each in its own process: what one was given, no other is, though nothing listens there.
-func TestTakeOfTwoProcesses(t *testing.T) {
+// Packages are tested in parallel processes, which must not get the same port even while nothing listens on it.
+func TestPortStaysReservedUntilItsProcessExits(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux: processes can't see one another's claims elsewhere")
 	}
@@ -49,10 +49,10 @@ func TestTakeOfTwoProcesses(t *testing.T) {
 	}
 	if os.Getenv("FREEPORT_HOLDS") != "" {
 		fmt.Println("holds", port[0])
-		_, _ = io.Copy(io.Discard, os.Stdin) // until the test has looked
+		_, _ = io.Copy(io.Discard, os.Stdin) // until the parent has checked the port
 		return
 	}
-	other := exec.Command(os.Args[0], "-test.run=^TestTakeOfTwoProcesses$") //nolint:gosec // this test itself
+	other := exec.Command(os.Args[0], "-test.run=^TestPortStaysReservedUntilItsProcessExits$") //nolint:gosec // this test itself
 	other.Env = append(os.Environ(), "FREEPORT_HOLDS=1")
 	stdin, err := other.StdinPipe()
 	if err != nil {
@@ -83,20 +83,20 @@ func TestTakeOfTwoProcesses(t *testing.T) {
 	}
 }
 
-func TestTakeOfAStrangersAddress(t *testing.T) {
+func TestTakeFailsForForeignAddress(t *testing.T) {
 	if _, err := Take("192.0.2.1", 1); err == nil {
 		t.Error("an address that is not ours has a free port")
 	}
 }
 
-func TestChoose(t *testing.T) {
+func TestSearchRangeAvoidsEphemeralPorts(t *testing.T) {
 	for _, c := range []struct{ from, to, first, size int }{
 		{32768, 60999, 12000, 20768},
 		{1024, 60999, 61000, 4536},
 		{1024, 65535, 12000, 53536},
 		{12500, 65535, 12000, 53536},
 	} {
-		if first, size := choose(c.from, c.to); first != c.first || size != c.size {
+		if first, size := outsideOf(c.from, c.to); first != c.first || size != c.size {
 			t.Errorf("kernel's %d to %d: %d ports from %d, expected %d from %d", c.from, c.to, size, first, c.size, c.first)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package heap tells Go's garbage collector what a program knows of its memory and the collector does not.
+// Package heap tunes the garbage collector for the phases of a server.
 package heap
 
 import (
@@ -6,13 +6,12 @@ import (
 	"runtime/debug"
 )
 
-// loadingPercent is GOGC while a program loads what it then keeps. Nearly all that is allocated stays, so looking for
-// garbage each time the heap has doubled finds none and takes up to a third of the time. The heap does not become
-// larger than in normal use, where it may be twice what is kept: see fsm/state/DESIGN.md for what a restore leaves behind.
+// loadingPercent is GOGC while a program loads long-lived data. Almost all allocations survive then, so frequent collections cost time
+// and free nothing. The heap still stays within its size in normal use; fsm/state/DESIGN.md describes the garbage of a restore.
 const loadingPercent = 400
 
-// Loading makes collections rarer until done is called. Only one in a process may load, as the setting is the process's.
-// GOGC and GOMEMLIMIT, when set, mean that the operator has decided: then nothing changes.
+// Loading makes collections less frequent until done is called. The setting applies to the whole process, so calls must not overlap.
+// It does nothing if GOGC or GOMEMLIMIT is set.
 func Loading() (done func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}

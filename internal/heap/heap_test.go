@@ -8,17 +8,17 @@ import (
 	"github.com/muster-hq/muster/internal/heap"
 )
 
-// percent is GOGC as it is.
+// percent returns the current GOGC.
 func percent() int {
 	p := debug.SetGCPercent(100)
 	debug.SetGCPercent(p)
 	return p
 }
 
-func TestLoading(t *testing.T) {
-	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // as the test was started, it may have some
+func TestLoadingRaisesGOGCUnlessConfigured(t *testing.T) {
+	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // the test may have inherited them
 		if old, ok := os.LookupEnv(name); ok {
-			t.Setenv(name, old) // put back at the end
+			t.Setenv(name, old) // restores it after the test
 			if err := os.Unsetenv(name); err != nil {
 				t.Fatal(err)
 			}

@@ -74,7 +74,7 @@ bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the 
 
 // runServer runs a node until ctx is cancelled or it fails.
 func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
-	defer heap.Spare()()
+	defer heap.Ballast()()
 	stopProfiles, err := serveProfiles(cfg.Pprof, log)
 	if err != nil {
 		return err

@@ -6,42 +6,41 @@ import (
 	"testing"
 )
 
-func TestSpareOf(t *testing.T) {
+func TestBallastSizeIsBounded(t *testing.T) {
 	for memory, want := range map[uint64]uint64{0: 32 << 20, 1 << 30: 32 << 20, 4 << 30: 128 << 20, 16 << 30: 512 << 20, 1 << 40: 512 << 20} {
-		if got := spareOf(memory); got != want {
-			t.Errorf("of %d MiB %d MiB are spared, want %d", memory>>20, got>>20, want>>20)
+		if got := ballastSize(memory); got != want {
+			t.Errorf("%d MiB of memory get a ballast of %d MiB, want %d", memory>>20, got>>20, want>>20)
 		}
 	}
 }
 
-// TestSpare looks at when the next collection is to come.
-func TestSpare(t *testing.T) {
+func TestBallastDelaysNextCollection(t *testing.T) {
 	next := func() uint64 {
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return m.NextGC
 	}
-	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // as the test was started, it may have some
+	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // the test may have inherited them
 		if old, ok := os.LookupEnv(name); ok {
-			t.Setenv(name, old) // put back at the end
+			t.Setenv(name, old) // restores it after the test
 			if err := os.Unsetenv(name); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	before := next()
-	release := Spare()
-	if with := next(); with < before+leastSpare {
-		t.Errorf("the next collection comes at %d MiB, and at %d without anything to spare", with>>20, before>>20)
+	release := Ballast()
+	if with := next(); with < before+minBallast {
+		t.Errorf("the next collection comes at %d MiB, and at %d without ballast", with>>20, before>>20)
 	}
 	release()
-	if after := next(); after >= before+leastSpare {
+	if after := next(); after >= before+minBallast {
 		t.Errorf("once released the next collection comes at %d MiB, before at %d", after>>20, before>>20)
 	}
 	t.Setenv("GOGC", "100")
-	release = Spare()
-	if with := next(); with >= before+leastSpare {
+	release = Ballast()
+	if with := next(); with >= before+minBallast {
 		t.Errorf("with GOGC set the next collection comes at %d MiB, before at %d", with>>20, before>>20)
 	}
 	release()

@@ -19,19 +19,19 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// missing begins the names of packages that cannot be installed: failures can be tried out with them.
-const missing = "no-such-"
+// missingPrefix marks packages that cannot be installed, so that users can try out failures.
+const missingPrefix = "no-such-"
 
-// shelf is a collection on paper: what is applied is written down, and is so from then on.
-type shelf struct {
+// fakeCollection is a collection that only records the applied attributes in a file, and reports them as the actual state.
+type fakeCollection struct {
 	name, file string
 
 	mu    sync.Mutex
 	items map[string]resource.State
 }
 
-func openShelf(name, file string) (*shelf, error) {
-	s := &shelf{name: name, file: file, items: map[string]resource.State{}}
+func openFake(name, file string) (*fakeCollection, error) {
+	s := &fakeCollection{name: name, file: file, items: map[string]resource.State{}}
 	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -40,16 +40,16 @@ func openShelf(name, file string) (*shelf, error) {
 		err = json.Unmarshal(b, &s.items)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the simulated %s: %w", name, err)
+		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
 	}
 	return s, nil
 }
 
 // Name implements resource.Collection.
-func (s *shelf) Name() string { return s.name }
+func (s *fakeCollection) Name() string { return s.name }
 
-// there is the attribute that tells whether a resource exists, as contract section 3.6 calls it.
-func (s *shelf) there() string {
+// existsAttribute returns the name of the attribute that says whether a resource exists (contract section 3.6).
+func (s *fakeCollection) existsAttribute() string {
 	if s.name == "packages" {
 		return "installed"
 	}
@@ -57,10 +57,10 @@ func (s *shelf) there() string {
 }
 
 // Read implements resource.Collection.
-func (s *shelf) Read(_ context.Context, id string) (resource.State, error) {
+func (s *fakeCollection) Read(_ context.Context, id string) (resource.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := resource.State{s.there(): false}
+	out := resource.State{s.existsAttribute(): false}
 	item, ok := s.items[id]
 	if !ok {
 		return out, nil
@@ -70,12 +70,12 @@ func (s *shelf) Read(_ context.Context, id string) (resource.State, error) {
 			out[k] = v
 		}
 	}
-	out[s.there()] = true
+	out[s.existsAttribute()] = true
 	return out, nil
 }
 
 // List implements resource.Lister.
-func (s *shelf) List(context.Context) ([]string, error) {
+func (s *fakeCollection) List(context.Context) ([]string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []string
@@ -86,7 +86,7 @@ func (s *shelf) List(context.Context) ([]string, error) {
 }
 
 // Check implements resource.Collection.
-func (s *shelf) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (s *fakeCollection) Check(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d, _, _, err := s.compare(id, want)
@@ -94,18 +94,18 @@ func (s *shelf) Check(_ context.Context, id string, want json.RawMessage) (resou
 }
 
 // Apply implements resource.Collection.
-func (s *shelf) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d, next, gone, err := s.compare(id, want)
+	d, next, absent, err := s.compare(id, want)
 	if err != nil || d.Empty() {
 		return d, err
 	}
-	if s.name == "packages" && !gone && strings.HasPrefix(id, missing) {
-		return resource.Diff{}, fmt.Errorf("there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missing)
+	if s.name == "packages" && !absent && strings.HasPrefix(id, missingPrefix) {
+		return resource.Diff{}, fmt.Errorf("there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missingPrefix)
 	}
 	old, had := s.items[id]
-	if gone {
+	if absent {
 		delete(s.items, id)
 	} else {
 		s.items[id] = next
@@ -118,13 +118,13 @@ func (s *shelf) Apply(_ context.Context, id string, want json.RawMessage) (resou
 		if delete(s.items, id); had {
 			s.items[id] = old
 		}
-		return resource.Diff{}, fmt.Errorf("write the simulated %s down: %w", s.name, err)
+		return resource.Diff{}, fmt.Errorf("save the simulated %s: %w", s.name, err)
 	}
 	return d, nil
 }
 
-// compare tells what differs, and what the item is once that is applied; gone says that it is not there then.
-func (s *shelf) compare(id string, raw json.RawMessage) (d resource.Diff, next resource.State, gone bool, err error) {
+// compare returns the differences to the wanted attributes, and the item after applying them. absent means that it is deleted.
+func (s *fakeCollection) compare(id string, raw json.RawMessage) (d resource.Diff, next resource.State, absent bool, err error) {
 	want := map[string]any{}
 	if len(raw) > 0 {
 		if err := json.Unmarshal(raw, &want); err != nil {
@@ -134,7 +134,7 @@ func (s *shelf) compare(id string, raw json.RawMessage) (d resource.Diff, next r
 	item, had := s.items[id]
 	if want["ensure"] == "absent" {
 		if had {
-			d.Add(s.there(), false, true)
+			d.Add(s.existsAttribute(), false, true)
 		}
 		return d, nil, true, nil
 	}
@@ -143,8 +143,8 @@ func (s *shelf) compare(id string, raw json.RawMessage) (d resource.Diff, next r
 	for k, v := range item {
 		next[k] = v
 	}
-	if !had && s.name != "services" { // what a service lacks is told by its attributes
-		d.Add(s.there(), true, false)
+	if !had && s.name != "services" { // a missing service shows in its attributes
+		d.Add(s.existsAttribute(), true, false)
 	}
 	for k, v := range want {
 		if found, ok := item[k]; ok && reflect.DeepEqual(found, v) {
@@ -164,15 +164,15 @@ func (s *shelf) compare(id string, raw json.RawMessage) (d resource.Diff, next r
 }
 
 // Record implements resource.Restorer.
-func (s *shelf) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (s *fakeCollection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, there := s.items[id]
-	return resource.Original{Exists: there}, nil
+	_, exists := s.items[id]
+	return resource.Original{Exists: exists}, nil
 }
 
 // Restore implements resource.Restorer. A simulated machine begins empty, so there are no attributes to restore.
-func (s *shelf) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	switch {
 	case !r.Added && !r.Purge:
 		return resource.Unchanged(), nil
@@ -182,35 +182,35 @@ func (s *shelf) Restore(_ context.Context, id string, r resource.Release) (resou
 	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(s, id, resource.State{"ensure": resource.Absent})}, nil
 }
 
-// Act implements resource.Actor for services: a restart of one that runs changes nothing on paper.
-func (s *shelf) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
+// Act implements resource.Actor for services. An action does not change the recorded state.
+func (s *fakeCollection) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
 	if s.name != "services" {
 		return resource.Output{}, fmt.Errorf("simulated %s have no action %q", s.name, a.Verb)
 	}
 	return resource.Output{Stdout: "simulated: " + a.Verb + " of service " + id + "\n"}, nil
 }
 
-// Done implements resource.Actor: an action on paper may be done again.
-func (s *shelf) Done(context.Context, string, resource.Action, int64) (bool, error) {
+// Done implements resource.Actor. A simulated action is safe to repeat.
+func (s *fakeCollection) Done(context.Context, string, resource.Action, int64) (bool, error) {
 	return false, nil
 }
 
-// pluginShelves gives a simulated machine any plugin, as a shelf.
-type pluginShelves struct {
-	*shelf  // stays empty
-	dir     string
-	members map[string]*shelf
+// fakePlugins provides a fakeCollection for every plugin that is asked for.
+type fakePlugins struct {
+	*fakeCollection // stays empty
+	dir             string
+	members         map[string]*fakeCollection
 }
 
 // maxPlugins is how many plugins a simulated machine can have.
 const maxPlugins = 256
 
 // Member implements resource.Family.
-func (p *pluginShelves) Member(name string) resource.Collection {
+func (p *fakePlugins) Member(name string) resource.Collection {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.members[name] == nil {
-		s, err := openShelf(collection.PluginPrefix+name, filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
+		s, err := openFake(collection.PluginPrefix+name, filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
 		if err != nil || len(p.members) == maxPlugins {
 			return nil
 		}
@@ -219,7 +219,7 @@ func (p *pluginShelves) Member(name string) resource.Collection {
 	return p.members[name]
 }
 
-// executables are programs that are not run: on this machine they would do what is meant for another.
+// executables pretends to run programs. Really running them would change the machine that hosts the simulation.
 type executables struct{ m *sys.Machine }
 
 // Name implements resource.Collection.
@@ -244,7 +244,7 @@ func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.
 	return resource.Diff{}, nil
 }
 
-// Act implements resource.Actor. A program that is not there fails, as on any machine.
+// Act implements resource.Actor. It fails if the program does not exist.
 func (e *executables) Act(ctx context.Context, id string, _ resource.Action) (resource.Output, error) {
 	st, err := e.Read(ctx, id)
 	if err != nil {
