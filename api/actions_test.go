@@ -15,56 +15,26 @@ import (
 
 const runOnHosts = inAcme + "/rollouts/_start"
 
-// act begins an action on all hosts h*.
-func (w *waveSite) act(fields string) string {
-	w.t.Helper()
-	return w.write("POST", runOnHosts, `{"q": "h*", `+fields+`}`)
-}
-
-func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
+// The actions are tested in fsm/rules/rollout. This test checks that the routes reach them, in the caller's name.
+func TestActionsAreStartedAndRevertedThroughTheirRoutes(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
+	start := func(query, fields string) string {
+		t.Helper()
+		at := w.write("POST", runOnHosts+query, `{"q": "h*", `+fields+`}`)
+		w.expect(at, "succeeded", hostCounts{Succeeded: 2})
+		return at
+	}
+	upgrade := start("?batch=1", `"action": "upgrade"`)
+	w.ExpectWaves(1, 1)
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
-	w.write("POST", inAcme+"/applications/", `{"name": "db", "packages": [{"name": "pg"}]}`)
-	h := waveEnv + "/hosts/h01"
-	w.write("POST", h+"/applications/web/settings/", `{"key": "port", "value": "70"}`)
-	own := exchange{"GET", h + "/applications/web/settings/port", "", 200, `"70"`}
-	last := func(text string) exchange {
-		return exchange{"GET", h + "/changes/?show_processed=true&last=1", "", 200, text}
-	}
-	for _, c := range []struct {
-		fields       string
-		done, undone exchange
-	}{
-		{`"action": "install", "application": "db"`, last("Install application db"), exchange{"GET", h + "/applications/db", "", 404, ""}},
-		{`"action": "remove", "application": "web"`, last("Uninstall"), own},
-		{`"action": "set", "application": "web", "key": "port", "value": "71"`, last("port changed"), own},
-		{`"action": "move", "environment": "Prod"`, exchange{"GET", h, "", 404, ""}, own},
-		{`"action": "label", "labels": {"tier": "web"}`, exchange{"GET", h, "", 200, `"tier":"web"`}, exchange{"GET", h, "", 200, `null,"applications"`}},
-		{fields: `"action": "reapply"`, done: last("whole expected state")},
-		{fields: `"action": "handler", "application": "web", "handler": "reload"`, done: last("Run handler reload")},
-		{fields: `"action": "service", "application": "web", "name": "nginx", "verb": "restart"`, done: last("Restart service nginx of")},
-		{fields: `"action": "package", "application": "web", "name": "nginx", "verb": "update"`, done: last("Update package nginx")},
-		{fields: `"action": "upgrade"`, done: last("Upgrade the agent")},
-		{fields: `"action": "pause", "for": "2h", "reason": "disks"`, done: exchange{"GET", h, "", 200, `"reason":"disks","by":"admin"`}},
-	} {
-		plan := w.act(c.fields)
-		w.expect(plan, "succeeded", hostCounts{Succeeded: 2})
-		w.play([]exchange{c.done})
-		if c.undone == (exchange{}) {
-			w.play([]exchange{{"PUT", plan + "/_revert", "", 409, "no earlier description"}})
-			continue
-		}
-		w.expect(w.write("PUT", plan+"/_revert", ""), "succeeded", hostCounts{Succeeded: 2})
-		w.play([]exchange{c.undone})
-	}
-	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h01"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
-	fix := w.act(`"action": "fix", "resource": "applications/web/files/site.conf"`)
-	w.expect(fix, "running", hostCounts{Pending: 1, Skipped: 1})
-	w.act(`"action": "resume"`)
-	w.expect(fix, "succeeded", hostCounts{Succeeded: 1, Skipped: 1})
-	w.write("POST", inAcme+"/environments/Prod/hosts/", `{"name": "h01"}`)
-	w.expect(w.act(`"action": "move", "environment": "Prod"`), "failed", hostCounts{Succeeded: 1, Failed: 1, Skipped: 1})
+	move := start("", `"action": "move", "environment": "Prod"`)
+	w.expect(w.write("PUT", move+"/_revert", ""), "succeeded", hostCounts{Succeeded: 2})
+	start("", `"action": "pause", "for": "2h", "reason": "disks"`)
+	w.play([]exchange{
+		{"GET", waveEnv + "/hosts/h01", "", 200, `"reason":"disks","by":"admin"`},
+		{"PUT", upgrade + "/_revert", "", 409, "no earlier description"},
+	})
 }
 
 func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
@@ -78,40 +48,18 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 		{"POST", runOnHosts + "?canary=web1", set, 400, "would be skipped"},
 	})
 	for body, want := range map[string]string{
-		`{"action": "reapply"}`:                                                   "which hosts?",
-		`{"q": "h0", "action": "reapply"}`:                                        "Dev/h02",
-		`{"q": "-name:h00,h0l", "action": "forget"}`:                              "an exclusion",
-		`{"q": "*", "action": "reapply", "batch": "1"}`:                           "parameters of the URL",
-		`{"q": "x*", "action": "reapply"}`:                                        "no host matches",
-		`{"q": "*", "action": "revert"}`:                                          "give one of",
-		`{"q": "*", "action": "install"}`:                                         "application is missing",
-		`{"q": "*", "action": "remove", "application": "wbe"}`:                    "does not exist",
-		`{"q": "*", "action": "handler", "application": "web", "handler": "x"}`:   "has no handler",
-		`{"q": "*", "action": "power", "verb": "destroy"}`:                        "verb is",
-		`{"q": "*", "action": "pause", "for": "-1h"}`:                             "length of the pause",
-		`{"q": "*", "action": "label", "labels": {"a b": "c"}}`:                   "is invalid",
-		`{"q": "*", "action": "fix", "resource": "applications/web/files/other"}`: "has no resource",
+		`{"action": "reapply"}`:                                                 "which hosts?",
+		`{"q": "h0", "action": "reapply"}`:                                      "Dev/h02",
+		`{"q": "-name:h00,h0l", "action": "forget"}`:                            "an exclusion",
+		`{"q": "*", "action": "reapply", "batch": "1"}`:                         "parameters of the URL",
+		`{"q": "x*", "action": "reapply"}`:                                      "no host matches",
+		`{"q": "*", "action": "handler", "application": "web", "handler": "x"}`: "has no handler",
 	} {
 		w.play([]exchange{{"POST", runOnHosts, body, 400, want}})
 	}
 	if w.db.Local().Index() != before {
 		t.Error("something was written")
 	}
-}
-
-func TestActionsThatAreCancelledNeverRun(t *testing.T) {
-	t.Parallel()
-	w := newWaveSite(t, 2)
-	for _, query := range []string{"", "?batch=1"} {
-		w.setOnline("h00", false)
-		plan := w.write("POST", runOnHosts+query, `{"q": "h*", "action": "reapply"}`)
-		w.expect(plan, "running", hostCounts{Succeeded: 1, Pending: 1})
-		w.write("PUT", plan+"/_cancel", "")
-		w.setOnline("h00", true)
-		w.work() // before the leader has noticed
-		w.expect(plan, "cancelled", hostCounts{Succeeded: 1, Cancelled: 1})
-	}
-	w.expectFiles("h00")
 }
 
 func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
@@ -140,7 +88,7 @@ func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
 	ask("POST", runOnHosts, `{"q": "-name:h01", "action": "reapply"}`, 200, `"hosts":1`)
 	w.write("POST", waveEnv+"/settings/", `{"key": "tls_key", "value": "s3cret"}`)
 	w.write("POST", waveEnv+"/hosts/h02/applications/web/settings/", `{"key": "tls_key", "value": "s3cret"}`)
-	w.settle()
+	w.Settle()
 	for _, path := range []string{hidden, hidden + "/hosts/", inAcme + "/audit/", waveEnv + "/hosts/h02/timeline"} {
 		if a := w.raw("GET", path, ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
@@ -152,11 +100,11 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.setPort("81", "")
-	w.settle()
-	w.advance(48 * time.Hour)
+	w.Settle()
+	w.Advance(48 * time.Hour)
 	w.user("ann", "users", "acme")
 	w.write("PUT", waveEnv+"/hosts/h00/compliance/_rebuild", "", "Authorization", basicAuth("ann", "ann-password"))
-	w.settle()
+	w.Settle()
 	open := w.setTemplate("other", "")
 	const setting, rebuild, edit = "Change setting port of environment Dev", "Apply the whole expected state on h00", "Edit file site.conf of application web"
 	expect := func(query string, want ...string) (cursor string) {
@@ -174,7 +122,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	expect("since=24h&state=succeeded", rebuild)
 	expect("state=open", edit)
 	w.play([]exchange{{"GET", waveEnv + "/hosts/h01/timeline?kind=edit", "", 200, setting + `: (none) -\u003e \"81\""`}})
-	w.advance(100 * 24 * time.Hour)
+	w.Advance(100 * 24 * time.Hour)
 	if _, _, err := rollout.DeleteOld(t.Context(), w.db); err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +137,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1)
 	h := waveEnv + "/hosts/h00"
-	w.update(func(tx *state.Tx) error { return putDrift(tx, w.ids["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
+	w.update(func(tx *state.Tx) error { return putDrift(tx, w.IDs["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
 	w.play([]exchange{
 		{"PUT", h + "/_resume", "", 409, "muster host power"},
 		{"PUT", h + "/_pause", `{"for": "1d"}`, 200, `"by":"admin"`},
@@ -197,32 +145,11 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 		{"PUT", h + "/drift/applications/web/files/site.conf/_reapply", "", 200, "paused by admin until"},
 		{"PUT", h + "/drift/_reapply", "", 200, "Reapply applications/web/files/site.conf"},
 	})
-	w.settle()
-	w.expectFiles("h00")
+	w.Settle()
+	w.ExpectFiles("h00")
 	w.write("PUT", h+"/_resume", "")
-	w.settle()
-	w.expectFiles("h00", "listen 80;", "listen 80;")
-}
-
-func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
-	t.Parallel()
-	w := newWaveSite(t, 2)
-	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
-	h := waveEnv + "/hosts/h01"
-	for _, c := range []struct{ fields, path, edit string }{
-		{`"action": "set", "key": "limits", "value": {"b": "<", "a": 1.0}`, h + "/settings/limits", `{"value": 2}`},
-		{`"action": "label", "labels": {"tier": "web"}`, h, `{"labels": {"tier": "db"}}`},
-		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`, h + "/applications/web", `{"services": []}`},
-	} {
-		plan := w.act(c.fields)
-		w.settle()
-		w.write("PUT", c.path, c.edit)
-		w.expect(w.write("PUT", plan+"/_revert", ""), "succeeded", hostCounts{Succeeded: 1, Skipped: 1})
-	}
-	plan := w.write("POST", runOnHosts+"?batch=1", `{"q": "env:Dev h*", "action": "remove", "application": "web"}`)
-	w.lead()
-	w.write("PUT", h, `{"environment": "Prod"}`)
-	w.expect(plan, "cancelled", hostCounts{Succeeded: 1, Cancelled: 1})
+	w.Settle()
+	w.ExpectFiles("h00", "listen 80;", "listen 80;")
 }
 
 func TestRevertRevealsNoSecret(t *testing.T) {
@@ -236,7 +163,7 @@ func TestRevertRevealsNoSecret(t *testing.T) {
 	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
 	edit := w.write("DELETE", waveEnv+"/settings/tls_key", "", eve...)
 	action := w.write("POST", runOnHosts, `{"q": "h*", "action": "unset", "key": "tls_key"}`, eve...)
-	w.settle()
+	w.Settle()
 	w.write("PUT", edit+"/_revert?dry_run=true", "", eve...)
 	w.write("PUT", inAcme+"/applications/web/parameters/Key", `{"value": "plain", "schema": {"type": "string"}}`, eve...)
 	for plan, want := range map[string]int{edit: 409, action: 403} {

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -197,15 +198,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 }
 
 // webApplication is an application like those of the demo.
-const webApplication = `{"name": "web", "description": "a web server",
-	"packages": [{"name": "nginx"}],
-	"services": [{"name": "nginx", "enabled": true}],
-	"files": [{"name": "site.conf", "path": "/etc/nginx/site.conf", "owner": "root", "group": "root", "mode": "644",
-		"template": {"name": "site.conf", "delimiter": {"start": "${", "end": "}"}}}],
-	"parameters": [{"name": "Listen port", "key": "port", "value": "80", "schema": {"type": "string"}},
-		{"name": "Key", "key": "tls_key", "value": "s3cret-default", "schema": {"type": "string", "secret": true}}],
-	"handlers": [{"name": "reload", "on": ["port"], "do": [{"action": "update", "resource": "file://site.conf"},
-		{"action": "restart", "resource": "service://nginx"}]}]}`
+const webApplication = rulestest.NginxApp
 
 // host returns the path parameters of the test host.
 func host() map[string]string {

@@ -140,7 +140,7 @@ func TestReasonCountsDriftByKind(t *testing.T) {
 		}
 	}
 	s.Report("h00", "web", "services/nginx", `{"error": "denied"}`, model.Correction{})
-	expect("ERROR UNCHECKED: a resource cannot be checked")
+	expect("ERROR CANNOT_BE_CHECKED: a resource cannot be checked")
 	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
 	expect("ERROR DRIFTED: a resource has drifted; a resource cannot be checked")
 	s.Report("h00", "web", "packages/nginx", `{"installed": false}`, model.Correction{Attempts: 5, GaveUp: true})
@@ -154,7 +154,9 @@ func TestReasonCountsDriftByKind(t *testing.T) {
 func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
-	s.Set(s.Owner(model.LevelHost, s.IDs["h01"]), rulestest.PlainSetting("port", `"90"`))
+	s.Do(func(tx *state.Tx) error {
+		return orchestrate.UninstallApplication(tx, s.Org, s.IDs["h01"], "web", orchestrate.Trigger{})
+	})
 	s.Settle()
 	s.Do(func(tx *state.Tx) error {
 		orchestrate.DeferChanges(tx)
@@ -163,7 +165,7 @@ func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {
 	s.ExpectJSON(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h00"]), "Run handlers: port changed")
 	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"UPDATING"`, "being planned")
 	if got := document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h01"]); len(got) > 0 {
-		t.Errorf("a host with a port of its own awaits %+v", got)
+		t.Errorf("a host without the application awaits %+v", got)
 	}
 	s.Settle()
 	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"READY"`)
