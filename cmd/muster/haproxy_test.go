@@ -1,0 +1,168 @@
+//go:build lab
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+// haproxy starts HAProxy with the configuration of docs/how-to/cluster.md for these nodes, and returns its address. Without repeats it does
+// not repeat requests that got no answer.
+func haproxy(t *testing.T, all []*process, repeats bool) string {
+	t.Helper()
+	bin, err := exec.LookPath("haproxy")
+	if err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("haproxy: %v", err)
+		}
+		t.Skipf("haproxy is not installed: %v", err)
+	}
+	port, err := freeport.Take(loopback, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := loopback + ":" + strconv.Itoa(port[0])
+	page := pages.File(t, repository, "/etc/haproxy/haproxy.cfg").Text
+	var conf strings.Builder
+	for line := range strings.Lines(page) {
+		word, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		switch {
+		case word == "server" || !repeats && word == "retry-on" || os.Getuid() != 0 && (word == "user" || word == "group"):
+		case word == "bind":
+			conf.WriteString("  bind " + addr + "\n")
+		default:
+			conf.WriteString(line)
+		}
+	}
+	for _, p := range all {
+		conf.WriteString("  server " + p.name + " " + p.http + "\n")
+	}
+	file := filepath.Join(t.TempDir(), "haproxy.cfg")
+	if err := os.WriteFile(file, []byte(conf.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	log := &output{}
+	cmd := exec.Command(bin, "-db", "-f", file)
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		if t.Failed() {
+			t.Logf("haproxy said:\n%s", log)
+		}
+	})
+	poll.Until(t, "haproxy", func() bool {
+		resp, err := http.Get("http://" + addr + "/readyz")
+		if err != nil {
+			return false
+		}
+		_ = resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
+	})
+	return addr
+}
+
+// Each of three nodes is restarted while clients write and read. No request may fail and no write may be lost. The same
+// holds when the leader is killed, if HAProxy repeats requests with idempotency keys.
+func TestRollingRestartBehindHAProxy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: restarts three processes under load")
+	}
+	all := threeProcesses(t, "--drain", "3s")
+	password, err := readSecret(all[0].passwordFile())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wrote atomic.Int64
+	again := func(p *process) {
+		before := wrote.Load()
+		p.run()
+		poll.Until(t, "all to be healthy again", func() bool {
+			_, _, code := clusterHealth(t, all)
+			return code == exitDone && p.probe("/readyz") == 200 && wrote.Load() > before+20
+		})
+	}
+	under := func(name, addr string, do func()) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var wg sync.WaitGroup
+		for i := range 4 {
+			c, err := client.New(client.Config{URL: "http://" + addr + "/api", User: adminName, Password: password})
+			if err != nil {
+				t.Fatal(err)
+			}
+			wg.Go(func() {
+				for k := 0; ctx.Err() == nil; k++ {
+					name := fmt.Sprintf("%s-%d-%d", name, i, k)
+					if err := c.Call(t.Context(), client.Op{Name: "organizations.create", Body: map[string]string{"name": name}}, nil); err != nil {
+						t.Errorf("writing %s: %v", name, err)
+					} else {
+						wrote.Add(1)
+					}
+					if err := c.Call(t.Context(), client.Op{Name: "organizations.show", Params: map[string]string{"org": name}}, nil); err != nil {
+						t.Errorf("reading %s: %v", name, err)
+					}
+					select { // leaves processor time to the nodes
+					case <-time.After(20 * time.Millisecond):
+					case <-ctx.Done():
+					}
+				}
+			})
+		}
+		do()
+		cancel()
+		wg.Wait()
+	}
+	under("stopped", haproxy(t, all, false), func() {
+		for _, p := range all {
+			led := p.probe("/leaderz") == 200
+			if err := p.end(syscall.SIGTERM); err != nil {
+				t.Errorf("%s ended with %v", p.name, err)
+			}
+			if led && strings.Contains(p.log.String(), "not handed over") {
+				t.Errorf("%s kept its leadership", p.name)
+			}
+			again(p)
+		}
+	})
+	under("killed", haproxy(t, all, true), func() {
+		before := wrote.Load()
+		poll.Until(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
+		i := slices.IndexFunc(all, func(p *process) bool { return p.probe("/leaderz") == 200 })
+		if i < 0 {
+			i = 0 // a busy machine may hold an election
+		}
+		_ = all[i].end(syscall.SIGKILL)
+		again(all[i])
+	})
+	c, err := all[1].client(all[0].passwordFile())
+	if err != nil {
+		t.Fatal(err)
+	}
+	there, err := client.List[map[string]any](t.Context(), c, client.Op{Name: "organizations.list"})
+	if err != nil || int64(len(there)) != wrote.Load() {
+		t.Errorf("%d organizations exist, %d were acknowledged: %v", len(there), wrote.Load(), err)
+	}
+	t.Logf("%d writes, each read again", wrote.Load())
+}
