@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
@@ -24,6 +25,7 @@ func optedIn(t *testing.T) bool {
 
 // The pool and the network exist already, and the image has no agent.
 func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
+	t.Parallel()
 	if !optedIn(t) {
 		return
 	}
@@ -47,11 +49,13 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 
 // The mirror has only the installer's kernel and initial RAM disk.
 func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
+	t.Parallel()
 	if !optedIn(t) {
 		return
 	}
 	r := newRig(t, 1)
-	fetch := exec.CommandContext(t.Context(), "sh", "-ec", `apt-get -q download debian-installer-12-netboot-amd64; dpkg-deb -x *.deb package
+	r.must(guest.Download(r.dir, `apt-get -q download "$1"`, "debian-installer-12-netboot-amd64"))
+	fetch := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -x *.deb package
 		images=mirror/debian/dists/bookworm/main/installer-amd64/current/images
 		mkdir -p $images; mv package/usr/lib/debian-installer/images/12/amd64/text $images/netboot`)
 	fetch.Dir = r.dir

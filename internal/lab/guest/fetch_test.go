@@ -10,6 +10,7 @@ import (
 )
 
 func TestFetchDownloadsDebianPackages(t *testing.T) {
+	t.Parallel()
 	n := NewNetwork(t)
 	r := NewRepo(t)
 	r.Fetch(t, "nginx-light")

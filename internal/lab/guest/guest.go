@@ -359,14 +359,11 @@ func (g *Guest) Kill() {
 	<-g.exited
 }
 
-// Close powers the guest off and removes everything that it used. It may be called more than once.
+// Close kills the guest and removes everything that it used. It may be called more than once.
 func (g *Guest) Close() {
-	if g.init != Systemd {
-		g.Kill()
-	}
 	if g.nspawn != nil && g.nspawn.Process != nil {
 		if g.pid != 0 && child(g.nspawn.Process.Pid) == g.pid {
-			_ = syscall.Kill(g.pid, powerOff)
+			_ = syscall.Kill(g.pid, syscall.SIGKILL) // systemd-nspawn then cleans up and exits
 		}
 		select {
 		case <-g.exited:

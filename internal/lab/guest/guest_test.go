@@ -12,6 +12,7 @@ import (
 )
 
 func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
+	t.Parallel()
 	n := NewNetwork(t)
 	g := Boot(t, Options{Network: n, OutboundOnly: true, Hostname: "web1"})
 	if out := g.MustRun(t, "hostname"); strings.TrimSpace(out) != "web1" {
@@ -48,6 +49,7 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 }
 
 func TestGuestInstallsFromRepo(t *testing.T) {
+	t.Parallel()
 	r := NewRepo(t)
 	r.Add(t, Deb{Name: "hello-test", Version: "1.0", Files: map[string]string{"/usr/bin/hello-test": "#!/bin/sh\necho hi\n"}})
 	g := Boot(t, Options{})
@@ -60,6 +62,7 @@ func TestGuestInstallsFromRepo(t *testing.T) {
 }
 
 func TestCloseRemovesEverything(t *testing.T) {
+	t.Parallel()
 	g := Boot(t, Options{})
 	root, name := g.Root, g.Name
 	g.Close()

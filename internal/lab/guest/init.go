@@ -1,15 +1,7 @@
 package guest
 
 import (
-	"errors"
-	"fmt"
-	"hash/crc32"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 // Init is the service manager of a guest, by the name of its Debian package.
@@ -48,57 +40,7 @@ func (i Init) layers(base string) (string, error) {
 	if i == Systemd {
 		return base, nil
 	}
-	dir := fmt.Sprintf("%s-%s-%08x", base, i, crc32.ChecksumIEEE([]byte(replaceInit)))
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
-	}
-	lock, err := os.Open(dir)
-	if err != nil {
-		return "", err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", fmt.Errorf("lock: %w", err)
-	}
-	layer := filepath.Join(dir, "layer")
-	if _, err = os.Stat(layer); err != nil {
-		err = i.createLayer(base, layer)
-	}
-	return layer + ":" + base, err
-}
-
-func (i Init) createLayer(base, layer string) error {
-	dir, err := os.MkdirTemp(filepath.Dir(layer), "new")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	root, upper, work := dir+"/root", dir+"/upper", dir+"/work"
-	if err := errors.Join(os.Mkdir(root, 0o755), os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
-		return err
-	}
-	if err := unix.Mount("overlay", root, "overlay", 0, "lowerdir="+base+",upperdir="+upper+",workdir="+work); err != nil {
-		return fmt.Errorf("mount the overlay: %w", err)
-	}
-	if err := errors.Join(i.install(root), unix.Unmount(root, unix.MNT_DETACH)); err != nil {
-		return err
-	}
-	// The host's proxy cannot be reached from a guest.
-	return errors.Join(os.RemoveAll(upper+"/etc/apt"), os.Rename(upper, layer))
-}
-
-func (i Init) install(root string) error {
-	if err := copyFile("/etc/resolv.conf", root+"/etc/resolv.conf", 0o644); err != nil {
-		return err
-	}
-	new(Repo).hostSettings(root)
-	// The packages send signals to process 1, which must not be the host's.
-	cmd := exec.Command("unshare", "--pid", "--fork", "--mount", "--uts", "chroot", root, "sh", "-ec", replaceInit, "sh", string(i))
-	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("install %s: %w\n%s", i, err, out[max(0, len(out)-2048):])
-	}
-	return nil
+	return withLayer(base, string(i), replaceInit)
 }
 
 // shutDown asks the guest to power off.

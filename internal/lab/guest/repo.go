@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 )
 
 // Deb describes a small Debian package to build.
@@ -135,60 +133,11 @@ func (r *Repo) index() error {
 // host's package sources.
 func (r *Repo) Fetch(t testing.TB, names ...string) {
 	t.Helper()
-	lower, err := BaseRoot()
-	if err != nil {
+	if err := Download(r.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`, names...); err != nil {
 		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	root := filepath.Join(dir, "root")
-	for _, d := range []string{"root", "upper", "work"} {
-		if err := os.Mkdir(filepath.Join(dir, d), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s/upper,workdir=%s/work", lower, dir, dir)
-	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
-		t.Fatalf("mount the overlay: %v", err)
-	}
-	defer func() { _ = unix.Unmount(root, unix.MNT_DETACH) }()
-	if err := copyFile("/etc/resolv.conf", filepath.Join(root, "etc/resolv.conf"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	r.hostSettings(root)
-	for _, argv := range [][]string{
-		{"apt-get", "-q", "update"},
-		append([]string{"apt-get", "-y", "-q", "--no-install-recommends", "--download-only", "-o", "APT::Keep-Downloaded-Packages=true", "install", "--"}, names...),
-	} {
-		cmd := exec.Command("chroot", append([]string{root}, argv...)...)
-		cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("download %v: %v\n%s", names, err, out)
-		}
-	}
-	debs, err := filepath.Glob(filepath.Join(root, "var/cache/apt/archives/*.deb"))
-	if err != nil || len(debs) == 0 {
-		t.Fatalf("download %v: no package was downloaded (%v)", names, err)
-	}
-	for _, deb := range debs {
-		if err := copyFile(deb, filepath.Join(r.Dir, filepath.Base(deb)), 0o644); err != nil {
-			t.Fatal(err)
-		}
 	}
 	if err := r.index(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// hostSettings copies the host's apt settings, which may name a proxy that is needed.
-func (r *Repo) hostSettings(root string) {
-	for _, pattern := range []string{"/etc/apt/apt.conf.d/*", "/etc/apt/apt.conf"} {
-		files, _ := filepath.Glob(pattern)
-		for _, f := range files {
-			text, err := os.ReadFile(f)
-			if err == nil && strings.Contains(strings.ToLower(string(text)), "acquire::http") {
-				_ = copyFile(f, filepath.Join(root, f), 0o644)
-			}
-		}
 	}
 }
 

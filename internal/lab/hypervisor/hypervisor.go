@@ -49,7 +49,7 @@ type Hypervisor struct {
 	exited chan struct{}
 }
 
-// New starts a hypervisor that ends with the test. It skips the test where that is impossible, and under -short.
+// New starts a hypervisor that ends with the test. It skips the test where that is impossible.
 func New(t testing.TB, config ...string) *Hypervisor {
 	t.Helper()
 	guest.Require(t)

@@ -100,8 +100,21 @@ func baseImage(ctx context.Context, packages []string) (string, error) {
 			_ = os.Remove(file)
 		}
 	}
-	_, err = run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path}, packages...)...)
-	return path, err
+	return path, createImage(ctx, root, path, packages)
+}
+
+func createImage(ctx context.Context, root, path string, packages []string) error {
+	work, err := os.MkdirTemp("", "image")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(work)
+	const kernel = `apt-get -q download "$(apt-cache depends "$1" | awk '/Depends:/ { print $2; exit }')"`
+	if err := guest.Download(work, kernel, "linux-image-cloud-amd64"); err != nil {
+		return err
+	}
+	_, err = run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path, work}, packages...)...)
+	return err
 }
 
 func cacheDir() (string, error) {

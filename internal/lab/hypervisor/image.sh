@@ -1,11 +1,10 @@
-# Turns the Debian root $1 into the image $2, with the packages that follow. The image begins with an ext4 file system,
-# which LXC mounts, and ends with a partition from which QEMU boots. Needs its own mount namespace.
+# shellcheck shell=sh
+# Turns the Debian root $1 into the image $2, with the packages that follow the working directory $3, which has the kernel's package.
+# The image begins with an ext4 file system, which LXC mounts, and ends with a partition from which QEMU boots. Needs its own mount namespace.
 set -eu
 base=$1 image=$2
-shift 2
-work=$(mktemp -d)
-trap 'cd /; umount -q "$work/root" || :; rm -rf --one-file-system "$work"' EXIT
-cd "$work"
+cd "$3"
+shift 3
 
 rm -f "$image.new"
 truncate -s 768M "$image.new"
@@ -13,7 +12,6 @@ mke2fs -q -t ext4 -m 0 -L root -d "$base" "$image.new"
 mkdir root
 mount -o loop "$image.new" root
 
-apt-get -q download "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends:/ { print $2; exit }')"
 dpkg-deb -x linux-image-*.deb kernel
 mkdir -p initrd/bin initrd/dev initrd/modules initrd/proc initrd/root
 cp /bin/busybox initrd/bin

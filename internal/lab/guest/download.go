@@ -1,0 +1,45 @@
+package guest
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// listPackages fetches Debian's package lists and builds apt's cache of them, which takes longer than most downloads.
+const listPackages = `apt-get -q update; apt-cache gencaches`
+
+// Download runs a script that downloads packages with apt, and copies them to dir. The script runs in apt's cache directory
+// on an overlay of the guests' root, so the host's apt is not used.
+func Download(dir, script string, args ...string) error {
+	base, err := BaseRoot()
+	if err != nil {
+		return err
+	}
+	lower, err := withLayer(base, "lists", listPackages)
+	if err != nil {
+		return err
+	}
+	work, err := os.MkdirTemp("", "download")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(work)
+	const archives = "/var/cache/apt/archives"
+	// The mirror may have replaced a package since the lists were fetched.
+	script = "cd " + archives + "; get() { " + script + `; }; get "$@" || { apt-get -q update; get "$@"; }`
+	upper, err := runOnOverlay(work, lower, script, args...)
+	if err != nil {
+		return fmt.Errorf("download %v: %w", args, err)
+	}
+	debs, _ := filepath.Glob(upper + archives + "/*.deb") // the pattern is valid
+	if len(debs) == 0 {
+		return fmt.Errorf("download %v: no package was downloaded", args)
+	}
+	for _, deb := range debs {
+		if err := copyFile(deb, filepath.Join(dir, filepath.Base(deb)), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}

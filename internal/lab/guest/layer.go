@@ -1,0 +1,86 @@
+package guest
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// withLayer returns the lower directories of an overlay that is the base root after a script, which gets name as $1. The script
+// runs once for each base root; other processes wait for it.
+func withLayer(base, name, script string) (string, error) {
+	dir := fmt.Sprintf("%s-%s-%08x", base, name, crc32.ChecksumIEEE([]byte(script)))
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	lock, err := os.Open(dir)
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return "", fmt.Errorf("lock: %w", err)
+	}
+	layer := filepath.Join(dir, "layer")
+	if _, err = os.Stat(layer); err != nil {
+		err = createLayer(layer, base, name, script)
+	}
+	return layer + ":" + base, err
+}
+
+func createLayer(layer, base, name, script string) error {
+	dir, err := os.MkdirTemp(filepath.Dir(layer), "new")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	upper, err := runOnOverlay(dir, base, script, name)
+	if err != nil {
+		return fmt.Errorf("build the layer %s: %w", name, err)
+	}
+	// The host's proxy cannot be reached from a guest.
+	return errors.Join(os.RemoveAll(upper+"/etc/apt"), os.Rename(upper, layer))
+}
+
+// runOnOverlay runs a script on an overlay of lower, with the host's network. It returns the directory below dir that has the changes.
+func runOnOverlay(dir, lower, script string, args ...string) (upper string, err error) {
+	root, upper, work := dir+"/root", dir+"/upper", dir+"/work"
+	if err := errors.Join(os.Mkdir(root, 0o755), os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
+		return "", err
+	}
+	if err := unix.Mount("overlay", root, "overlay", 0, "lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
+		return "", fmt.Errorf("mount the overlay: %w", err)
+	}
+	defer func() { err = errors.Join(err, unix.Unmount(root, unix.MNT_DETACH)) }()
+	if err := copyFile("/etc/resolv.conf", root+"/etc/resolv.conf", 0o644); err != nil {
+		return "", err
+	}
+	copyProxySettings(root)
+	// Packages send signals to process 1, which must not be the host's.
+	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "chroot", root, "sh", "-ec", script, "sh"}, args...)...)
+	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%w\n%s", err, out[max(0, len(out)-2048):])
+	}
+	return upper, nil
+}
+
+// copyProxySettings copies the host's settings of apt that may name a proxy.
+func copyProxySettings(root string) {
+	for _, pattern := range []string{"/etc/apt/apt.conf.d/*", "/etc/apt/apt.conf"} {
+		files, _ := filepath.Glob(pattern)
+		for _, f := range files {
+			text, err := os.ReadFile(f)
+			if err == nil && strings.Contains(strings.ToLower(string(text)), "acquire::http") {
+				_ = copyFile(f, filepath.Join(root, f), 0o644)
+			}
+		}
+	}
+}
