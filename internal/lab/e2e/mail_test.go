@@ -19,66 +19,48 @@ import (
 	"net/http"
 	"net/mail"
 	"os"
-	"os/exec"
-	"os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
 const mailPassword = "only-for-this-mail-server"
 
-// mailHost is the mail server Exim. It accepts mail only after STARTTLS and a login, and stores it in a folder.
+// mailDir has the files of the mail server, in its guest.
+const mailDir = "/srv/mail"
+
+// mailHost is a guest with the mail server Exim. It accepts mail only after STARTTLS and a login, and stores it in a directory.
 type mailHost struct {
-	t    *testing.T
-	dir  string
-	port int
-	cmd  *exec.Cmd
+	t     *testing.T
+	guest *guest.Guest
+	dir   string // mailDir as a path on the host
 }
 
-// needExim skips the test if Exim cannot run here.
-func needExim(t *testing.T) {
+// newMailHost boots a guest, installs Exim, and writes its configuration and certificate.
+func newMailHost(t *testing.T, n *guest.Network) *mailHost {
 	t.Helper()
-	_, err := exec.LookPath("/usr/sbin/exim4")
-	if err == nil && os.Getuid() == 0 {
-		return
-	}
-	const reason = "this needs root and Exim: apt-get install --no-install-recommends exim4-daemon-light"
-	if os.Getenv("CI") == "true" {
-		t.Fatal(reason)
-	}
-	t.Skip(reason)
-}
-
-// newMailHost writes a mail server's configuration, with a certificate for 127.0.0.1.
-func newMailHost(t *testing.T) *mailHost {
-	t.Helper()
-	ports, err := freeport.Take("127.0.0.1", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := &mailHost{t: t, port: ports[0]}
-	if m.dir, err = os.MkdirTemp("/tmp", "muster-mail"); err != nil { // Exim's user must be able to enter all parent folders
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(m.dir) })
-	writeCertificate(t, m.dir, "127.0.0.1")
+	debs, g := guest.NewRepo(t), guest.Boot(t, guest.Options{Network: n})
+	debs.Fetch(t, "exim4-daemon-light")
+	debs.Use(t, g)
+	g.MustRun(t, "sh", "-ec", `systemctl mask exim4; mkdir `+mailDir+`; apt-get -q update
+		DEBIAN_FRONTEND=noninteractive apt-get -qy --no-install-recommends install exim4-daemon-light`)
+	m := &mailHost{t: t, guest: g, dir: g.Root + mailDir}
+	writeCertificate(t, m.dir, g.Address)
+	g.MustRun(t, "chown", "-R", "Debian-exim:", mailDir)
 	conf := fmt.Sprintf(`
 spool_directory = %[1]s/spool
 log_file_path = %[1]s/%%slog
 pid_file_path = %[1]s/pid
 primary_hostname = mail.example.org
-local_interfaces = 127.0.0.1
-daemon_smtp_ports = %[2]d
+local_interfaces = %[2]s
 tls_advertise_hosts = *
 tls_certificate = %[1]s/cert.pem
 tls_privatekey = %[1]s/key.pem
@@ -112,39 +94,11 @@ plain:
   server_prompts = :
   server_condition = ${if and{{eq{$auth2}{muster}}{eq{$auth3}{%[3]s}}}}
   server_set_id = $auth2
-`, m.dir, m.port, mailPassword)
-	m.write("exim.conf", conf)
-	m.chown()
-	t.Cleanup(m.stop)
+`, mailDir, g.Address, mailPassword)
+	if err := os.WriteFile(filepath.Join(m.dir, "exim.conf"), []byte(conf), 0o644); err != nil {
+		t.Fatal(err)
+	}
 	return m
-}
-
-// chown gives the folder to the user that Exim runs as.
-func (m *mailHost) chown() {
-	m.t.Helper()
-	u, err := user.Lookup("Debian-exim")
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	uid, _ := strconv.Atoi(u.Uid)
-	gid, _ := strconv.Atoi(u.Gid)
-	for _, name := range []string{"", "cert.pem", "key.pem"} {
-		if err := os.Chown(filepath.Join(m.dir, name), uid, gid); err != nil {
-			m.t.Fatal(err)
-		}
-	}
-	if err := os.Chmod(m.dir, 0o755); err != nil { // the node reads the certificate
-		m.t.Fatal(err)
-	}
-}
-
-func (m *mailHost) write(name, text string) string {
-	m.t.Helper()
-	f := filepath.Join(m.dir, name)
-	if err := os.WriteFile(f, []byte(text), 0o644); err != nil {
-		m.t.Fatal(err)
-	}
-	return f
 }
 
 // writeCertificate writes cert.pem, a certificate for an address that is its own CA, and key.pem into a folder.
@@ -174,14 +128,9 @@ func writeCertificate(t *testing.T, dir, address string) {
 // start starts the server and waits for its greeting.
 func (m *mailHost) start() {
 	m.t.Helper()
-	var out bytes.Buffer
-	m.cmd = exec.Command("/usr/sbin/exim4", "-C", filepath.Join(m.dir, "exim.conf"), "-bdf", "-q1h")
-	m.cmd.Stdout, m.cmd.Stderr = &out, &out
-	if err := m.cmd.Start(); err != nil {
-		m.t.Fatal(err)
-	}
+	m.guest.MustRun(m.t, "systemd-run", "--collect", "--unit", "mail", "exim4", "-C", mailDir+"/exim.conf", "-bdf", "-q1h")
 	err := poll.Wait(m.t.Context(), "the mail server", limit, func(context.Context) (bool, error) {
-		c, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(m.port)))
+		c, err := m.guest.Dial(m.guest.Address + ":25")
 		if err != nil {
 			return false, err
 		}
@@ -191,17 +140,11 @@ func (m *mailHost) start() {
 		return string(b[:]) == "220 ", err
 	})
 	if err != nil {
-		m.t.Fatalf("%v\n%s", err, out.String())
+		m.t.Fatalf("%v\n%s", err, m.guest.MustRun(m.t, "journalctl", "-o", "cat", "-u", "mail"))
 	}
 }
 
-func (m *mailHost) stop() {
-	if m.cmd != nil {
-		_ = m.cmd.Process.Kill()
-		_ = m.cmd.Wait()
-		m.cmd = nil
-	}
-}
+func (m *mailHost) stop() { m.guest.MustRun(m.t, "systemctl", "stop", "mail") }
 
 // message is a delivered e-mail.
 type message struct {
@@ -251,15 +194,20 @@ func (m *mailHost) waitForMessage(words string) message {
 // registrations and notifications are delivered, that names and addresses cannot inject headers, that no
 // message is lost while the mail server is down, and that the log contains no secrets.
 func TestMail(t *testing.T) {
-	needExim(t)
-	m := newMailHost(t)
+	t.Parallel()
+	n := guest.NewNetwork(t)
+	m := newMailHost(t, n)
 	m.start()
 	pw := filepath.Join(t.TempDir(), "smtp-password")
 	if err := os.WriteFile(pw, []byte(mailPassword+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := startSite(t, site.Config{Nodes: 1, Debug: true, Prefix: []string{"env", "SSL_CERT_FILE=" + filepath.Join(m.dir, "cert.pem")}, Args: []string{
-		"--open-registration", "--smtp", fmt.Sprintf("smtp://muster@127.0.0.1:%d", m.port), "--smtp-from", "Muster <muster@example.org>", "--smtp-password-file", pw}})
+	dial := func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) }
+	r := mailRig{http: &http.Client{Transport: &http.Transport{DialContext: dial}}, rig: startSite(t, site.Config{
+		Nodes: 1, Debug: true, Host: n.Address, Dial: dial,
+		Prefix: []string{"ip", "netns", "exec", n.Name, "env", "SSL_CERT_FILE=" + filepath.Join(m.dir, "cert.pem")},
+		Args:   []string{"--open-registration", "--smtp", "smtp://muster@" + m.guest.Address + ":25", "--smtp-from", "Muster <muster@example.org>", "--smtp-password-file", pw},
+	})}
 	for _, bad := range [][2]string{
 		{"anna", "anna@example.org\r\nBcc: eve@example.org"}, {"anna", "anna@example.org, eve@example.org"}, {"anna", "Anna <anna@example.org>"},
 		{"anna", "anna@example.org>\r\nRCPT TO:<eve@example.org"}, {"anna\r\nBcc: eve@example.org", "anna@example.org"}, {"anna", "anna\u0000@example.org"},
@@ -312,7 +260,13 @@ func TestMail(t *testing.T) {
 // accountPassword is the password of the registered accounts.
 const accountPassword = "a-password-of-their-own"
 
-func (r *rig) register(name, address string) (status int, text string) {
+// mailRig is a site in the network of the mail server.
+type mailRig struct {
+	*rig
+	http *http.Client
+}
+
+func (r mailRig) register(name, address string) (status int, text string) {
 	r.t.Helper()
 	body, err := json.Marshal(map[string]string{"username": name, "email": address, "password": accountPassword})
 	if err != nil {
@@ -324,7 +278,7 @@ func (r *rig) register(name, address string) (status int, text string) {
 			return false, err
 		}
 		req.Header.Set("Content-Type", "application/json")
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := r.http.Do(req)
 		if err != nil {
 			return false, err
 		}
