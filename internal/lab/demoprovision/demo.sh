@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The commands of the demonstration. $1 is lxc or qemu.
 export LIBVIRT_DEFAULT_URI=$1:///system
 
@@ -28,6 +29,7 @@ cat >welcome.yaml <<'END'
 name: welcome
 files: [{name: motd, path: /etc/motd, mode: "644"}]
 END
+# shellcheck disable=SC2016 # a template
 echo 'Welcome to ${_host.name} in ${_host.environment}.' >motd
 emulated=()
 [ "$1" = lxc ] || emulated=(--setting libvirt.type=qemu)

@@ -15,11 +15,11 @@ build() {
 	echo "/etc/$name.conf" >DEBIAN/conffiles
 	printf '#!/bin/sh\n%s\n' "$script" >DEBIAN/postinst
 	chmod 755 DEBIAN/postinst
-	dpkg-deb -Zgzip -b . $repo
+	dpkg-deb -Zgzip -b . "$repo"
 }
 
 publish() {
-	cd $repo
+	cd "$repo"
 	apt-ftparchive packages . >Packages
 	apt-ftparchive release . >/tmp/Release
 	gpg -u right@example.com --clearsign -o InRelease /tmp/Release

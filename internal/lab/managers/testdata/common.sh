@@ -19,8 +19,9 @@ make_keys() {
 
 # package NAME VERSION [needs=NAME] [recommends=NAME] [provides=NAME] [conflicts=NAME] [obsoletes=NAME] [script=COMMAND]
 package() (
-	name=$1 version=$2 needs= recommends= provides= conflicts= obsoletes= script=
+	name=$1 version=$2 needs='' recommends='' provides='' conflicts='' obsoletes='' script=''
 	shift 2
+	# shellcheck disable=SC2163 # the arguments are assignments
 	export name "$@"
 	cd "$(mktemp -d)"
 	chmod 755 .

@@ -25,11 +25,11 @@ build() {
 }
 
 publish() {
-	mv $repo/demo-1.0* /var/cache/pacman/pkg # a repository has one version
-	index $repo/*.pkg.tar.gz
+	mv "$repo"/demo-1.0* /var/cache/pacman/pkg # a repository has one version
+	index "$repo"/*.pkg.tar.gz
 }
 
-index() { repo-add -q --sign --key right@example.com $repo/site.db.tar.gz "$@"; }
+index() { repo-add -q --sign --key right@example.com "$repo"/site.db.tar.gz "$@"; }
 
 by_hand() { pacman --noconfirm -S "$1"; }
 upgrade() { pacman --noconfirm -Su; }

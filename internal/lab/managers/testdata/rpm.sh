@@ -20,9 +20,9 @@ build() {
 }
 
 publish() {
-	rpmsign --define '_gpg_name right@example.com' --define '__gpg /usr/bin/gpg' --addsign $repo/noarch/*.rpm
-	createrepo_c -q --no-database $repo
-	gpg -u right@example.com --armor --detach-sign $repo/repodata/repomd.xml
+	rpmsign --define '_gpg_name right@example.com' --define '__gpg /usr/bin/gpg' --addsign "$repo"/noarch/*.rpm
+	createrepo_c -q --no-database "$repo"
+	gpg -u right@example.com --armor --detach-sign "$repo"/repodata/repomd.xml
 }
 
 listing() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed /gpg-pubkey/d; }
