@@ -51,7 +51,7 @@ func prepare(ctx context.Context, driver string) error {
 		return errors.New("it starts libvirtd, which needs root; make demo needs none")
 	}
 	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages)...)
-	setup.Stdout, setup.Stderr = os.Stdout, os.Stderr
+	setup.Stdin, setup.Stdout, setup.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return setup.Run()
 }
 
