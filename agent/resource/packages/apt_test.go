@@ -25,6 +25,7 @@ func TestApt(t *testing.T) {
 		return
 	}
 	if !guest.Inside() {
+		t.Parallel()
 		r := guest.NewRepo(t)
 		r.Add(t, guest.Deb{Name: "slow", Version: "1", Scripts: map[string]string{"postinst": "#!/bin/sh\n" +
 			"echo begun >>/root/slow; while [ ! -e /root/go-on ]; do sleep 0.05; done; echo words; echo done >>/root/slow\n"}})

@@ -31,6 +31,7 @@ type machine struct {
 // onGuest runs test inside a guest whose only source has the packages.
 func onGuest(t *testing.T, debs []guest.Deb, test func(m machine)) {
 	if !guest.Inside() {
+		t.Parallel()
 		r := guest.NewRepo(t)
 		r.Add(t, debs...)
 		g := guest.Boot(t, guest.Options{})

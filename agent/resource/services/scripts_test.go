@@ -58,6 +58,7 @@ const (
 
 func TestOpenRC(t *testing.T) {
 	if !guest.Inside() {
+		t.Parallel()
 		guest.Boot(t, guest.Options{Init: guest.OpenRC}).RunInside(t)
 		return
 	}
@@ -84,6 +85,7 @@ func TestOpenRC(t *testing.T) {
 // TestSystemV uses the chkconfig in MUSTER_TEST_CHKCONFIG instead of update-rc.d, if that is set. Debian has no package of it.
 func TestSystemV(t *testing.T) {
 	if !guest.Inside() {
+		t.Parallel()
 		g := guest.Boot(t, guest.Options{Init: guest.SysV})
 		if program := os.Getenv("MUSTER_TEST_CHKCONFIG"); program != "" {
 			g.Put(t, program, "/usr/sbin/chkconfig", 0o755)

@@ -117,6 +117,7 @@ func TestEachActiveStateIsUnderstood(t *testing.T) {
 
 func testStates(t *testing.T, attribute string, rows []stateRow) {
 	if !guest.Inside() {
+		t.Parallel()
 		guest.Boot(t, guest.Options{}).RunInside(t)
 		return
 	}

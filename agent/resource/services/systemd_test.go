@@ -47,6 +47,7 @@ func systemctl(t *testing.T, args ...string) string {
 
 func TestSystemd(t *testing.T) {
 	if !guest.Inside() {
+		t.Parallel()
 		g := guest.Boot(t, guest.Options{})
 		overAnotherBus(t, g)
 		g.RunInside(t)

@@ -80,6 +80,7 @@ func waitForExit(t *testing.T, dir string) {
 }
 
 func TestDemo(t *testing.T) {
+	t.Parallel()
 	bin, dir := testenv.Programs(t), t.TempDir()
 	var out output
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
@@ -94,6 +95,7 @@ func TestDemo(t *testing.T) {
 // TestDemoFailsWhenStepIsSabotaged breaks something before each step. The demonstration must end with an error
 // that names the step, and stop all processes.
 func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
+	t.Parallel()
 	bin := testenv.Programs(t)
 	cases := []struct {
 		name   string
@@ -178,6 +180,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 
 // TestDemoExitsWithStatus1WhenAgentFails runs the program with an agent that exits at once.
 func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
+	t.Parallel()
 	bin := testenv.Programs(t)
 	broken := t.TempDir()
 	if err := os.Symlink(filepath.Join(bin, "muster"), filepath.Join(broken, "muster")); err != nil {
@@ -202,6 +205,7 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 
 // TestDemoStopsEverythingWhenInterrupted interrupts the program in the middle, as Ctrl-C does.
 func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
+	t.Parallel()
 	bin, dir := testenv.Programs(t), t.TempDir()
 	var out output
 	cmd := exec.Command(os.Args[0], "-bin", bin, "-dir", dir)
@@ -233,6 +237,7 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 // TestDemoKeepsRunningWithKeep uses the installation that is still running, and stops it, with the commands
 // that were printed.
 func TestDemoKeepsRunningWithKeep(t *testing.T) {
+	t.Parallel()
 	bin, dir := testenv.Programs(t), t.TempDir()
 	out, err := exec.Command(os.Args[0], "-bin", bin, "-dir", dir, "-keep").CombinedOutput()
 	kill := regexp.MustCompile(`(?m)^ *kill [0-9 ]+$`).FindString(string(out))

@@ -52,6 +52,7 @@ func (r *rig) inContainer(script string) string {
 // The commands of each answer file run in a Debian container, which also has the checkers: installing cloud-init beside the tests
 // would reconfigure that machine at its next boot.
 func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, 1)
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
 	r.must(hypervisor.Image{

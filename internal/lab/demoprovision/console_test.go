@@ -18,6 +18,7 @@ import (
 )
 
 func TestAnyNodeRelaysConsoleScreenAndVNCOfABootingMachine(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, 3)
 	r.must(r.site.WaitVoters(t.Context(), 3))
 	leader, err := r.site.Leader(t.Context())

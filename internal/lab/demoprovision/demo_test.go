@@ -91,6 +91,7 @@ func (r *rig) write(name, content string) {
 }
 
 func TestDemoProvisionsStopsStartsAndDestroys(t *testing.T) {
+	t.Parallel()
 	hypervisor.New(t) // skips where none can run
 	testenv.Programs(t)
 	var out strings.Builder
@@ -101,6 +102,7 @@ func TestDemoProvisionsStopsStartsAndDestroys(t *testing.T) {
 }
 
 func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, 1)
 	r.sh("muster platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default --test")
 	r.sh("muster file download libvirt.domain.fmt - --platform lab", "<domain", "_mode")
@@ -117,6 +119,7 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 }
 
 func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
+	t.Parallel()
 	samples, on := testenv.Shared(t, "samples-2012")
 	if !on {
 		return

@@ -11,6 +11,7 @@ import (
 
 // The published client is not part of this repository: COMODIT_CLIENT names the folder of its source.
 func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
+	t.Parallel()
 	source := os.Getenv("COMODIT_CLIENT")
 	if source == "" {
 		t.Log("COMODIT_CLIENT is not set: the published client is not tried")

@@ -31,6 +31,7 @@ const badHost = "web1"
 // TestBadInput gives the programs invalid input. Each time the user must see what to change, and the state of
 // the cluster must stay the same.
 func TestBadInput(t *testing.T) {
+	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
 	token := r.enrolToken(1)
 	root := filepath.Join(r.dir, "root")

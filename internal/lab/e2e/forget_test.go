@@ -14,6 +14,7 @@ import (
 
 // TestForgottenMachineReturnsWithNewToken replaces the token of a running agent after its host was forgotten.
 func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
+	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
 	token := r.enrolToken(0)
 	a, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: filepath.Join(r.dir, "root")})

@@ -88,6 +88,7 @@ func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 
 // TestVogelerSession follows Vogeler's README with its published plugin files. Scripts stand in for Facter, Ohai and rpm.
 func TestVogelerSession(t *testing.T) {
+	t.Parallel()
 	published, on := testenv.Shared(t, "vogeler-plugins")
 	if !on {
 		return
@@ -121,6 +122,7 @@ func TestVogelerSession(t *testing.T) {
 }
 
 func TestOfflineHostAnswersToNextLeader(t *testing.T) {
+	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 3})
 	r.putFile("plugins/large.cfg", "[large]\nname = large\nresult_format = output\ncommand = sh -c 'head -c 1000000 /dev/urandom | base64'\n")
 	a := r.startWithPlugins("away", r.dir+"/plugins")

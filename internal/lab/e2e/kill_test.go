@@ -57,6 +57,7 @@ type killRig struct {
 // TestKill kills the leader, the node that the agent is connected to, and the agent, each at random moments
 // during a change of 20 steps. Every change must end, and each script must have run exactly once.
 func TestKill(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("MUSTER_SEED"); s != "" {
 		n, err := strconv.ParseUint(s, 10, 64)

@@ -52,6 +52,7 @@ type lbRig struct {
 // TestLoadBalancer installs a published application, which was not written for this test, on a Debian machine
 // with systemd. It runs once with the embedded message bus and once with RabbitMQ.
 func TestLoadBalancer(t *testing.T) {
+	t.Parallel()
 	app, on := testenv.Shared(t, "demo-apps/lb")
 	if !on {
 		return

@@ -24,6 +24,7 @@ import (
 )
 
 func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
+	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
 	r.enrol("web1")
@@ -61,6 +62,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 }
 
 func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
+	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	r.virsh("test", "vol-create-as default-pool filler 102390M --allocation 102390M")
 	r.virsh("test", "net-destroy default")
@@ -97,6 +99,7 @@ func serveImage(t *testing.T, hv *hypervisor.Hypervisor, release <-chan struct{}
 }
 
 func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
+	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	release := make(chan struct{})
 	url, checksum := serveImage(t, r.hv, release)
@@ -136,6 +139,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 }
 
 func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
+	t.Parallel()
 	authority, certificate, key := newCertificates(t)
 	_, strangeCertificate, strangeKey := newCertificates(t)
 	config := []string{"listen_tls = 1"}
@@ -178,6 +182,7 @@ func (r *platformRig) switchTo(organization string) {
 }
 
 func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
+	t.Parallel()
 	hv := startHypervisor(t)
 	r, secondCluster := startOn(t, hv, 1), startOn(t, hv, 1)
 	foreign := secondCluster.provision("stranger")
@@ -217,6 +222,7 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 }
 
 func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
+	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	r.switchTo("tenant")
 	const create = "platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default"
@@ -249,6 +255,7 @@ func (r *platformRig) forHosts(hosts int, op client.Op) {
 }
 
 func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
+	t.Parallel()
 	const hosts = 200
 	r := startOn(t, startHypervisor(t), 3)
 	connect := func(url string) {

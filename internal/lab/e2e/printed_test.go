@@ -39,6 +39,7 @@ type printedRig struct {
 // TestPrintedConfigurationsStart sets up a Debian machine with the configuration files and commands of the documentation, without
 // any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and addresses that the pages use.
 func TestPrintedConfigurationsStart(t *testing.T) {
+	t.Parallel()
 	guest.Require(t)
 	bin := testenv.Programs(t)
 	at := time.Now()
@@ -172,6 +173,7 @@ muster enrol-token create -O acme -E Prod --api http://n2.example.com/api | sh`)
 // TestPrintedRabbitMQConfigurationStarts starts RabbitMQ with the configuration and the commands of its page, and lets a node and an
 // agent use it as printed there: the agent connects to the TLS listener. Only names, addresses and paths are replaced.
 func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
+	t.Parallel()
 	guest.Require(t)
 	rabbittest.Need(t)
 	n, dir := guest.NewNetwork(t), t.TempDir()

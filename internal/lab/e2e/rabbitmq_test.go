@@ -43,6 +43,7 @@ func (r *killRig) queryMachine(root string) {
 // TestRabbitMQLostMidChange stops RabbitMQ during a change, deletes all its data, and starts it again. The
 // change must succeed, and each script must have run exactly once.
 func TestRabbitMQLostMidChange(t *testing.T) {
+	t.Parallel()
 	rabbittest.Need(t)
 	ports, err := freeport.Take("127.0.0.1", 1)
 	if err != nil {

@@ -22,6 +22,7 @@ import (
 // repository is signed and its server needs a password; both the key and the password are files of the
 // application.
 func TestRepository(t *testing.T) {
+	t.Parallel()
 	guest.Require(t)
 	debs, other := guest.NewRepo(t), guest.NewRepo(t)
 	debs.Add(t, guest.Deb{Name: "only-in-debs", Version: "1.0", Files: map[string]string{"/usr/bin/only-in-debs": "#!/bin/sh\n"}})

@@ -30,6 +30,7 @@ func (r *rig) muster(args ...string) string {
 // later third one, and restores the snapshot twice. Each script must have run exactly once, the changes must be
 // reported as before the restore, and a new change must succeed.
 func TestRestoreWhileAgentRuns(t *testing.T) {
+	t.Parallel()
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
 	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root")})
 	if err != nil {

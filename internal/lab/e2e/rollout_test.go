@@ -34,6 +34,7 @@ type rolloutRig struct{ *rig }
 
 // TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled installs an application on 50 hosts with the command line.
 func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
+	t.Parallel()
 	r := rolloutRig{startSite(t, site.Config{Nodes: 3})}
 	r.startHosts(50)
 	r.application(json.RawMessage(`{"name": "shop", "files": [{"name": "deploy", "path": "/deploy", "mode": "755"}],

@@ -16,6 +16,7 @@ import (
 // TestClusterTutorialWorksOnFourMachines runs each block of the tutorial on the machines that its first line names. Only scp is
 // replaced, since the guests have no SSH server.
 func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
+	t.Parallel()
 	machines := tutorialMachines(t)
 	printed, ran := "", 0
 	for _, b := range pages.Written(t, repository) {
