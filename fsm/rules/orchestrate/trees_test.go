@@ -138,13 +138,13 @@ func TestTreeWithThousandsOfFilesReachesItsHosts(t *testing.T) {
 	id := w.App(withTree)
 	h := w.Host("h1", "site")
 	var pairs []string
-	for i := range thousands() {
+	for i := range thousands {
 		pairs = append(pairs, fmt.Sprint("f", i), fmt.Sprint(i))
 	}
 	for _, upload := range [][]string{pairs, nil} {
 		w.Do(w.PutTree(id, upload...))
 		planAll(w)
-		if got := strings.Count(w.TakeResources(h), "/s/f"); got != thousands() {
+		if got := strings.Count(w.TakeResources(h), "/s/f"); got != thousands {
 			t.Errorf("%d files are written or removed", got)
 		}
 	}
