@@ -134,7 +134,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		"clock by hours":   {func(s *setup) { s.Now = clockAhead(450 * time.Minute) }, "login", "the clocks differ by 7h"},
 		"wrong scheme":     {func(s *setup) { s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1) }, "login", "5671 with amqps://"},
 		"deleted token":    {func(s *setup) { s.Identity, s.Token.ID = nil, "other" }, "login", "muster enrol-token create"},
-		"deleted agent":    {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster host reenrol "web1"`},
+		"deleted agent":    {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenrol "web1"`},
 		"no rights":        {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
 		"used token":       {func(s *setup) { s.Identity = nil; s.o.RefuseEnrolments("used up") }, "permission", "used up"},
 	} {

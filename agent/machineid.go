@@ -70,5 +70,5 @@ func (id *Identity) otherMachineAdvice() string {
 }
 
 func (id *Identity) reenrolCommand() string {
-	return fmt.Sprintf("muster host reenrol %q -O %q -E %q", id.Host, id.Organization, id.Environment)
+	return fmt.Sprintf("muster machine reenrol %q -O %q -E %q", id.Host, id.Organization, id.Environment)
 }

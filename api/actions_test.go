@@ -139,7 +139,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	h := waveEnv + "/hosts/h00"
 	w.update(func(tx *state.Tx) error { return putDrift(tx, w.IDs["h00"], `{"mode": "0644"}`, `{"mode": "0600"}`) })
 	w.play([]exchange{
-		{"PUT", h + "/_resume", "", 409, "muster host power"},
+		{"PUT", h + "/_resume", "", 409, "muster machine resume"},
 		{"PUT", h + "/_pause", `{"for": "1d"}`, 200, `"by":"admin"`},
 		{"PUT", h + "/drift/applications/web/services/nginx/_reapply", "", 404, "no compliance error"},
 		{"PUT", h + "/drift/applications/web/files/site.conf/_reapply", "", 200, "paused by admin until"},

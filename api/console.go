@@ -57,7 +57,7 @@ func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow,
 // machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the machine's secrets.
 func (c *call) machineWithScreen(r state.Reader, at scope) (*model.InstanceRow, error) {
 	if !at.role.May(auth.ReadSecret) {
-		return nil, model.Errorf(model.Forbidden, "the screen may show secrets, which you may not see: use muster host console, which masks them")
+		return nil, model.Errorf(model.Forbidden, "the screen may show secrets, which you may not see: use muster machine console, which masks them")
 	}
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return nil, err

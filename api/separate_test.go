@@ -30,7 +30,7 @@ func TestSeparateReturnsTokenOfHost(t *testing.T) {
 	}
 	var instance json.RawMessage
 	s.call(s.admin, client.Op{Name: "host.instance.show", Params: host()}, &instance)
-	if !strings.Contains(string(instance), "muster host separate") {
+	if !strings.Contains(string(instance), "muster machine separate") {
 		t.Errorf("the instance does not say what it waits for: %s", instance)
 	}
 	if n := len(state.Keys[model.Agent](s.db.Local(), model.AllAgents)); n != 0 {

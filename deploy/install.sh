@@ -317,7 +317,7 @@ remove_agent() {
 	rpm) if is_installed; then rpm -e muster-agent; fi ;;
 	esac </dev/null
 	[ ! -e /usr/bin/muster-agent ] || fail "/usr/bin/muster-agent is not from a package: stop and remove it yourself"
-	echo "The agent is removed. To tell the orchestrator: muster host forget HOST"
+	echo "The agent is removed. To tell the orchestrator: muster machine forget HOST"
 }
 
 clean_up() {

@@ -241,7 +241,7 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 			}
 			for _, t := range ts {
 				if t.Copied {
-					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, or muster host separate separates them", "agent", t.AgentID)
+					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, or muster machine separate separates them", "agent", t.AgentID)
 				}
 			}
 		}

@@ -42,45 +42,45 @@ func TestDebug(t *testing.T) {
 	pw := n.passwordFile()
 	n.do(pw, "organization", "create", "acme")
 	n.do(pw, "cluster", "token")
-	if _, errs, code := muster(t, "debug", "state", n.data); code == exitDone || !strings.Contains(errs, "a server runs") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", n.data); code == exitDone || !strings.Contains(errs, "a server runs") {
 		t.Errorf("of a running node: status %d, %s", code, errs)
 	}
 	n.stop()
 	before := digests(t, n.data)
-	out, errs, code := muster(t, "debug", "log", n.data)
+	out, errs, code := muster(t, "cluster", "debug", "log", n.data)
 	if code != exitDone || !strings.Contains(out, "open term") || !strings.Contains(out, "create organization") || !strings.Contains(out, "configuration") {
 		t.Errorf("log: status %d, %s%s", code, errs, out)
 	}
-	out, errs, code = muster(t, "debug", "log", n.data, "--from", "2", "--to", "3", "-o", "json")
+	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "2", "--to", "3", "-o", "json")
 	var lines []cluster.LogLine
 	if err := json.Unmarshal([]byte(out), &lines); code != exitDone || err != nil || len(lines) != 2 || lines[0].Index != 2 {
 		t.Errorf("a part of the log: status %d, %v, %s%s", code, err, errs, out)
 	}
-	if out, errs, code = muster(t, "debug", "log", n.data, "--from", "100000", "-o", "json"); code != exitDone || strings.TrimSpace(out) != "[]" {
+	if out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "100000", "-o", "json"); code != exitDone || strings.TrimSpace(out) != "[]" {
 		t.Errorf("a part that is empty: status %d, %s%s", code, errs, out)
 	}
 	var all struct {
 		Tables map[string]struct{ Rows int }
 	}
-	out, errs, code = muster(t, "debug", "state", n.data, "-o", "json")
+	out, errs, code = muster(t, "cluster", "debug", "state", n.data, "-o", "json")
 	if err := json.Unmarshal([]byte(out), &all); code != exitDone || err != nil || all.Tables["organization"].Rows != 1 {
 		t.Errorf("state: status %d, %v, %s%s", code, err, errs, out)
 	}
-	out, _, code = muster(t, "debug", "state", n.data, "organization", "-o", "json")
+	out, _, code = muster(t, "cluster", "debug", "state", n.data, "organization", "-o", "json")
 	if code != exitDone || !strings.Contains(out, "acme") {
 		t.Errorf("a table: status %d, %s", code, out)
 	}
 	for table, shown := range map[string]string{"clustersecret": `"for": "_cluster"`, "jointoken": "(secret)"} {
-		out, _, code = muster(t, "debug", "state", n.data, table, "-o", "json")
+		out, _, code = muster(t, "cluster", "debug", "state", n.data, table, "-o", "json")
 		if code != exitDone || !strings.Contains(out, shown) || strings.Contains(out, "digest") || strings.Contains(out, "BEGIN") {
 			t.Errorf("%s: status %d, %s", table, code, out)
 		}
 	}
-	out, _, code = muster(t, "debug", "state", n.data, "user", "-o", "json")
+	out, _, code = muster(t, "cluster", "debug", "state", n.data, "user", "-o", "json")
 	if code != exitDone || !strings.Contains(out, "admin") || strings.Contains(out, "argon2") || !strings.Contains(out, "(secret)") {
 		t.Errorf("users: status %d, %s", code, out)
 	}
-	if _, errs, code := muster(t, "debug", "state", n.data, "clustersecret", "nothing"); code != exitFailed || !strings.Contains(errs, "no row") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "clustersecret", "nothing"); code != exitFailed || !strings.Contains(errs, "no row") {
 		t.Errorf("a missing row: status %d, %s", code, errs)
 	}
 	for path, sum := range digests(t, n.data) {
@@ -113,7 +113,7 @@ func testDebugDamaged(t *testing.T, data string) {
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
-	out, errs, code := muster(t, "debug", "log", data, "-o", "json")
+	out, errs, code := muster(t, "cluster", "debug", "log", data, "-o", "json")
 	var lines []cluster.LogLine
 	if err := json.Unmarshal([]byte(out), &lines); code != exitFailed || err != nil || !strings.Contains(errs, "damage") {
 		t.Fatalf("a damaged log: status %d, %v, %s", code, err, errs)
@@ -121,10 +121,10 @@ func testDebugDamaged(t *testing.T, data string) {
 	if l := lines[len(lines)-3]; l.Index != last-2 || l.Damage == "" || lines[len(lines)-1].Index != last || lines[len(lines)-1].Damage != "" {
 		t.Errorf("the entry %+v", l)
 	}
-	if _, errs, code := muster(t, "debug", "state", data); code != exitFailed || !strings.Contains(errs, "was read up to entry") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", data); code != exitFailed || !strings.Contains(errs, "was read up to entry") {
 		t.Errorf("the state of a damaged log: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data folder") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data folder") {
 		t.Errorf("of another folder: status %d, %s", code, errs)
 	}
 }

@@ -17,7 +17,7 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 	n.do(pw, "distribution", "create", "os", "--flavor", "debian", "--organization", "acme")
 	n.do(pw, "distribution", "thumb", "upload", "os", textFile(t, "picture", "a picture"), "--organization", "acme")
 	for name, line := range map[string]func(path string) []string{
-		"snapshot":     func(path string) []string { return n.as(pw, "snapshot", "save", path) },
+		"snapshot":     func(path string) []string { return n.as(pw, "cluster", "snapshot", "save", path) },
 		"organization": func(path string) []string { return n.as(pw, "organization", "export", "acme", "--file", path) },
 		"keys": func(path string) []string {
 			return []string{"cluster", "key", "export", path, "--data", n.data, "--clear"}

@@ -63,7 +63,7 @@ func TestScheduledSnapshots(t *testing.T) {
 		t.Errorf("%d snapshots are kept: %v", len(files), files)
 	}
 	for _, f := range files {
-		if _, errs, code := muster(t, "snapshot", "verify", f); code != exitDone {
+		if _, errs, code := muster(t, "cluster", "snapshot", "verify", f); code != exitDone {
 			t.Errorf("%s: %s", f, errs)
 		}
 		if st, err := os.Stat(f); err != nil || st.Mode().Perm() != 0o600 {

@@ -88,7 +88,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	}
 
 	saved := filepath.Join(t.TempDir(), "saved.snapshot")
-	n.do(pw, "snapshot", "save", saved)
+	n.do(pw, "cluster", "snapshot", "save", saved)
 	var audit, ofSite []byte
 	err = errors.Join(c.Call(t.Context(), client.Op{Name: "audit.export", Params: org}, &audit), c.Call(t.Context(), client.Op{Name: "site.audit.export"}, &ofSite))
 	if audit = append(audit, ofSite...); err != nil || !bytes.Contains(audit, []byte("settings.create")) || !bytes.Contains(audit, []byte("users.create")) {
@@ -158,7 +158,7 @@ func rowsOf(t *testing.T, path string, show func(where string, text []byte)) (ro
 	return rows
 }
 
-// noKeysIn checks that the log and the snapshots of a stopped node, and the output of `muster debug state`, do not contain the keys of
+// noKeysIn checks that the log and the snapshots of a stopped node, and the output of `muster cluster debug state`, do not contain the keys of
 // the cluster, its certificate authority and its gossip.
 func noKeysIn(t *testing.T, n *node, ring *seal.Keyring, caKey []byte) {
 	t.Helper()
@@ -178,13 +178,13 @@ func noKeysIn(t *testing.T, n *node, ring *seal.Keyring, caKey []byte) {
 		}
 		secrets = append(secrets, caKey, bytes.Trim(text, `"`)[100:])
 	}
-	out, errs, code := muster(t, "debug", "state", n.data, "clustersecret", "-o", "json")
+	out, errs, code := muster(t, "cluster", "debug", "state", n.data, "clustersecret", "-o", "json")
 	if code != exitDone {
-		t.Fatalf("debug state: %s", errs)
+		t.Fatalf("cluster debug state: %s", errs)
 	}
 	for i, s := range secrets {
 		if strings.Contains(out, string(s)) {
-			t.Errorf("debug state shows key %d", i)
+			t.Errorf("cluster debug state shows key %d", i)
 		}
 	}
 	err = filepath.WalkDir(filepath.Join(n.data, "cluster", "raft"), func(path string, d fs.DirEntry, err error) error {

@@ -129,62 +129,62 @@ func (m *machineTest) commands(info devInfo) {
 	org := func(words ...string) string {
 		return n.do(info.Admin.PasswordFile, append(words, "-O", info.Organization)...)
 	}
-	if out := do("host", "fetch", m.host, "/etc/motd"); out != "" { // an empty file
-		m.t.Errorf("host fetch prints %q", out)
+	if out := do("machine", "fetch", m.host, "/etc/motd"); out != "" { // an empty file
+		m.t.Errorf("machine fetch prints %q", out)
 	}
-	if out := do("host", "sensor", m.host, "services", "nginx"); !strings.Contains(out, `"running": true`) {
-		m.t.Errorf("host sensor prints %s", out)
+	if out := do("machine", "sensor", m.host, "services", "nginx"); !strings.Contains(out, `"running": true`) {
+		m.t.Errorf("machine sensor prints %s", out)
 	}
-	if out := do("host", "sensor", m.host, "hosts", "hostname"); !strings.Contains(out, m.host) {
-		m.t.Errorf("host sensor prints %s", out)
+	if out := do("machine", "sensor", m.host, "hosts", "hostname"); !strings.Contains(out, m.host) {
+		m.t.Errorf("machine sensor prints %s", out)
 	}
 	do("host", "create", "h2", "--platform", "cloud")
-	if out := do("host", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "instance would be created: 1\n") {
-		m.t.Errorf("host provision --dry-run prints %s", out)
+	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "instance would be created: 1\n") {
+		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
 	if out := do("host", "show", "h2"); !strings.Contains(out, "DEFINED") {
 		m.t.Errorf("host show after a dry run prints %s", out)
 	}
-	do("host", "provision", "h2", "--wait")
-	if out := do("instance", "show", "h2"); !strings.Contains(out, "RUNNING") || !strings.Contains(out, "Up") {
-		m.t.Errorf("instance show prints %s", out)
+	do("machine", "provision", "h2", "--wait")
+	if out := do("machine", "show", "h2"); !strings.Contains(out, "RUNNING") || !strings.Contains(out, "Up") {
+		m.t.Errorf("machine show prints %s", out)
 	}
-	do("host", "power", "h2", "pause", "--wait")
-	do("host", "power", "resume", "-q", "name:h2", "--wait")
-	if out := do("host", "vnc", "h2"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
-		m.t.Errorf("host vnc prints %s", out)
+	do("machine", "pause", "h2", "--wait")
+	do("machine", "resume", "-q", "name:h2", "--wait")
+	if out := do("machine", "vnc", "h2"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
+		m.t.Errorf("machine vnc prints %s", out)
 	}
-	do("host", "lock", "h2")
-	_, errs, code := muster(m.t, n.as(info.Admin.PasswordFile, "host", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
+	do("machine", "lock", "h2")
+	_, errs, code := muster(m.t, n.as(info.Admin.PasswordFile, "machine", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "locked") {
 		m.t.Errorf("a locked machine is turned off: %d %s", code, errs)
 	}
-	do("host", "unlock", "h2")
-	do("host", "image", "h2", "gold", "--wait", "--setting", "comment=x")
+	do("machine", "unlock", "h2")
+	do("machine", "image", "h2", "gold", "--wait", "--setting", "comment=x")
 	if out := org("platform", "images", "cloud"); !strings.Contains(out, "gold") {
 		m.t.Errorf("platform images prints %s", out)
 	}
 	at := "organizations/" + info.Organization + "/environments/" + info.Environment + "/hosts/h2"
 	org("job", "create", "night", "--action", "STOP_HOST", "--input", at, "--cron", "0 22 * * mon-fri")
 	org("job", "run", "night", "--wait")
-	if out := do("instance", "show", "h2"); !strings.Contains(out, "STOPPED") {
+	if out := do("machine", "show", "h2"); !strings.Contains(out, "STOPPED") {
 		m.t.Errorf("after the job: %s", out)
 	}
 	if out := org("job", "list", "-o", "name"); out != "night\n" {
 		m.t.Errorf("job list prints %s", out)
 	}
-	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "host", "fetch", "h2", "/etc/motd", "-O", info.Organization, "-E", info.Environment)...)
+	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "machine", "fetch", "h2", "/etc/motd", "-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "is down since") {
 		m.t.Errorf("a file of a machine that is off: %d %s", code, errs)
 	}
-	do("host", "start", "h2", "--wait")
-	do("host", "destroy", "h2")
-	poll.Until(m.t, "the machine to be destroyed", func() bool { return org("machine", "list", "-o", "name") == "" })
-	do("host", "provision", "h2", "--property", "ip.eth0=192.0.2.7", "--wait")
-	if out := do("instance", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
+	do("machine", "start", "h2", "--wait")
+	do("machine", "destroy", "h2")
+	poll.Until(m.t, "the machine to be destroyed", func() bool { return org("machine", "operation", "list", "-o", "name") == "" })
+	do("machine", "provision", "h2", "--property", "ip.eth0=192.0.2.7", "--wait")
+	if out := do("machine", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
 		m.t.Errorf("a machine that was attached: %s", out)
 	}
-	do("host", "destroy", "h2")
+	do("machine", "destroy", "h2")
 	do("host", "delete", "h2")
 }
 

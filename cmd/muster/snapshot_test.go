@@ -26,7 +26,7 @@ func TestSnapshotCommands(t *testing.T) {
 		Keys   []string
 		Tables map[string]struct{ Rows int }
 	}
-	if err := json.Unmarshal([]byte(old.do(pw, "snapshot", "save", file, "-o", "json")), &saved); err != nil {
+	if err := json.Unmarshal([]byte(old.do(pw, "cluster", "snapshot", "save", file, "-o", "json")), &saved); err != nil {
 		t.Fatal(err)
 	}
 	st, err := os.Stat(file)
@@ -38,18 +38,18 @@ func TestSnapshotCommands(t *testing.T) {
 	}
 	// The first address does not answer: nothing listens on the discard port.
 	again := file + ".again"
-	out, errs, code := muster(t, "snapshot", "save", again, "--server", "127.0.0.1:9,"+old.http, "--user", adminName, "--password-file", pw)
+	out, errs, code := muster(t, "cluster", "snapshot", "save", again, "--server", "127.0.0.1:9,"+old.http, "--user", adminName, "--password-file", pw)
 	if code != exitDone || !strings.Contains(out, again) {
 		t.Errorf("save from the second of two nodes: status %d, %s%s", code, out, errs)
 	}
-	out, errs, code = muster(t, "snapshot", "inspect", file, "-o", "json")
+	out, errs, code = muster(t, "cluster", "snapshot", "inspect", file, "-o", "json")
 	if code != exitDone || json.Unmarshal([]byte(out), &seen) != nil || seen.SHA256 != saved.SHA256 || seen.Tables["organization"].Rows != 1 || seen.Epoch == 0 {
 		t.Errorf("inspect: status %d, %s%s", code, out, errs)
 	}
-	if out, _, code := muster(t, "snapshot", "verify", file); code != exitDone || !strings.Contains(out, saved.SHA256) {
+	if out, _, code := muster(t, "cluster", "snapshot", "verify", file); code != exitDone || !strings.Contains(out, saved.SHA256) {
 		t.Errorf("verify: status %d, %s", code, out)
 	}
-	if out, _, code := muster(t, "snapshot", "inspect", file); code != exitDone || !strings.Contains(out, "TABLE") {
+	if out, _, code := muster(t, "cluster", "snapshot", "inspect", file); code != exitDone || !strings.Contains(out, "TABLE") {
 		t.Errorf("inspect: status %d, %s", code, out)
 	}
 	b, err := os.ReadFile(file)
@@ -59,21 +59,21 @@ func TestSnapshotCommands(t *testing.T) {
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
 	for _, verb := range []string{"verify", "inspect"} {
-		if _, errs, code := muster(t, "snapshot", verb, bad); code != exitFailed || !strings.Contains(errs, "the snapshot is damaged ") {
+		if _, errs, code := muster(t, "cluster", "snapshot", verb, bad); code != exitFailed || !strings.Contains(errs, "the snapshot is damaged ") {
 			t.Errorf("%s of a damaged one: status %d, %s", verb, code, errs)
 		}
 	}
-	if _, errs, code := muster(t, "snapshot", "verify", t.TempDir()); code != exitUsage || !strings.Contains(errs, "raft/snapshots") {
+	if _, errs, code := muster(t, "cluster", "snapshot", "verify", t.TempDir()); code != exitUsage || !strings.Contains(errs, "raft/snapshots") {
 		t.Errorf("verify of a folder: status %d, %s", code, errs)
 	}
 
 	fresh := startNode(t, "m1")
 	first := fresh.passwordFile()
 	fresh.do(first, "organization", "create", "rival")
-	if _, errs, code := muster(t, fresh.as(first, "snapshot", "restore", file)...); code != exitUsage || !strings.Contains(errs, "nothing was changed") {
+	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file)...); code != exitUsage || !strings.Contains(errs, "nothing was changed") {
 		t.Errorf("without confirmation: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, fresh.as(first, "snapshot", "restore", bad, "--yes")...); code != exitFailed || !strings.Contains(errs, "damaged") {
+	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", bad, "--yes")...); code != exitFailed || !strings.Contains(errs, "damaged") {
 		t.Errorf("a damaged one: status %d, %s", code, errs)
 	}
 	cl, err := fresh.client(first)
@@ -87,29 +87,29 @@ func TestSnapshotCommands(t *testing.T) {
 		}
 	}
 	before := fresh.status(first)
-	if _, errs, code := muster(t, fresh.as(first, "snapshot", "restore", file, "--yes")...); code != exitConflict || len(saved.Keys) != 1 || !strings.Contains(errs, saved.Keys[0]) {
+	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes")...); code != exitConflict || len(saved.Keys) != 1 || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("without the other cluster's key: status %d, %s", code, errs)
 	}
 	keyFile, wrong := exportedKeys(t, old.data), exportedKeys(t, fresh.data)
-	if _, errs, code := muster(t, fresh.as(first, "snapshot", "restore", file, "--yes", "--key-file", wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
+	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("with another key: status %d, %s", code, errs)
 	}
 	for _, f := range []string{wrong, textFile(t, "no.keys", "muster-key-1.0.0")} {
-		if _, errs, code := muster(t, "snapshot", "verify", file, "--key-file", f); code == exitDone || errs == "" {
+		if _, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", f); code == exitDone || errs == "" {
 			t.Errorf("verify with %s: status %d, %s", f, code, errs)
 		}
 	}
-	if out, errs, code := muster(t, "snapshot", "verify", file, "--key-file", keyFile, "-o", "json"); code != exitDone || !strings.Contains(out, keyFile) {
+	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", keyFile, "-o", "json"); code != exitDone || !strings.Contains(out, keyFile) {
 		t.Errorf("verify with the key: status %d, %s%s", code, out, errs)
 	}
 	locked, pass := filepath.Join(t.TempDir(), "locked"), textFile(t, "pass", "a passphrase of some length")
 	if out, errs, code := muster(t, "cluster", "key", "export", locked, "--data", old.data, "--passphrase-file", pass); code != exitDone {
 		t.Fatalf("export of the keys: status %d, %s%s", code, out, errs)
 	}
-	if out, errs, code := muster(t, "snapshot", "verify", file, "--key-file", locked, "--passphrase-file", pass); code != exitDone {
+	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", locked, "--passphrase-file", pass); code != exitDone {
 		t.Errorf("verify with the encrypted keys: status %d, %s%s", code, out, errs)
 	}
-	fresh.do(first, "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
+	fresh.do(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
 	after := fresh.status(pw) // the users are those of the snapshot
 	if after.Epoch <= before.Epoch || after.Cluster != before.Cluster || len(after.Members) != 1 || after.Members[0].Name != "m1" {
 		t.Errorf("before %+v, after %+v", before, after)
@@ -121,7 +121,7 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Errorf("the old password: status %d", code)
 	}
 	fresh.do(pw, "user", "create", "eve", "--new-password-file", textFile(t, "eve", "eve-password-1"))
-	_, errs, code = muster(t, "snapshot", "save", file+"2", "--api", fresh.api(), "--user", "eve", "--password-file", textFile(t, "eve", "eve-password-1"))
+	_, errs, code = muster(t, "cluster", "snapshot", "save", file+"2", "--api", fresh.api(), "--user", "eve", "--password-file", textFile(t, "eve", "eve-password-1"))
 	if code != exitNotAllowed || !strings.Contains(errs, "administrator") {
 		t.Errorf("a user who is no administrator: status %d, %s", code, errs)
 	}
@@ -175,11 +175,11 @@ func TestRestoreAsksForConfirmation(t *testing.T) {
 	n := startNode(t, "n1")
 	pw := n.passwordFile()
 	file := filepath.Join(t.TempDir(), "s")
-	n.do(pw, "snapshot", "save", file)
+	n.do(pw, "cluster", "snapshot", "save", file)
 	id := n.status(pw).Cluster
 	for word, want := range map[string]int{id[:8] + "\n": exitDone, "yes\n": exitUsage, "": exitUsage} {
 		var out, errs bytes.Buffer
-		code := execute(t.Context(), n.as(pw, "snapshot", "restore", file), strings.NewReader(word), &out, &errs)
+		code := execute(t.Context(), n.as(pw, "cluster", "snapshot", "restore", file), strings.NewReader(word), &out, &errs)
 		if code != want || !strings.Contains(errs.String(), id[:8]) {
 			t.Errorf("%q: status %d, %s", word, code, errs.String())
 		}

@@ -191,7 +191,7 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		answer.Error = withReason("the machine stopped before its agent enrolled", m) + "; provision the host again to start it"
 		answer.Final = true
 	case drivers.Paused:
-		text = withReason("the machine is paused", m) + " (muster host power HOST resume)"
+		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
 	case drivers.Running:
 		answer.Next = model.StepEnrol
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
@@ -219,7 +219,7 @@ func (a *attempt) timedOut(limit time.Duration) result {
 			text += ", and for downloads " + u.Scheme + "://" + u.Host + " (--public-url)"
 		}
 	}
-	return result{Final: true, Error: text + ".\nSee muster host console; the host becomes ready once the agent enrols"}
+	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrols"}
 }
 
 func (a *attempt) cleanUp(ctx context.Context) (result, error) {
@@ -271,7 +271,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	case limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit:
 		answer.Error, answer.Final = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, answer.State, limit, wanted), true
 		if a.w.Do == model.ActionStop {
-			answer.Error += "; muster host off turns it off at once"
+			answer.Error += "; muster machine off turns it off at once"
 		}
 	default:
 		answer.Next = model.StepBoot

@@ -441,7 +441,7 @@ func TestMachinePausedBeforeItsEnrolmentIsResumed(t *testing.T) {
 		for range 2 {
 			h.set(func() { h.machines[id] = drivers.Paused })
 			pass(time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "its disk is full (muster host power HOST resume)")
+			w.want(model.HostProvisioning, model.InstanceStarting, "its disk is full (muster machine resume HOST)")
 			w.power(model.ActionResume)
 			pass(time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enrol")

@@ -240,7 +240,7 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, name string) error {
 func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	m := p.machine(dom)
 	if m.State == drivers.Paused {
-		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine") + " (muster host power HOST resume)"
+		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine") + " (muster machine resume HOST)"
 	}
 	m.State, m.Step, m.Progress = drivers.Preparing, drivers.StepInstall, progress
 	return m

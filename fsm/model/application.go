@@ -17,7 +17,7 @@ type Application struct {
 	Services      []Service       `json:"services"`      // services to run, or to stop
 	Files         []File          `json:"files"`         // files to write; their contents are uploaded with `muster file upload`
 	Directories   []Directory     `json:"directories"`   // directories to create
-	Trees         []Tree          `json:"trees"`         // directories with everything in them; their contents are uploaded with `muster tree upload`
+	Trees         []Tree          `json:"trees"`         // directories with everything in them; their contents are uploaded with `muster application tree upload`
 	Users         []UserResource  `json:"users"`         // users of the machine
 	Groups        []GroupResource `json:"groups"`        // groups of the machine
 	Repositories  []Repository    `json:"repositories"`  // sources of packages

@@ -127,7 +127,7 @@ type Action struct {
 
 // Handler runs its actions in order when a setting in its on list changes, and for _install and _uninstall.
 type Handler struct {
-	Name string   `json:"name"` // needed to run it by hand with `muster host run`
+	Name string   `json:"name"` // needed to run it by hand with `muster host run-handler`
 	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`
 	Do   []Action `json:"do"`   // actions, done in this order
 

@@ -18,9 +18,9 @@ import (
 
 // Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of its own.
 type Entry struct {
-	Collection string          `json:"collection"` // as `muster collection list` names it, or `plugin.NAME`; required
+	Collection string          `json:"collection"` // as `muster application collection list` names it, or `plugin.NAME`; required
 	Name       string          `json:"name"`       // unique among the application's resources of the collection; required
-	Attributes json.RawMessage `json:"attributes"` // as `muster collection show` describes them; their texts are templates
+	Attributes json.RawMessage `json:"attributes"` // as `muster application collection show` describes them; their texts are templates
 	Verbatim   bool            `json:"verbatim"`   // use the texts as they are, not as templates; default false
 	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
 	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git

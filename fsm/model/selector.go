@@ -58,8 +58,8 @@ func selectorType() Type {
 		New: func() any { return &Selector{} },
 		Command: Command{
 			Noun: "selector", Argument: "SELECTOR", Summary: "Saved selectors: groups of hosts under a name, and rules that label hosts",
-			Example: "  muster selector create shop -q 'app:web env:prod'\n  muster host list group:shop\n" +
-				"  muster selector create debian -q fact.os:debian --label family=deb",
+			Example: "  muster host selector create shop -q 'app:web env:prod'\n  muster host list group:shop\n" +
+				"  muster host selector create debian -q fact.os:debian --label family=deb",
 			Columns: []Column{{"NAME", "name"}, {"LABELS", "labels"}, {"DESCRIPTION", "description"}, {"QUERY", "q"}},
 			Flags: []Flag{
 				descriptionFlag(), {Name: "query", Short: "q", Field: "q", Help: "which hosts: see muster help selectors"},

@@ -132,6 +132,15 @@ func (h *Host) Flags() string {
 	return "--host " + ShellWord(h.Name) + " -E " + ShellWord(h.Environment) + " -O " + ShellWord(h.Organization)
 }
 
+// Arguments returns the end of a command line that takes the host as its argument, quoted for a shell.
+func (h *Host) Arguments() string {
+	scope := "-E " + ShellWord(h.Environment) + " -O " + ShellWord(h.Organization)
+	if strings.HasPrefix(h.Name, "-") {
+		return scope + " -- " + ShellWord(h.Name)
+	}
+	return ShellWord(h.Name) + " " + scope
+}
+
 // ShellWord quotes a name for a shell if it needs that.
 func ShellWord(name string) string {
 	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.@:+-") == "" {

@@ -127,7 +127,7 @@ func applicationType() Type {
 		Name: "application", Title: "application", Owner: "organization", Path: "applications", Route: "applications", Param: "app", NameField: "name",
 		New: func() any { return &Application{} }, Files: true, Picture: true,
 		Command: Command{
-			Noun: "application", Argument: "APPLICATION", Summary: "Applications: packages, files, services, users and handlers that belong together",
+			Noun: "application", Argument: "APPLICATION", Summary: "Applications: packages, files and services that belong together",
 			Example: "  muster application create -f nginx.yaml -O acme\n  muster application show nginx -o yaml > nginx.yaml\n" +
 				"  muster file upload nginx.conf ./nginx.conf.ftl --application nginx",
 			Columns: []Column{{"NAME", "name"}, {"LOCKED", "locked"}, {"PACKAGES", "packages"}, {"SERVICES", "services"}, {"DESCRIPTION", "description"}},
@@ -172,7 +172,7 @@ func distributionType() Type {
 		Command: Command{
 			Noun: "distribution", Argument: "DISTRIBUTION", Summary: "Distributions: operating systems, with settings, parameters and files for their installers",
 			Example: "  muster distribution create os --flavor debian -O acme\n  muster file upload preseed.cfg ./preseed.cfg --distribution os\n" +
-				"  muster flavor show debian",
+				"  muster distribution flavor show debian",
 			Columns: []Column{{"NAME", "name"}, {"LOCKED", "locked"}, {"SETTINGS", "settings"}, {"FILES", "files"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()}, Waits: true,
 		},
@@ -212,9 +212,9 @@ func hostType() Type {
 		New: func() any { return &Host{} }, Settings: true,
 		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "instance"},
 		Command: Command{
-			Noun: "host", Argument: "HOST", Summary: "Hosts: their applications, machines and changes",
+			Noun: "host", Argument: "HOST", Summary: "Hosts: find them, install applications, and see their history",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
-				"  muster host run web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
+				"  muster host run-handler web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
 			Columns: []Column{{"NAME", "name"}, {"STATE", "state"}, {"SYNC", "sync"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
 			Flags: []Flag{
 				descriptionFlag(), driftFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
@@ -314,8 +314,8 @@ func webhookType() Type {
 		New: func() any { return &Webhook{} }, Secrets: []string{"token", "signingSecret"},
 		Command: Command{
 			Noun: "webhook", Argument: "WEBHOOK", Summary: "Webhooks: events sent to other servers as they happen",
-			Example: "  muster webhook create chat --server hooks.example.org --path /in --event 'host.*' -O acme\n  muster webhook deliveries chat -O acme\n" +
-				"  muster webhook create chat -f chat.yaml -O acme\n  muster webhook show chat -o yaml",
+			Example: "  muster notification webhook create chat --server hooks.example.org --path /in --event 'host.*' -O acme\n  muster notification webhook deliveries chat -O acme\n" +
+				"  muster notification webhook create chat -f chat.yaml -O acme\n  muster notification webhook show chat -o yaml",
 			Columns: []Column{{"NAME", "name"}, {"METHOD", "method"}, {"SERVER", "serverName"}, {"PATH", "path"}, {"DESCRIPTION", "description"}},
 			Flags: []Flag{
 				descriptionFlag(), {Name: "event", Field: "events", Help: "kind of events to send: host.created, host.*, *; may be repeated", List: true},

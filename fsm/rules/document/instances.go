@@ -130,7 +130,7 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	switch {
 	case !ok && i.Provisioning:
-		return "its agent is to enrol again, with the token of muster host reenrol or muster host separate"
+		return "its agent is to enrol again, with the token of muster machine reenrol or muster machine separate"
 	case !ok || !w.Blocks():
 		return ""
 	case w.Progress != "" && w.Error == "":

@@ -72,10 +72,10 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	if !ok {
 		return out
 	}
-	rebuild := "muster compliance rebuild --wait " + host.Flags()
+	rebuild := "muster host reapply --wait " + host.Arguments()
 	repair, enforced := rebuild, enforcedResources(r, h)
 	if len(state.Keys[model.WaiverRow](r, model.ObjectsOf(h.ID))) > 0 { // a rebuild would undo what is waived
-		repair = "muster compliance fix --wait " + host.Flags()
+		repair = "muster drift reapply --wait " + host.Arguments()
 	}
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {

@@ -130,7 +130,7 @@ func (p *Proposal) checkObserved() error {
 	case isOffline(p.tx.Untracked(), p.Host.ID):
 		return errors.New("the agent is offline, so the state of the machine is not known: try again when it is connected")
 	case p.observed["error"] != nil || len(p.observed) == 0:
-		return errors.New("the agent has not reported its values: see muster compliance list")
+		return errors.New("the agent has not reported its values: see muster drift list")
 	case plan.Ineffective(p.Drift) != "":
 		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive", plan.Ineffective(p.Drift))
 	}

@@ -62,7 +62,7 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 		return errors.New("the file has changed since the agent reported it: review a new proposal in a moment")
 	}
 	if max(len(old), len(p.Content)) > maxContent {
-		return errors.New("the file is larger than 1 MiB: copy it with muster host fetch and muster file upload")
+		return errors.New("the file is larger than 1 MiB: copy it with muster machine fetch and muster file upload")
 	}
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
 	if err == nil && versions.ChangesSecret(p.Content) {

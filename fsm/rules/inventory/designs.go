@@ -49,7 +49,7 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 func GetDesign(r state.Reader, orgID, name string) (*model.DesignRow, error) {
 	row, ok := state.Find[model.DesignRow](r, model.ObjectNamed(orgID, name))
 	if !ok {
-		return nil, model.Errorf(model.NotFound, "there is no design document %.64q: see muster view list", name)
+		return nil, model.Errorf(model.NotFound, "there is no design document %.64q: see muster inventory view list", name)
 	}
 	return row, nil
 }

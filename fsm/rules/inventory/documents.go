@@ -61,7 +61,7 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 	}
 	all := Versions(r, h.ID, command)
 	if len(all) == 0 {
-		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster run", h.Name, command)
+		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster inventory run", h.Name, command)
 	}
 	for _, v := range slices.Backward(all) {
 		if matches(v) {

@@ -119,7 +119,7 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 		return Run{}, err
 	}
 	if open >= maxOpenRuns {
-		return Run{}, model.Errorf(model.Conflict, "%d runs still wait for hosts: see muster runs list, and cancel some", open)
+		return Run{}, model.Errorf(model.Conflict, "%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
 	}
 	list, err := json.Marshal(hosts)
 	if err != nil {

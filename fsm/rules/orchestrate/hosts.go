@@ -201,7 +201,7 @@ func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property)
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
-			"If it is that machine, reinstalled, enrol it with the line from: muster host reenrol %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
+			"If it is that machine, reinstalled, enrol it with the line from: muster machine reenrol %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 	return h, createInstance(tx, h, sortedProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }

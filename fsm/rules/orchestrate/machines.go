@@ -243,7 +243,7 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrolToken, *mod
 	}
 	t, err := ensureMachineToken(tx, i)
 	if err == nil && t.Used >= t.Uses {
-		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster host reenrol prints a new one", h.Name)
+		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster machine reenrol prints a new one", h.Name)
 	}
 	return t, i, err
 }

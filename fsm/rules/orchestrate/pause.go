@@ -40,7 +40,7 @@ func setPause(tx *state.Tx, orgID, hostID string, p *model.Pause, line string) e
 		return err
 	}
 	if p == nil && found.Pause == nil {
-		return model.Errorf(model.Conflict, "host %q is in no maintenance window; a paused machine continues with: muster host power %s resume", found.Name, found.Name)
+		return model.Errorf(model.Conflict, "host %q is in no maintenance window; a paused machine continues with: muster machine resume %s", found.Name, found.Name)
 	}
 	h := *found
 	h.Pause = p

@@ -45,7 +45,7 @@ func replaceAgent(tx *state.Tx, orgID, hostID, tokenID, why string) error {
 		return err
 	}
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
-		return model.Errorf(model.Conflict, "the machine is being worked on: wait until muster machine list does not show it")
+		return model.Errorf(model.Conflict, "the machine is being worked on: wait until muster machine operation list does not show it")
 	}
 	token, ok := state.Edit[model.EnrolToken](tx, tokenID)
 	if !ok {

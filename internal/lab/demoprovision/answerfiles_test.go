@@ -69,7 +69,7 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 		muster platform create byhand --driver free
 		muster distribution create box --setting image=box.img
 		muster host create box --platform lab --distribution box
-		muster host provision box`)
+		muster machine provision box`)
 	r.until("virsh -c lxc:///system net-dhcp-leases default", "192.168.122.")
 	r.inContainer("chmod +x /usr/local/bin/*; ln -s / /target; ln -s / /mnt/sysroot; /lib/systemd/systemd-networkd-wait-online")
 	for _, f := range answerFiles() {
@@ -86,19 +86,19 @@ func (r *rig) install(f answerFile) {
 	}
 	r.sh(strings.ReplaceAll(`muster distribution create NAME --flavor NAME
 		muster host create NAME --platform byhand --distribution NAME
-		muster host provision NAME
+		muster machine provision NAME
 		mv dist away`, "NAME", host))
 	download()
 	r.inContainer("dpkg --purge muster-agent; rm -rf /etc/muster-agent; sh /commands || :")
 	r.sh("mv away dist")
 	r.sh("muster host timeline "+host+"; muster host show "+host, "reports: started", "reports: failed", "ERROR")
 	if f.flavor != "ubuntu" { // its log is the journal, which may lag
-		r.sh("muster host console "+host, "the node has no package")
+		r.sh("muster machine console "+host, "the node has no package")
 	}
 
 	r.sh(strings.ReplaceAll(`muster setting set root_ssh_keys $'ssh-ed25519 AAAA a@b\nssh-ed25519 BBBB <c> & d' --distribution NAME
 		muster setting set root_password_hash '$6$salt$ha/sh.' --distribution NAME
-		muster host provision NAME`, "NAME", host))
+		muster machine provision NAME`, "NAME", host))
 	download()
 	r.inContainer(`grep -F 'ssh-ed25519 BBBB' /answers; grep -F '$6$salt$ha/sh.' /answers
 		[ $(stat -c %a /etc/muster-agent/token) = 600 ]

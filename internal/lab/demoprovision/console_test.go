@@ -38,13 +38,13 @@ settings:
 		muster distribution create -f linux.yaml
 		muster file upload script script --distribution linux
 		muster host create web1 --platform lab --distribution linux
-		muster host provision web1`)
-	follow := r.shell(t.Context(), "exec muster host console web1 --follow >followed 2>&1")
+		muster machine provision web1`)
+	follow := r.shell(t.Context(), "exec muster machine console web1 --follow >followed 2>&1")
 	r.must(follow.Start())
 	t.Cleanup(func() { _ = follow.Wait() })
 	r.until("cat followed", " pw=******** token=******** http://", "/api/boot/********/files/script\n")
 
-	r.sh("muster host screen web1 screen.png")
+	r.sh("muster machine screen web1 screen.png")
 	if _, err := png.Decode(strings.NewReader(r.sh("cat screen.png"))); err != nil {
 		t.Errorf("the screenshot: %v", err)
 	}

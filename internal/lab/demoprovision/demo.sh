@@ -22,7 +22,7 @@ await() {
 
 # An empty marker stays, so that a late call cannot create the machine again.
 nothing_is_left() {
-	[ -z "$(virsh list --all --name)$(find /var/lib/libvirt/images -name 'muster-*' ! -name '*.gone')$(muster machine list -o name)" ]
+	[ -z "$(virsh list --all --name)$(find /var/lib/libvirt/images -name 'muster-*' ! -name '*.gone')$(muster machine operation list -o name)" ]
 }
 
 cat >welcome.yaml <<'END'
@@ -42,22 +42,22 @@ run muster platform create lab --driver libvirt --setting "libvirt.connectUrl=$L
 run muster distribution create debian --setting image=debian.img
 run muster host create web1 --platform lab --distribution debian --install welcome
 
-run muster host provision web1 --wait || { muster host show web1; exit 1; }
+run muster machine provision web1 --wait || { muster host show web1; exit 1; }
 run muster host list
 expect READY
-run muster host fetch web1 /etc/motd
+run muster machine fetch web1 /etc/motd
 expect 'Welcome to web1 in Dev'
-printf '\n$ muster host console web1 | tail -n 5\n%s\n' "$(muster host console web1 | tail -n 5)"
+printf '\n$ muster machine console web1 | tail -n 5\n%s\n' "$(muster machine console web1 | tail -n 5)"
 
-run muster host stop web1 --wait
+run muster machine stop web1 --wait
 run virsh list --all
 expect 'shut off'
-run muster host start web1 --wait
-await muster host fetch web1 /etc/motd
-run muster host instance web1
+run muster machine start web1 --wait
+await muster machine fetch web1 /etc/motd
+run muster machine show web1
 expect RUNNING
 
-run muster host destroy web1
+run muster machine destroy web1
 await nothing_is_left
 run virsh list --all
 run muster host timeline web1

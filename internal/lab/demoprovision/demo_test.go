@@ -111,7 +111,7 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 		r.sh("! muster platform create bad --driver libvirt --test --setting libvirt.connectUrl="+url, "libvirt.connectUrl")
 	}
 	r.sh("! muster platform show bad")
-	r.sh(`for flavor in $(muster flavor list -o name); do
+	r.sh(`for flavor in $(muster distribution flavor list -o name); do
 		muster distribution create $flavor --flavor $flavor $([ $flavor != cloud-init ] || echo --setting image=any)
 		muster host create $flavor --platform lab --distribution $flavor
 		for file in libvirt.domain.fmt libvirt.disk.fmt; do muster host platform render $flavor $file | xmllint --noout -; done
@@ -134,7 +134,7 @@ func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 		sed "s,##vmlinuz##,$pool/vmlinuz,; s,##init_rd##,$pool/initrd,; s,##.*arch##,x86_64," samples/co6-Local.json.template | muster distribution create -f -
 		muster file upload co6.ks samples/co6.ks.template --distribution co6-Local
 		muster host create web1 --platform Local --distribution co6-Local
-		muster host provision web1`)
+		muster machine provision web1`)
 	r.until("muster host timeline web1; virsh -c qemu:///system suspend web1", "suspended", "installs comodit-agent")
 	r.sh("virsh -c qemu:///system dumpxml web1 | tee domain.xml", "cirrus", "<kernel>"+hypervisor.PoolPath+"/vmlinuz<", "<on_reboot>destroy")
 	r.sh(`curl -fsS "$(sed -n 's/.*text ks=\([^ <]*\).*/\1/p' domain.xml)"`, "%packages", "username = unused")

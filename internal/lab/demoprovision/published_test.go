@@ -54,7 +54,7 @@ END`)
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}
-		r.until("muster host instance web1", c.state)
+		r.until("muster machine show web1", c.state)
 		r.sh("./comodit hosts instance show"+host+"; virsh -c qemu:///system domstate web1", "State: "+c.state, c.domain)
 	}
 	r.sh("./comodit hosts instance delete" + host)

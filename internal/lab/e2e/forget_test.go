@@ -22,7 +22,7 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.waitState("web1", model.HostReady)
-	r.muster("host", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
+	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
 	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
 		return strings.Contains(a.Tail(), "give the agent a new enrolment token"), nil
 	})

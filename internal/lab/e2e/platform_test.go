@@ -28,7 +28,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
 	r.enrol("web1")
-	r.run("host reboot web1 --wait")
+	r.run("machine reboot web1 --wait")
 	r.virsh("test", "suspend "+uuid(old))
 	r.waitInstance("web1", "PAUSED")
 	r.virsh("test", "destroy "+uuid(old))
@@ -38,7 +38,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r.waitInstance("web1", "deleted on the platform")
 	t.Logf("reported after %s", time.Since(deleted))
 	r.waitState("web1", model.HostError)
-	r.run("host provision web1")
+	r.run("machine provision web1")
 	second := r.waitInstance("web1", awaitsAgent).UUID
 	if r.wantOnly("test", second); second == old {
 		t.Error("the new machine has the id of the deleted one")
@@ -46,12 +46,12 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 
 	r.virsh("test", "destroy "+uuid(second)) // before its agent has enrolled
 	r.waitInstance("web1", "stopped before its agent enrolled")
-	r.run("host provision web1")
+	r.run("machine provision web1")
 	r.waitInstance("web1", awaitsAgent)
 	r.virsh("test", "destroy "+uuid(second))
 	r.virsh("test", "undefine "+uuid(second))
 	r.waitInstance("web1", "deleted on the platform")
-	r.run("host destroy web1")
+	r.run("machine destroy web1")
 	r.run("host delete web1")
 	r.waitForWork("the destruction", noWork)
 	r.wantOnly("test")
@@ -69,7 +69,7 @@ func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
 	r.run("distribution create os --setting image=missing.qcow2 --setting image.checksum=sha256:12 --setting provision.timeout=soon")
 	r.addHost("web1", "lab", "os")
 	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.refused("host provision web1 "+flag, "is full", "libvirt.network", "missing.qcow2 does not exist", "image.checksum", "provision.timeout")
+		r.refused("machine provision web1 "+flag, "is full", "libvirt.network", "missing.qcow2 does not exist", "image.checksum", "provision.timeout")
 	}
 	r.waitState("web1", model.HostDefined)
 	r.wantOnly("test")
@@ -106,11 +106,11 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.run("platform create vms --driver libvirt --setting libvirt.type=qemu --setting vm_memory=64")
 	r.run("distribution create os --setting image=" + url + " --setting image.checksum=" + checksum)
 	r.addHost("web1", "vms", "os")
-	r.run("host provision web1")
+	r.run("machine provision web1")
 	old := r.waitInstance("web1", "copying image os.img").UUID
-	r.refused("host provision web1", "in progress since", "at step image")
-	r.run("host destroy web1")
-	r.run("host provision web1")
+	r.refused("machine provision web1", "in progress since", "at step image")
+	r.run("machine destroy web1")
+	r.run("machine provision web1")
 	r.waitInstance("web1", "copying image os.img")
 	close(release)
 	id := r.waitInstance("web1", awaitsAgent).UUID
@@ -126,7 +126,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	if out := r.run("platform clean vms --yes"); !strings.Contains(out, "no orphans") {
 		t.Errorf("clean offers what is in use:\n%s", out)
 	}
-	r.run("host destroy web1")
+	r.run("machine destroy web1")
 	r.waitForWork("the destruction", noWork)
 	r.run("platform clean vms --yes")
 	if left := r.virsh("qemu", "vol-list default"); strings.Contains(left, "muster-image") {
@@ -134,7 +134,7 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	}
 
 	r.set("distribution", "settings.update", r.params("dist", "os", "key", "image.checksum"), "image.checksum", "sha256:"+strings.Repeat("0", 64))
-	r.refused("host provision web1 --wait", "check", "image.checksum", "has another checksum")
+	r.refused("machine provision web1 --wait", "check", "image.checksum", "has another checksum")
 	r.wantOnly("qemu")
 }
 
@@ -165,8 +165,8 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 	r.waitInstance("web2", "ERROR")
 
 	use(strangeCertificate, strangeKey)
-	r.refused("host off web1 --wait", "libvirt.clientCert")
-	r.refused("host provision web2 --wait", "libvirt.clientCert")
+	r.refused("machine off web1 --wait", "libvirt.clientCert")
+	r.refused("machine provision web2 --wait", "libvirt.clientCert")
 	use(certificate, key)
 	r.waitInstance("web1", "STOPPED")
 	r.waitInstance("web2", awaitsAgent)
@@ -189,13 +189,13 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	r.switchTo("neighbour")
 	r.run("platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default")
 	neighbours := r.provision("private")
-	r.run("host forget private")
+	r.run("machine forget private")
 	r.site.Org = "demo"
 	kept := r.provision("kept")
 	backup := filepath.Join(r.dir, "backup")
-	r.run("snapshot save " + backup)
+	r.run("cluster snapshot save " + backup)
 	needed, unneeded := r.provision("needed"), r.provision("unneeded")
-	r.run("snapshot restore --yes " + backup)
+	r.run("cluster snapshot restore --yes " + backup)
 
 	all, offered := r.run("platform machines lab"), r.run("platform clean lab --dry-run")
 	t.Logf("\n%s\n%s", all, offered)
@@ -208,14 +208,14 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 		t.Error("the objects of another organization are listed")
 	}
 	r.addHost("needed", "lab", nil)
-	r.refused("platform adopt --host needed "+uuid(foreign), "is foreign")
-	r.refused("platform adopt --host needed "+uuid(neighbours), "has nothing with the id")
+	r.refused("machine adopt needed "+uuid(foreign), "is foreign")
+	r.refused("machine adopt needed "+uuid(neighbours), "has nothing with the id")
 	r.refused("platform clean lab", "not confirmed")
 	r.wantOnly("test", foreign, neighbours, kept, needed, unneeded)
 
-	r.run("platform adopt --host needed " + uuid(needed))
-	r.run("host off needed --wait")
-	r.run("host start needed --wait")
+	r.run("machine adopt needed " + uuid(needed))
+	r.run("machine off needed --wait")
+	r.run("machine start needed --wait")
 	r.enrol("needed")
 	r.run("platform clean lab --yes")
 	r.wantOnly("test", foreign, neighbours, kept, needed)
@@ -229,7 +229,7 @@ func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
 	r.refused(create+" --test", "libvirt.connectUrl", "--platform-allow local")
 	r.run(create)
 	r.addHost("web1", "lab", nil)
-	r.refused("host provision web1", "--platform-allow local")
+	r.refused("machine provision web1", "--platform-allow local")
 	r.refused("platform machines lab", "--platform-allow local")
 	r.refused("platform images lab", "--platform-allow local")
 	authority, certificate, key := newCertificates(t)

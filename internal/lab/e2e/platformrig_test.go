@@ -151,7 +151,7 @@ const awaitsAgent = "is to enrol"
 func (r *platformRig) provision(host string) string {
 	r.t.Helper()
 	r.addHost(host, "lab", nil)
-	r.run("host provision " + host)
+	r.run("machine provision " + host)
 	return r.waitInstance(host, awaitsAgent).UUID
 }
 

@@ -62,7 +62,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r.agent = a
 	r.waitState("victim", model.HostReady)
 	r.queryMachine(a.Root)
-	r.expectMuster(0, 0, "run facts -n victim --full --wait", "kernelName: linux")
+	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait", "kernelName: linux")
 	doc, texts := killApplication()
 	for name, text := range texts { // all scripts but the first wait for a file, which keeps the change from ending
 		if name != "s0.sh" {

@@ -54,7 +54,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 	set("settings.update", 1)
 	set("settings.update", 2) // waits for the first, so the agent has no order for it
 	file := filepath.Join(r.dir, "open.snapshot")
-	r.muster("snapshot", "save", file)
+	r.muster("cluster", "snapshot", "save", file)
 	set("settings.update", 3) // not in the snapshot
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r.muster("snapshot", "restore", file, "--yes")
+		r.muster("cluster", "snapshot", "restore", file, "--yes")
 		if agentStopped {
 			r.checkWaitReason("victim")
 			if err := a.Start(); err != nil {
@@ -97,7 +97,7 @@ func (r *rig) checkWaitReason(host string) {
 	if out := r.muster("cluster", "status"); !strings.Contains(out, "1 agents have not reported yet") {
 		r.t.Errorf("the status does not mention the agent:\n%s", out)
 	}
-	for _, args := range [][]string{{"change", "list", "--host", host, "-o", "wide"}, {"host", "instance", host}, {"compliance", "list", "--host", host}} {
+	for _, args := range [][]string{{"change", "list", "--host", host, "-o", "wide"}, {"machine", "show", host}, {"drift", "list", host}} {
 		out := r.muster(append(args, "-O", r.site.Org, "-E", r.site.Env)...)
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long texts
 			r.t.Errorf("muster %s does not say why the host waits:\n%s", strings.Join(args, " "), out)

@@ -16,11 +16,11 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 		"resources":[{"collection":"links","name":"current","attributes":{"path":"/srv/current","target":"1"}}],
 		"parameters":[{"name":"port","key":"port","value":80}]}`, "conf", "port ${port}\nsize 8\n", "note", "hello\n")
 	r.local("t/page", "old\n")
-	r.muster("tree", "upload", "t", "t", "--application", "shop", "--wait")
+	r.muster("application", "tree", "upload", "t", "t", "--application", "shop", "--wait")
 
 	r.sh(`sed -i 's/80/81/; $a home ${HOME}' /etc/shop.conf; usermod -s /bin/bash clerk; ln -sfn 2 /srv/current; rm /etc/note
 		sed -i s/old/new/ /srv/t/page; systemctl stop shop`)
-	r.waitMuster([]string{"drift"}, "content differs (+2", "shell /bin/bash", "target 2", "/etc/note: missing", "page: content differs", "stopped")
+	r.waitMuster([]string{"drift", "list"}, "content differs (+2", "shell /bin/bash", "target 2", "/etc/note: missing", "page: content differs", "stopped")
 	r.contains(r.muster("drift", "adopt", host, "services/shop", "--yes", "--wait"), "on host web1 only")
 	review := r.muster("drift", "adopt", host, "/etc/shop.conf")
 	r.contains(review, "+port: 81", "+<#noparse>home ${HOME}</#noparse>", "Nothing was done")
@@ -35,15 +35,15 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 		"port 81\nsize 8\nhome ${HOME}\nnew\n2\n/bin/bash\ninactive")
 
 	r.sh("chmod 600 /etc/shop.conf; ln -sfn 3 /srv/current; rm /srv/t/page")
-	r.waitMuster([]string{"drift"}, "mode 0600", "target 3", "page: missing")
+	r.waitMuster([]string{"drift", "list"}, "mode 0600", "target 3", "page: missing")
 	r.muster("drift", "ask", host, "conf", "--to", "ops", "-m", "Keep it?")
 	r.muster("drift", "waive", "applications/shop/links/current", "-q", "name:"+host, "--for", "7d", "--reason", "a trial", "--wait")
 	r.contains(r.muster("drift", "waivers"), "links/current", "a trial")
 	r.muster("drift", "mode", "enforce", "--host", host)
 	r.waitSh("test -e /srv/t/page")
 	r.expect("stat -c %a /etc/shop.conf; readlink /srv/current", "600\n3")
-	r.contains(r.muster("drift"), "admin asks ops: Keep it?", "waived by admin until", "a trial")
-	r.contains(r.muster("compliance", "list", "--host", host), "Keep it?", "a trial", "its drift mode is enforce")
+	r.contains(r.muster("drift", "list"), "admin asks ops: Keep it?", "waived by admin until", "a trial")
+	r.contains(r.muster("drift", "list", host), "Keep it?", "a trial", "its drift mode is enforce")
 
 	r.muster("drift", "answer", host, "conf", "reapply", "--wait")
 	r.expect("stat -c %a /etc/shop.conf", "644")

@@ -42,7 +42,7 @@ func TestDriftOfUserShowsItsHomeAndShell(t *testing.T) {
 	r.install(`{"name":"a","users":[{"name":"app","fullName":"App"}]}`)
 	r.sh("usermod -c Other -s /bin/dash app")
 	r.waitDrift(1)
-	current := r.muster("compliance", "show", "applications/a/users/app", "--host", host, "-o", "jsonpath={.currentState}")
+	current := r.muster("drift", "show", host, "applications/a/users/app", "-o", "jsonpath={.currentState}")
 	r.contains(current, "Other", "/home/app", "/bin/dash")
 }
 
@@ -58,7 +58,7 @@ func TestNewerVersionIsNoDriftAfterPackageUpdate(t *testing.T) {
 	publish("1")
 	r.install(`{"name":"a","packages":[{"name":"demo"},{"name":"marker"}]}`)
 	publish("2")
-	r.muster("host", "update-package", host, "a", "demo", "--wait")
+	r.muster("host", "package", "update", host, "a", "demo", "--wait")
 	r.expect("dpkg-query -W demo", "demo\t2")
 	publish("3")
 	r.sh("dpkg -r marker") // makes the agent check all packages
@@ -130,7 +130,7 @@ func TestLocalUserCannotRedirectAgentWithLinks(t *testing.T) {
 		r.contains(r.musterFails("host", "install", host, r.create(`{"name":"`+name+`",`+resources+`}`), "--wait"), "link")
 		_, _ = r.tryMuster("host", "uninstall", host, name, "--wait") // may be refused, too
 	}
-	r.musterFails("host", "fetch", host, "/home/local/app/passwd")
+	r.musterFails("machine", "fetch", host, "/home/local/app/passwd")
 	r.expect("stat -c %U /etc/profile.d /etc/passwd; grep -c ^root /etc/passwd", "root\nroot\n1")
 }
 
@@ -140,6 +140,6 @@ func TestHugeSparseFileBlocksNoChange(t *testing.T) {
 	r.install(`{"name":"a","files":[{"name":"a","path":"/mnt/a","owner":"local"}]}`, "a", "text")
 	r.sh("su local -c 'truncate -s 15T /mnt/a'")
 	r.waitDrift(1)
-	r.muster("host", "update-file", host, "a", "a", "--wait")
+	r.muster("host", "reapply", host, "a", "a", "--wait")
 	r.expect("stat -c %s /mnt/a", "4")
 }

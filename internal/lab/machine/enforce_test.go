@@ -50,11 +50,11 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 func TestEnforcementFollowsRestoredSnapshot(t *testing.T) {
 	r := start(t)
 	r.install(`{"name":"app","drift":"enforce","files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "described")
-	r.muster("snapshot", "save", "unpaused")
+	r.muster("cluster", "snapshot", "save", "unpaused")
 	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 	r.write("/srv/conf", "edited")
 	r.waitDrift(1)
-	r.muster("snapshot", "restore", "unpaused", "--yes")
+	r.muster("cluster", "snapshot", "restore", "unpaused", "--yes")
 	r.waitSh("grep -x described /srv/conf")
 	r.waitMuster([]string{"host", "pause", host}, "has confirmed")
 }

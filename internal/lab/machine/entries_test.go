@@ -69,7 +69,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 		"resources": [` + strings.Join(entries, ",") + `]}`)
 	r.muster("setting", "set", "token", secret, "--host", host)
 
-	r.contains(r.muster("collection", "show", "ini"), "key (string, required, id)", "collection: ini")
+	r.contains(r.muster("application", "collection", "show", "ini"), "key (string, required, id)", "collection: ini")
 	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ") // a busy agent answers too late
 	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
@@ -77,14 +77,14 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	}
 	shown += r.muster("host", "install", host, "shop", "--wait")
 	r.expect("head -1 /etc/shop.conf; cat /srv/cache/site/page /srv/code/page", "token CORRECT-HORSE\nhello\nhello")
-	r.contains(r.muster("host", "sensor", host, "ini", "sample"), "8080")
-	r.contains(r.muster("host", "sensor", host, "hosts", "db.example.com"), "192.0.2.7")
-	shown += r.muster("host", "sensor", host, "lines", "sample")
+	r.contains(r.muster("machine", "sensor", host, "ini", "sample"), "8080")
+	r.contains(r.muster("machine", "sensor", host, "hosts", "db.example.com"), "192.0.2.7")
+	shown += r.muster("machine", "sensor", host, "lines", "sample")
 
 	r.sh(strings.Join(drifts, "\n"))
-	shown += r.waitMuster([]string{"compliance", "list", "--host", host}, ids...)
-	shown += r.muster("compliance", "list", "--host", host, "-o", "json")
-	shown += r.muster("compliance", "fix", "--host", host, "--wait")
+	shown += r.waitMuster([]string{"drift", "list", host}, ids...)
+	shown += r.muster("drift", "list", host, "-o", "json")
+	shown += r.muster("drift", "reapply", host, "--wait")
 	r.waitDrift(0)
 
 	r.create(`{"name": "rival", "resources": [{"collection": "timezone", "name": "zone", "attributes": {"zone": "Asia/Tokyo"}}]}`)
@@ -101,7 +101,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	if diff := udiff.Unified("before", "after", before, r.sh(entriesSnapshot)); diff != "" {
 		t.Errorf("the machine is not as before:\n%s", diff)
 	}
-	shown += r.muster("audit", "-o", "json") + r.sh("journalctl -u muster-agent") + r.site.Nodes[0].Tail()
+	shown += r.muster("log", "audit", "-o", "json") + r.sh("journalctl -u muster-agent") + r.site.Nodes[0].Tail()
 	for line := range strings.Lines(shown) {
 		if strings.Contains(strings.ToLower(line), secret) {
 			t.Errorf("the secret is shown: %s", line)

@@ -43,7 +43,7 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 		printf '#!/bin/sh\ntouch ${X:-/ran}\n' > run; chmod 750 run; touch key; chmod 600 key; tar -czf ../t.tgz .`)
 	pack.Dir = r.dir
 	r.must(pack.Run())
-	r.muster("tree", "upload", "t", "t.tgz", "--application", "site")
+	r.muster("application", "tree", "upload", "t", "t.tgz", "--application", "site")
 	r.muster("host", "install", host, "site", "--wait")
 	const list = `find /srv/site -mindepth 1 -user daemon -group adm -printf '%P %y %m\n' | LC_ALL=C sort | paste -sd,`
 	r.expect(list, "binary.conf f 644,d d 755,d/e d 755,d/e/50% a.conf f 644,empty d 755,key f 600,run f 750")
@@ -51,8 +51,8 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 
 	r.sh("echo edited >> '/srv/site/d/e/50% a.conf'")
 	r.contains(r.waitDrift(1), "/srv/site/d/e/50% a.conf")
-	r.waitMuster([]string{"compliance", "show", "applications/site/files/t/d/e/50% a.conf", "--host", host}, "edited")
-	r.muster("host", "run", host, "site", "repair", "--wait")
+	r.waitMuster([]string{"drift", "show", host, "applications/site/files/t/d/e/50% a.conf"}, "edited")
+	r.muster("host", "run-handler", host, "site", "repair", "--wait")
 	r.waitDrift(0)
 	r.sh("test -e /ran")
 
@@ -64,7 +64,7 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 	}
 	r.local("t/d", "file")
 	r.local("t/key/new", "new")
-	r.muster("tree", "upload", "t", "t", "--application", "site", "--wait")
+	r.muster("application", "tree", "upload", "t", "t", "--application", "site", "--wait")
 	r.expect("cd /srv/site; echo * */*; cat d", "binary.conf d key run key/new\nfile")
 	if r.sh(invocation) == before {
 		t.Error("the service was not restarted")

@@ -52,7 +52,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.sh("/etc/init.d/muster-agent restart")
 		r.waitSh("pkill -9 -xf '/usr/bin/muster-agent run'")
 		r.sh("kill -9 $(cat /run/sleeper.pid)")
-		r.waitMuster([]string{"compliance", "list", "--host", m.name}, "sleeper")
+		r.waitMuster([]string{"drift", "list", m.name}, "sleeper")
 
 		// After the reboot the agent cannot start until the guard has undone this.
 		r.muster("host", "install", m.name, "broken")

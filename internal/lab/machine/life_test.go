@@ -29,7 +29,7 @@ func (r *rig) bootWithService(hostname, token string) {
 func (r *rig) startService(name string) {
 	r.t.Helper()
 	r.sh("systemctl restart muster-agent")
-	r.waitMuster([]string{"instance", "show", name, "-o", "json"}, "agentVersion")
+	r.waitMuster([]string{"machine", "show", name, "-o", "json"}, "agentVersion")
 	r.waitMuster([]string{"host", "show", name}, "READY")
 }
 
@@ -64,7 +64,7 @@ func (r *rig) expectBinary(binary string) {
 
 func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 	r, old, offer := startUpgradable(t)
-	r.contains(r.musterFails("host", "upgrade-agent", host), "--agent-packages")
+	r.contains(r.musterFails("machine", "upgrade-agent", host), "--agent-packages")
 	r.write("/root/p/DEBIAN/control", "Package: muster-agent\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n")
 	r.sh("cp --parents /usr/bin/muster-agent /root/p; dpkg-deb -Znone -b /root/p")
 	const installPackage = "dpkg -i /root/p.deb; systemctl restart muster-agent"
@@ -73,7 +73,7 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 
 	offer(old + "2")
 	for range 2 {
-		r.muster("host", "upgrade-agent", host, "--wait")
+		r.muster("machine", "upgrade-agent", host, "--wait")
 		r.expectBinary(old + "2")
 	}
 	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; systemctl show -P NRestarts muster-agent", "1\n0")
@@ -98,13 +98,13 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 		{"#!/bin/sh\ncd /usr/bin; cp muster-agent x; mv x muster-agent; exec muster-agent run\n", "2m", "replaced or removed"},
 	} {
 		offer(c.binary)
-		r.contains(r.musterFails("host", "upgrade-agent", host, "--wait", "--trial", c.trial), "the agent stays at version", c.reason)
+		r.contains(r.musterFails("machine", "upgrade-agent", host, "--wait", "--trial", c.trial), "the agent stays at version", c.reason)
 		r.expectBinary(old)
 	}
 
 	offer(hangs)
 	r.sh("rm -f /root/tried")
-	r.muster("host", "upgrade-agent", host, "--trial", "1h")
+	r.muster("machine", "upgrade-agent", host, "--trial", "1h")
 	r.waitSh("test -e /root/tried")
 	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true") // no time to clean up
 	r.guest.Reboot(t)
@@ -112,11 +112,11 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	r.expectBinary(old)
 
 	r.sh("systemctl stop muster-agent")
-	r.muster("host", "upgrade-agent", host)
+	r.muster("machine", "upgrade-agent", host)
 	offer(old)
 	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
 	r.waitMuster([]string{"change", "show", "7", "--host", host, "-o", "json"}, "does not have this binary")
-	r.muster("host", "upgrade-agent", host, "--wait")
+	r.muster("machine", "upgrade-agent", host, "--wait")
 	r.contains(r.muster("host", "show", host), "READY")
 }
 
@@ -132,13 +132,13 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.install(`{"name":"a","parameters":[{"key":"word","name":"word","value":"default"}],"files":[{"name":"f","path":"/etc/f"}]}`, "f", "${word}")
 	history := r.muster("change", "show", "0", "--host", host, "-o", "json")
 	r.guest.Close()
-	r.muster("host", "update-file", host, "a", "f")
+	r.muster("host", "reapply", host, "a", "f")
 
 	r.bootWithService(host, shared)
-	r.contains(r.sh("! muster-agent doctor"), "muster host reenrol web1")
-	r.contains(r.muster("host", "reenrol", host), "/agent/install.sh")
-	token, _, _ := strings.Cut(r.muster("host", "reenrol", host, "--token-only"), "\n")
-	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster host reenrol web1") // the host has no agent now
+	r.contains(r.sh("! muster-agent doctor"), "muster machine reenrol web1")
+	r.contains(r.muster("machine", "reenrol", host), "/agent/install.sh")
+	token, _, _ := strings.Cut(r.muster("machine", "reenrol", host, "--token-only"), "\n")
+	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenrol web1") // the host has no agent now
 	r.sh("test ! -e /etc/f")
 	r.write(agentToken, token)
 	r.startService(host)

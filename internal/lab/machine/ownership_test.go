@@ -62,7 +62,7 @@ func restoresFiles(r *rig) {
 		"files":[{"name":"old","path":"/srv/f/old","owner":"root","mode":"600"},{"name":"same","path":"/srv/f/same"},{"name":"link","path":"/srv/f/link"},
 		{"name":"x","path":"/srv/f/a/b/x"},{"name":"y","path":"/srv/f/a/y"},{"name":"z","path":"/srv/f/out/in/z"},{"name":"h","path":"/etc/hosts"}]}`, "same", "same")
 	r.sh("rm /srv/f/same; systemctl restart muster-agent")
-	r.muster("host", "update-file", host, "files", "same", "--wait")
+	r.muster("host", "reapply", host, "files", "same", "--wait")
 	r.uninstallAsPredicted("files", "/srv/f/old => restored: content, owner daemon, mode 4750", "/srv/f/same => stays: it was there before",
 		"/srv/f/link => restored: the link to old", "/srv/f/a/b/x => removed: with /srv/f/a/b/, /srv/f/a/\n", "/srv/f/a/y => removed\n",
 		"/srv/f/dir => restored: mode 0755", "/srv/f/out => removed", "/etc/hosts => restored: content")
@@ -207,7 +207,7 @@ func removesPackage(r *rig) {
 func restoresConffiles(r *rig) {
 	r.sh("rm /etc/t-c")
 	r.install(`{"name":"conf","packages":[{"name":"t-conf"}],"files":[{"name":"a","path":"/etc/t-a"},{"name":"b","path":"/etc/t-b"},{"name":"c","path":"/etc/t-c"}]}`)
-	r.muster("host", "update-package", host, "conf", "t-conf", "--wait")
+	r.muster("host", "package", "update", host, "conf", "t-conf", "--wait")
 	r.sh("rm /etc/t-b.dpkg-dist") // so that the package must be downloaded
 	r.uninstallAsPredicted("conf", "/etc/t-c => restored: the version of package t-conf")
 	r.expect("cat /etc/t-[abc]; dpkg --verify t-conf;"+installedDebs("t-conf"), "222t-conf=2")

@@ -25,7 +25,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 		case b.Kind == "text":
 			r.contains(printed, strings.TrimSpace(b.Text))
 		case strings.Contains(b.Text, "\nmuster "):
-			r.waitMuster([]string{"fact", "list", "plugin.reboot.required"}, "false")
+			r.waitMuster([]string{"inventory", "fact", "list", "plugin.reboot.required"}, "false")
 			out, err := r.asAdministrator("sh", "-ec", b.Text).CombinedOutput()
 			if err != nil {
 				t.Fatalf("%s: %v\n%s", b, err, out)
@@ -93,9 +93,9 @@ func TestMisbehavingPluginsHarmNothingElse(t *testing.T) {
 	r.waitSh("pgrep -xf 'sleep 7777'")
 	r.install(`{"name":"other","files":[{"name":"f","path":"/srv/other"}]}`)
 	r.sh("echo drift > /srv/other")
-	r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"},
+	r.waitMuster([]string{"drift", "list", host, "-o", "json"},
 		"/srv/other", "printed more than 1 MiB", "wrong answer to read", "more than 32 MiB", "SIGSEGV", "supervisor failed")
-	r.waitMuster([]string{"fact", "show", host}, "plugin.floods.error", "plugin.lies.error", "debian")
+	r.waitMuster([]string{"inventory", "fact", "show", host}, "plugin.floods.error", "plugin.lies.error", "debian")
 	r.expect("systemctl show -P NRestarts muster-agent", "0")
 
 	// Without the help of systemd, the plugin's processes end with the agent.

@@ -246,7 +246,7 @@ func (r *rig) waitSh(script string) {
 func (r *rig) waitDrift(n int) (out string) {
 	r.t.Helper()
 	r.wait(fmt.Sprint(n, " compliance errors"), func() error {
-		out = r.muster("compliance", "list", "--host", host, "-o", "json")
+		out = r.muster("drift", "list", host, "-o", "json")
 		var all []json.RawMessage
 		r.must(json.Unmarshal([]byte(out), &all))
 		if len(all) != n {

@@ -74,7 +74,7 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 	r.guest.Reboot(t)
 	r.expect(show, before)
 	r.sh("systemctl start muster-agent; nft insert rule inet muster output udp dport 53 accept")
-	r.waitMuster([]string{"compliance", "list", "--host", host}, "udp dport 53")
+	r.waitMuster([]string{"drift", "list", host}, "udp dport 53")
 }
 
 func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
@@ -116,7 +116,7 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 	r.waitMuster([]string{"host", "show", host}, "READY")
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
-	r.muster("compliance", "rebuild", "--host", host, "--wait") // it changes nothing, so nothing is checked
+	r.muster("host", "reapply", host, "--wait") // it changes nothing, so nothing is checked
 	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"), "undone: the check", "then: run /srv/load")
 	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
 
@@ -136,7 +136,7 @@ func TestRiskyCorrectionIsUndone(t *testing.T) {
 	r.setRisky("app", `{"timeout":5,"check":["grep","rescue","/srv/conf"]}`)
 	r.waitSh("grep -q rescue /var/lib/muster-agent/policy*")
 	r.write("/srv/conf", "rescue")
-	r.waitMuster([]string{"compliance", "list", "--host", host, "-o", "json"}, "gave up", "undone: the check")
+	r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "gave up", "undone: the check")
 	r.expect("cat /srv/conf", "rescue")
 }
 

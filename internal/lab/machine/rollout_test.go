@@ -38,7 +38,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 
 	canary.sh("chmod 600 /etc/shop.sh")
 	r.waitDrift(1)
-	r.muster("compliance", "fix", "applications/shop/files/conf", "-q", "app:shop", "--wait")
+	r.muster("drift", "reapply", "applications/shop/files/conf", "-q", "app:shop", "--wait")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
 		"Edit file conf of application shop, by admin", "failed", "reverted rollout", "files/conf has drifted", "files/conf is compliant again"))
 }

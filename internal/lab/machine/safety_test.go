@@ -13,11 +13,11 @@ func TestLocalUserGainsNothing(t *testing.T) {
 	r.behaviour("ByExchangingScript", func(r *rig) {
 		r.install(`{"name":"script","files":[{"name":"s","path":"/home/eve/run","owner":"root","mode":"755"}],
 			"handlers":[{"name":"go","do":[{"action":"execute","resource":"file://s"}]}]}`, "s", "#!/bin/sh\necho ours >>/ran\n")
-		r.muster("host", "run", host, "script", "go", "--wait")
+		r.muster("host", "run-handler", host, "script", "go", "--wait")
 		r.write("/home/eve/evil", "#!/bin/sh\necho evil >>/ran\n")
 		for _, exchange := range []string{"cp", "ln -s"} {
 			r.sh("cd /home/eve; chmod 755 evil; su eve -c 'rm -f run; " + exchange + " evil run'")
-			r.contains(r.musterFails("host", "run", host, "script", "go", "--wait"), "was not run: unsafe path")
+			r.contains(r.musterFails("host", "run-handler", host, "script", "go", "--wait"), "was not run: unsafe path")
 		}
 		r.expect("cat /ran", "ours")
 	})

@@ -50,7 +50,7 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 		h.change(name, 1, "host", "install", host, name)
 	}
 	installed := h.checkFiles()
-	h.change("", 3, "compliance", "rebuild", "--host", host)
+	h.change("", 3, "host", "reapply", host)
 	if written := rewritten(installed, h.checkFiles()); len(written) > 0 {
 		t.Errorf("applying again wrote %d files, such as %s", len(written), written[0])
 	}
@@ -63,7 +63,7 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 	h.sh(strings.Join(script, "\n"))
 	h.kill()
 	h.contains(h.waitDrift(100), drifted...)
-	h.change("", 3, "compliance", "rebuild", "--host", host)
+	h.change("", 3, "host", "reapply", host)
 	h.waitDrift(0)
 	slices.Sort(drifted)
 	if written := rewritten(installed, h.checkFiles()); !slices.Equal(written, drifted) {
@@ -91,7 +91,7 @@ func (h *largeHost) describe(app int) string {
 	var archive strings.Builder
 	w := tar.NewWriter(&archive)
 	h.must(errors.Join(w.AddFS(files), w.Close()))
-	h.muster("tree", "upload", "t", h.local("t.tar", archive.String()), "--application", name)
+	h.muster("application", "tree", "upload", "t", h.local("t.tar", archive.String()), "--application", name)
 	return name
 }
 
@@ -155,7 +155,7 @@ func (h *largeHost) checkFiles() map[string]string {
 // checkLongHistory checks that a list of changes stays bounded, and still has each change.
 func (h *largeHost) checkLongHistory() {
 	for range 3 {
-		h.change("", 0, "compliance", "rebuild", "--host", host)
+		h.change("", 0, "host", "reapply", host)
 	}
 	changes, err := h.api.Changes(h.t.Context(), h.site.Params("host", host), true)
 	h.must(err)

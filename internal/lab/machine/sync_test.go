@@ -9,7 +9,7 @@ import (
 
 func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r := start(t)
-	show, list := []string{"host", "show", host}, []string{"compliance", "list", "--diff", "--host", host}
+	show, list := []string{"host", "show", host}, []string{"drift", "list", host, "--diff"}
 	r.install(`{"name":"web","files":[{"name":"site","path":"/etc/nginx/site.conf","mode":"644"}],
 		"parameters":[{"name":"port","key":"port","value":80},{"name":"pw","key":"pw","value":"hunter1","schema":{"secret":true}}]}`,
 		"site", "listen ${port}\npassword ${pw}\none\ntwo\n")
@@ -40,7 +40,7 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r.muster(strings.Fields(command)...)
 	r.waitMuster(show, "READY", "IN_SYNC")
 
-	events := r.muster("events")
+	events := r.muster("log", "events")
 	r.contains(events, "web1 NOT_APPLIED: ", "web1 DRIFTED: "+sentence, "web1 CANNOT_BE_CHECKED: /etc/nginx/site.conf: cannot be checked: a directory")
 	if all := behind + drift + events; strings.Contains(all, "hunter") {
 		t.Errorf("a secret is shown:\n%s", all)
@@ -48,7 +48,7 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 
 	// The same command completes an uninstall that never reached the machine.
 	r.sh("systemctl stop muster-agent")
-	r.muster("host", "update-file", host, "web", "site") // keeps the next change from being sent
+	r.muster("host", "reapply", host, "web", "site") // keeps the next change from being sent
 	r.muster("host", "uninstall", host, "web")
 	r.contains(r.muster(show...), "PENDING")
 	r.muster("change", "delete", "5", "--host", host)

@@ -36,7 +36,7 @@ func TestSystemSettingsAreWatchedEditedAndRestored(t *testing.T) {
 	r.sh(`sed -i 's/^a first/a edited/' /etc/shop; hostname other; systemctl stop muster-g.timer; sysctl net.ipv4.ip_default_ttl=9
 		touch /srv/first/data; mount -o remount,ro /srv/first; rm /home/app/.ssh/authorized_keys`)
 	r.contains(r.waitDrift(6), "a edited")
-	r.muster("compliance", "rebuild", "--host", host, "--wait")
+	r.muster("host", "reapply", host, "--wait")
 	r.waitDrift(0)
 
 	edited := strings.NewReplacer("first", "second", "^a", "^a ").Replace(app)

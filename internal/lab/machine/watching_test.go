@@ -14,7 +14,7 @@ func TestWhatCannotBeCheckedIsReported(t *testing.T) {
 	r.contains(r.muster("host", "show", host), "ERROR")
 
 	r.sh("cd /srv/g; rmdir a; useradd gone; rm s d")
-	r.muster("compliance", "rebuild", "--host", host, "--wait")
+	r.muster("host", "reapply", host, "--wait")
 	r.waitDrift(0)
 }
 

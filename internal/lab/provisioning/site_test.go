@@ -41,7 +41,7 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 	r.must(err)
 	r.t.Cleanup(func() {
 		if r.t.Failed() {
-			out, _ := s.try("muster host timeline web1; muster host console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
+			out, _ := s.try("muster host timeline web1; muster machine console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
 			r.t.Log(out)
 		}
 		_ = s.site.Stop()
@@ -122,12 +122,12 @@ func (s *siteRig) provisionAndHideToken() {
 		}
 		return true
 	}), "--setting image=debian.img")
-	timeline := s.sh("muster host provision web1 --wait", "check", "disk", "seed", "define", "start", "enrol")
+	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enrol")
 	s.t.Log(timeline)
-	s.until("muster host show web1; muster host instance web1 -o json", "READY", "ip.eth0", "192.168.122.")
+	s.until("muster host show web1; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.waitForCleanUp()
 	visible := timeline + s.virsh("dumpxml web1") + s.sh(`ps axww; cat n1/log `+s.Pool+`/../../../log/libvirt/*/*
-		for what in show instance timeline console; do muster host $what web1 -o json; done`)
+		for what in "host show" "machine show" "host timeline" "machine console"; do muster $what web1 -o json; done`)
 	if strings.Contains(visible, token.Load().(string)) {
 		s.t.Errorf("the token is visible in:\n%s", visible)
 	}
@@ -149,23 +149,23 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 	s := newRig(t, "lxc").withNodes(1)
 	s.provisionAndHideToken()
 	s.untilInside("web1", "cat /etc/motd; touch /run/first-boot", "this is web1")
-	s.sh("muster host reboot web1 --wait")
+	s.sh("muster machine reboot web1 --wait")
 	s.untilInside("web1", "[ ! -e /run/first-boot ]; "+agentStatus, "Connected")
-	s.until("muster host instance web1", "RUNNING")
+	s.until("muster machine show web1", "RUNNING")
 	for _, step := range []struct{ action, instance, domain string }{
 		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
 		{"start", "RUNNING", "running"}, {"pause", "PAUSED", "paused"}, {"off", "STOPPED", "shut off"},
 	} {
-		s.sh("muster host power web1 "+step.action+" --wait; muster host instance web1", step.instance)
+		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
-	s.sh("muster host destroy web1")
+	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
 }
 
-const provisionFromImage = `muster host image web1 gold --distribution --wait
+const provisionFromImage = `muster machine image web1 gold --distribution --wait
 	muster host create web2 --platform lab --distribution gold
-	muster host provision web2 --wait`
+	muster machine provision web2 --wait`
 
 func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 	s := newRig(t, "lxc").withNodes(1)
@@ -176,10 +176,10 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 		}
 		return true
 	}), "--setting image=debian.img")
-	s.sh("muster host provision web1 --wait")
+	s.sh("muster machine provision web1 --wait")
 	s.untilInside("web1", "cat /etc/motd; mkdir -p /etc/ssh; echo key >/etc/ssh/ssh_host_ed25519_key", "this is web1")
 	id := s.untilInside("web1", "cat /etc/machine-id")
-	s.until("muster machine list -o json", "[]")
+	s.until("muster machine operation list -o json", "[]")
 	s.sh(provisionFromImage)
 	if !isolated.Load() {
 		t.Error("the copy was booted in the hypervisor's network while it had the identity of its original")
@@ -188,7 +188,7 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 	if out := s.untilInside("web2", "cat /etc/machine-id /etc/motd; ls /etc/ssh", "this is web1"); strings.Contains(out, id) || strings.Contains(out, "ssh_host") {
 		t.Errorf("the copy has the identity of its original:\n%s", out)
 	}
-	s.sh("muster host destroy web1; muster host destroy web2")
+	s.sh("muster machine destroy web1; muster machine destroy web2")
 	s.wait(s.leftovers)
 }
 
@@ -229,7 +229,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		return false
 	})
 	s.describe(url, "--setting image="+s.serve(http.FileServer(http.Dir(s.dir)))+"/debian.qcow2 --setting image.checksum="+s.checksum(s.dir+"/debian.qcow2"))
-	s.sh("muster host provision web1")
+	s.sh("muster machine provision web1")
 	for _, moment := range moments {
 		select {
 		case <-reached:
@@ -250,7 +250,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	if domains, disks := s.virsh("list --all --name"), s.inPool("*.fs"); domains != "web1" || len(disks) != 1 {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
-	s.sh("muster host destroy web1")
+	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
 }
 
@@ -258,15 +258,15 @@ func TestVirtualMachineEnrolsByFirmwareAndReportsEvents(t *testing.T) {
 	s := newRig(t, "qemu").withNodes(1)
 	s.provisionAndHideToken()
 	s.must(lacks(s.virsh("dumpxml web1"), "fwcfg", "<backingStore type='file'"))
-	s.sh("muster host vnc web1", "127.0.0.1", "5900")
-	s.until("muster host console web1", "login:")
+	s.sh("muster machine vnc web1", "127.0.0.1", "5900")
+	s.until("muster machine console web1", "login:")
 	s.virsh("suspend web1")
-	s.until("muster host instance web1", "PAUSED")
+	s.until("muster machine show web1", "PAUSED")
 	s.virsh("resume web1")
-	s.until("muster host instance web1", "RUNNING")
-	s.sh("muster host stop web1 --wait")
+	s.until("muster machine show web1", "RUNNING")
+	s.sh("muster machine stop web1 --wait")
 	s.must(lacks(s.virsh("domstate web1 --reason"), "shut off (shutdown)"))
-	s.sh("muster host start web1 --wait; muster host destroy web1") // it starts without the token's volume
+	s.sh("muster machine start web1 --wait; muster machine destroy web1") // it starts without the token's volume
 	s.wait(s.leftovers)
 }
 
@@ -278,10 +278,10 @@ func TestVirtualMachineEnrolsBySeedWithoutUserData(t *testing.T) {
 	image := hypervisor.Image{Repository: repository, Packages: []string{"busybox", "cloud-init", "curl", "libxml2-utils"}}
 	s.must(image.Write(t.Context(), s.Pool+"/cloud.img"))
 	s.describe("qemu:///system", "--setting image=cloud.img")
-	t.Log(s.sh("muster setting set libvirt.handover seed --host web1; muster host provision web1 --wait"))
+	t.Log(s.sh("muster setting set libvirt.handover seed --host web1; muster machine provision web1 --wait"))
 	s.waitForCleanUp()
-	s.until("muster machine list -o json", "[]")
-	s.sh("muster host off web1 --wait; muster host start web1 --wait") // without the seed
+	s.until("muster machine operation list -o json", "[]")
+	s.sh("muster machine off web1 --wait; muster machine start web1 --wait") // without the seed
 }
 
 func TestImageOfAVirtualMachineEnrolsAsAnotherHost(t *testing.T) {
@@ -290,14 +290,14 @@ func TestImageOfAVirtualMachineEnrolsAsAnotherHost(t *testing.T) {
 	}
 	s := newRig(t, "qemu").withNodes(1)
 	s.describe("qemu:///system", "--setting image=debian.img")
-	s.sh("muster host provision web1 --wait")
-	s.until("muster host console web1", "login:")
-	s.until("muster machine list -o json", "[]")
-	s.sh("muster host stop web1 --wait")
+	s.sh("muster machine provision web1 --wait")
+	s.until("muster machine console web1", "login:")
+	s.until("muster machine operation list -o json", "[]")
+	s.sh("muster machine stop web1 --wait")
 	t.Log(s.sh(provisionFromImage))
 	if info := s.run("qemu-img", "info", "-U", s.inPool("muster-image*")[0]); strings.Contains(info, "backing") {
 		t.Errorf("the image depends on another:\n%s", info)
 	}
-	s.sh("muster host destroy web1; muster host destroy web2")
+	s.sh("muster machine destroy web1; muster machine destroy web2")
 	s.wait(s.leftovers)
 }

@@ -16,6 +16,7 @@ import { confirmWrite } from "./write.js";
  * @typedef {object} Kind
  * @property {string} noun on the screen; its plural is in the URL
  * @property {string} type on the command line; its plural is in the API
+ * @property {string} [parent] the command above that of the type
  * @property {string} purpose one sentence
  * @property {any} form fields, initial, note, toForm and toDocument, as for openForm and editDocument
  * @property {{label: string, word: string, text: string, onDone?: Function}} run its button, command and effect
@@ -24,21 +25,21 @@ import { confirmWrite } from "./write.js";
  * @property {Function} Details gets org, path and doc
  */
 
-function add(org, { noun, type, form }) {
+function add(org, { noun, parent, type, form }) {
   openForm({
     ...form,
     title: `Add ${noun}`,
     verb: `Add ${noun}`,
     request: (value) => ({ method: "POST", path: orgPath(org, `${type}s`, ""), body: form.toDocument(value) }),
-    command: ({ name }) => command(type, "create", name, { f: `${noun}.yaml`, org }),
+    command: ({ name }) => command(parent, type, "create", name, { f: `${noun}.yaml`, org }),
     onDone: ({ data }) => navigate(orgURL(org, `${noun}s`, data.name)),
   });
 }
 
-function actionsOf(org, { noun, type, form, run }, name) {
+function actionsOf(org, { noun, parent, type, form, run }, name) {
   if (!may("operate", org)) return [];
   const path = orgPath(org, `${type}s`, name);
-  const line = (verb) => command(type, verb, name, { org });
+  const line = (verb) => command(parent, type, verb, name, { org });
   const { name: _, ...fields } = form.fields;
   const request = { method: "PUT", path: `${path}/_run` };
   return [
@@ -58,7 +59,7 @@ function One({ org, kind, name }) {
   const plural = `${kind.noun}s`;
   const crumbs = [{ label: sentence(plural), href: orgURL(org, plural) }];
   return html`
-    <${Page} title=${name} note=${doc?.description} crumbs=${crumbs} command=${command(kind.type, "show", name, { org })}>
+    <${Page} title=${name} note=${doc?.description} crumbs=${crumbs} command=${command(kind.parent, kind.type, "show", name, { org })}>
       ${doc && actionsOf(org, kind, name).map((action) => button(action))}
     <//>
     <${ErrorMessage} error=${error} />
@@ -67,16 +68,16 @@ function One({ org, kind, name }) {
 }
 
 function All({ org, kind }) {
-  const { noun, type } = kind;
+  const { noun, parent, type } = kind;
   const adding = may("operate", org) && { label: `Add ${noun}`, run: () => add(org, kind) };
   const columns = [
     textColumn("Name", "name", { href: (row) => orgURL(org, `${noun}s`, row.name) }),
     ...kind.columns,
     adding && menuColumn((row) => actionsOf(org, kind, row.name)),
   ];
-  const example = command(type, "create", "NAME", { f: `${noun}.yaml`, org });
+  const example = command(parent, type, "create", "NAME", { f: `${noun}.yaml`, org });
   return html`
-    <${kind.Header} org=${org} tab="${noun}s" command=${command(type, "list", { org })}>${button(adding, "primary")}<//>
+    <${kind.Header} org=${org} tab="${noun}s" command=${command(parent, type, "list", { org })}>${button(adding, "primary")}<//>
     <${List} source=${useData(orgPath(org, `${type}s`, ""))} noun=${noun} columns=${columns}
       empty=${html`<${EmptyState} text=${kind.purpose} command=${example}>${button(adding)}<//>`} />
   `;

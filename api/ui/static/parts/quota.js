@@ -35,7 +35,7 @@ export function editQuota({ organization, quota }) {
       initial: quota,
       note: () => html`<p class="muted">0 is no limit.</p>`,
       request: (body) => ({ method: "PUT", path: apiPath("quotas", organization), body }),
-      command: () => command("quota", "update", organization, { f: "quota.yaml" }),
+      command: () => command("organization", "quota", "update", organization, { f: "quota.yaml" }),
     });
   return { label: "Edit quota", run };
 }

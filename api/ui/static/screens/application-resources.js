@@ -79,7 +79,7 @@ function Resources({ definition, kind }) {
     chooseUpload({
       title: `Replace tree ${tree.name}`,
       path: path + apiPath("trees", tree.name, "content"),
-      command: command("tree", "upload", tree.name, "PATH", flags),
+      command: command("application", "tree", "upload", tree.name, "PATH", flags),
     });
   const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
   const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;

@@ -69,7 +69,7 @@ function saveSnapshot() {
     title: "Save a snapshot",
     verb: "Save snapshot",
     children: html`<p>The file has the whole state. To restore its secrets, you also need the file of <code>muster cluster key export</code>.</p>`,
-    command: command("snapshot", "save", "muster.snapshot"),
+    command: command("cluster", "snapshot", "save", "muster.snapshot"),
     submit: () => download({ path: "/cluster/snapshot" }, "muster.snapshot"),
   });
 }

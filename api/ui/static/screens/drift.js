@@ -143,7 +143,7 @@ export default function Drift({ org }) {
   const columns = columnsOf(org, group);
   const note = data?.errors > 0 && `${count(data.errors, "difference")} on ${count(data.hosts, "host")}`;
   const header = html`
-    <${Page} title="Drift" note=${note} command=${command("drift", { org, by: param("group") }, q)}>
+    <${Page} title="Drift" note=${note} command=${command("drift", "list", { q, org, by: param("group") })}>
       ${note && html`<${CopyButton} label="Copy as CSV" text=${() => driftCSV(org, q)} />`}
     <//>
   `;

@@ -107,7 +107,7 @@ function CauseDrift({ org, host }) {
       title: "Edit the file with a script",
       verb: "Run script",
       request: { method: "PUT", path: hostPath(org, env, name, "applications", example.name, "handler", "edit", "_run") },
-      command: command("host", "run", name, example.name, "edit", { org, env }),
+      command: command("host", "run-handler", name, example.name, "edit", { org, env }),
     });
   return html`
     <p class="padded">Edit <code>${greeting}</code> on ${name} by hand, or let the example's script add a line to it.</p>
@@ -133,7 +133,7 @@ function Repair({ org, host }) {
       title: `Reapply on ${name}`,
       verb: "Reapply",
       request,
-      command: command("compliance", "fix", { host: name, org, env }),
+      command: command("drift", "reapply", name, { org, env }),
     });
   return html`
     <div class="detail">

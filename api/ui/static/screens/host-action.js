@@ -44,7 +44,7 @@ const actions = {
     fields: ({ values }) =>
       values.resource ? [] : [{ name: "all", label: "Also resources that have not drifted", type: "checkbox", optional: true }],
     body: ({ resource, all }) => (all ? { action: "reapply" } : { resource }),
-    words: ({ resource, all }) => (all ? ["host", "reapply"] : ["compliance", "fix", resource]),
+    words: ({ resource, all }) => (all ? ["host", "reapply"] : ["drift", "reapply", resource]),
   },
   reapply: {
     verb: "Apply configuration",
@@ -98,7 +98,7 @@ const actions = {
         { name: "handler", label: "Handler", options: applications && handlers.flatMap((handler) => handler.name || []) },
       ];
     },
-    words: ({ application, handler }) => ["host", "run", application, handler],
+    words: ({ application, handler }) => ["host", "run-handler", application, handler],
   },
   set: {
     verb: "Save and apply",
@@ -140,29 +140,29 @@ const actions = {
     words: (values) => ["host", "pause", values],
   },
   resume: { verb: "Resume changes", words: () => ["host", "resume"] },
-  upgrade: { verb: "Upgrade agent", words: () => ["host", "upgrade-agent"] },
-  provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["host", "provision"] },
+  upgrade: { verb: "Upgrade agent", words: () => ["machine", "upgrade-agent"] },
+  provision: { verb: "Provision", on: "", text: "Creates a machine for each host that has none.", words: () => ["machine", "provision"] },
   power: {
     verb: "Change power state",
     on: "of",
     fields: () => [{ name: "verb", label: "Action", options: powerVerbs }],
-    words: ({ verb }) => ["host", "power", verb],
+    words: ({ verb }) => ["machine", verb],
   },
-  lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["host", "lock"] },
-  unlock: { verb: "Unlock", on: "", words: () => ["host", "unlock"] },
+  lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["machine", "lock"] },
+  unlock: { verb: "Unlock", on: "", words: () => ["machine", "unlock"] },
   forget: {
     verb: "Forget machine",
     on: "of",
     danger: true,
     text: "Disconnects the agent. The machine stays as it is.",
-    words: () => ["host", "forget"],
+    words: () => ["machine", "forget"],
   },
   destroy: {
     verb: "Delete machine",
     on: "of",
     danger: true,
     text: "Deletes the machine and its disks on the platform. The host and its configuration stay.",
-    words: () => ["host", "destroy"],
+    words: () => ["machine", "destroy"],
   },
   delete: {
     verb: "Delete",

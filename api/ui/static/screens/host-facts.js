@@ -99,7 +99,7 @@ function RunMenu({ org, path, doc }) {
       text: description,
       verb: "Run",
       request,
-      command: command("run", name, { q, org }),
+      command: command("inventory", "run", name, { q, org }),
     };
     return { label: name, run: () => confirmWrite(dialog) };
   };

@@ -28,7 +28,7 @@ const provisioning = ({ org, env, host, path }) => ({
   title: `Provision ${host}`,
   verb: "Provision",
   request: { method: "POST", path: `${path}/instance/`, body: {} },
-  command: command("host", "provision", host, { org, env }),
+  command: command("machine", "provision", host, { org, env }),
 });
 
 /** @param {import("../../types.js").MachineEntry} entry */
@@ -101,7 +101,7 @@ function Actions(props) {
         },
       }),
       toRequest: () => ({ method: "PUT" }),
-      command: ({ name }) => command("host", "image", host, name, { org, env }),
+      command: ({ name }) => command("machine", "image", host, name, { org, env }),
     });
   return html`
     <div class="tab-actions">

@@ -17,13 +17,13 @@ import { Time } from "../parts/time.js";
 
 /** tabCommands has the tabs in their order, each with the words of its command. */
 const tabCommands = {
-  drift: (host) => ["compliance", "list", { host, diff: true }],
-  applications: (host) => ["host", "applications", host],
+  drift: (host) => ["drift", "list", host, { diff: true }],
+  applications: (host) => ["host", "application", "list", host],
   settings: (host) => ["setting", "list", { host }],
   changes: (host) => ["change", "list", { host, all: true }],
-  facts: (host) => ["fact", "show", host],
-  files: (host) => ["host", "fetch", host, "PATH"],
-  machine: (host) => ["instance", "show", host],
+  facts: (host) => ["inventory", "fact", "show", host],
+  files: (host) => ["machine", "fetch", host, "PATH"],
+  machine: (host) => ["machine", "show", host],
   log: (host) => ["host", "timeline", host],
 };
 

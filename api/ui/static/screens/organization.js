@@ -90,7 +90,7 @@ export default function Organization({ org }) {
   const { data: use, error: quotaError } = useData(orgPath(org, "quota"));
   const manages = may("manage", org);
   return html`
-    <${OrganizationPage} org=${org} tab="quota" title="Organization" command=${command("quota", "mine", { org })} />
+    <${OrganizationPage} org=${org} tab="quota" title="Organization" command=${command("organization", "quota", "mine", { org })} />
     <${ErrorMessage} error=${error ?? quotaError} />
     <div class="stack">
       <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>

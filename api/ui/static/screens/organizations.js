@@ -57,7 +57,7 @@ export function importOrganization() {
 function actionsOf(use) {
   const name = use.organization;
   const reset = { verb: "Reset", what: `the quota of ${name} to the default`, path: apiPath("quotas", name) };
-  return [editQuota(use), !use.default && deletion({ ...reset, command: command("quota", "delete", name) })];
+  return [editQuota(use), !use.default && deletion({ ...reset, command: command("organization", "quota", "delete", name) })];
 }
 
 /** Organizations shows what each organization of the site uses of its quota. */
@@ -72,7 +72,7 @@ export default function Organizations() {
     menuColumn(actionsOf, "organization"),
   ];
   return html`
-    <${Page} title="Organizations" command=${command("quota", "list")}>
+    <${Page} title="Organizations" command=${command("organization", "quota", "list")}>
       ${button({ label: "Import", run: importOrganization })}${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />

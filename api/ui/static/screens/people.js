@@ -96,13 +96,13 @@ function Invitations({ org }) {
         text: `This account is newer than the invitation. Confirm it only if you meant ${fullname ?? username} (${email ?? "no mail address"}).`,
         verb: "Confirm",
         request: { method: "PUT", path: `${path}/_confirm` },
-        command: command("invitation", "confirm", uuid, { org }),
+        command: command("group", "invitation", "confirm", uuid, { org }),
       });
     const withdraw = {
       verb: "Withdraw",
       what: `the invitation of ${username}`,
       path,
-      command: command("invitation", "delete", uuid, { org }),
+      command: command("group", "invitation", "delete", uuid, { org }),
     };
     return [accepted && { label: "Confirm", run }, deletion(withdraw)];
   }

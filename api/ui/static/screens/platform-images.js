@@ -16,7 +16,7 @@ export default function PlatformImages({ org, path }) {
   const source = useData(`${path}/images`, { on: ["platform", "machine", "image", "machinework"] });
   const empty = html`
     <${EmptyState} title="No images yet" text="An image is a disk from which new machines start. Create one in the tab Machine of a host."
-      command=${command("host", "image", "HOST", "NAME", { org })} />
+      command=${command("machine", "image", "HOST", "NAME", { org })} />
   `;
   return html`<${List} source=${source} noun="image" columns=${columns} empty=${empty} />`;
 }

@@ -35,7 +35,7 @@ export default function PlatformMachines({ org, name, path }) {
         query: { machine: machine.id },
         body: undefined,
       }),
-      command: ({ env, host }) => command("platform", "adopt", machine.id, { org, env, host }),
+      command: ({ env, host }) => command("machine", "adopt", host, machine.id, { org, env }),
     });
   const remove = (object) =>
     confirmDelete({

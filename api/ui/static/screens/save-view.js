@@ -12,7 +12,7 @@ export default function SaveView({ org, q, onClose }) {
   const request = name ? { method: "POST", path: orgPath(org, "selectors", ""), body: { name, q } } : null;
   const group = term("group", name || "NAME");
   return html`
-    <${WriteDialog} title="Save view" request=${request} command=${command("selector", "create", name, { q, org })} onClose=${onClose}
+    <${WriteDialog} title="Save view" request=${request} command=${command("host", "selector", "create", name, { q, org })} onClose=${onClose}
       onDone=${() => setParams({ q: group })}>
       <${Field} label="Name" help="Everybody in the organization can then use ${group} in queries." value=${name} onInput=${setName} />
       <code>${q}</code>

@@ -52,6 +52,7 @@ const address = ({ protocol, serverName, port, path }) => `${protocol.toLowerCas
 
 const kind = {
   noun: "webhook",
+  parent: "notification",
   type: "webhook",
   purpose: "A webhook sends the events of this organization to a program of yours.",
   form,

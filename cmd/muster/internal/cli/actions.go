@@ -36,27 +36,22 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 	case "host.applications.handler.run":
 		return "handler", set(func(s *session, a *model.HostAction) { a.Application, a.Handler = s.args[1], s.args[2] })
 	case "host.applications.files.update":
-		return "reapply", set(func(s *session, a *model.HostAction) {
-			a.Resource = model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID()
-		})
+		return "reapply", func(s *session, a *model.HostAction) (err error) {
+			a.Resource, err = reappliedFile(s)
+			return err
+		}
 	case "host.applications.services.restart", "host.applications.services.update", "host.applications.services.enable", "host.applications.services.disable":
 		return "service", resource
 	case "host.applications.packages.install", "host.applications.packages.update":
 		return "package", resource
-	case "host.compliance.rebuild":
-		return "reapply", nil
 	case "host.drift.reapply":
 		return "fix", set(func(s *session, a *model.HostAction) { a.Resource = strings.Join(s.args, "") })
 	case "host.drift.waive", "host.drift.revoke", "host.drift.ask":
 		return verb, answerAction
 	case "host.machine.upgrade_agent":
 		return "upgrade", set(func(s *session, a *model.HostAction) { a.For = s.text("trial") })
-	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.machine.reboot":
-		return "power", set(func(s *session, a *model.HostAction) {
-			if a.Verb = verb; len(s.args) > 1 {
-				a.Verb = s.args[1]
-			}
-		})
+	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.machine.reboot", "host.instance.pause", "host.instance.resume":
+		return "power", set(func(_ *session, a *model.HostAction) { a.Verb = verb })
 	case "host.instance.set":
 		return "provision", nil
 	case "host.instance.delete":
@@ -113,9 +108,6 @@ func labelAction(s *session, a *model.HostAction) error {
 	return err
 }
 
-// selectsHost is the annotation of a command whose first argument is left out with -q.
-const selectsHost = "selects-host"
-
 // addRolloutFlags adds the flags for selections and waves to the commands that can change several hosts.
 func (c command) addRolloutFlags(cmd *cobra.Command) {
 	action, _ := c.selectionAction()
@@ -129,10 +121,6 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 	if c.waits == waitsNot {
 		c.waitFlags(cmd.Flags(), "with -q: wait until it is done on all hosts")
 	}
-	if slices.Index(argumentsOf(c.use), "HOST") == 0 {
-		cmd.Annotations = map[string]string{selectsHost: "true"}
-		cmd.Flags().Lookup("query").Usage = "instead of HOST: " + cmd.Flags().Lookup("query").Usage
-	}
 }
 
 // onSelection prints the plan of an action on the hosts that -q selects, and begins it on exactly these hosts.
@@ -142,7 +130,7 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 			return usagef("give -q or --%s, not both", flag)
 		}
 	}
-	if s.cmd.Annotations[selectsHost] != "" {
+	if takesHost(s.cmd.Use) {
 		s.args = slices.Insert(s.args, 0, "")
 	}
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
@@ -187,17 +175,19 @@ func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model
 	return plan, err
 }
 
-// hostActions returns the commands for moving, reapplying and pausing hosts, and for their power.
+// hostActions returns the commands for moving, reapplying and pausing hosts.
 func hostActions() []command {
 	return []command{
 		{use: "move HOST ENVIRONMENT", short: "Move a host to another environment", route: "hosts.update", extra: 1, waits: waitsForAll,
 			request: func(s *session, op *client.Op) error { op.Body = map[string]any{"environment": s.args[1]}; return nil }},
-		{use: "reapply HOST", short: "Apply the whole description again", route: "host.compliance.rebuild", waits: waitsForHost,
-			example: "  muster host reapply web1 --wait\n  muster host reapply -q state:not-applied --batch 5"},
+		{use: "reapply HOST [APPLICATION FILE]", short: "Apply the whole description again, or one file", route: "host.applications.files.update", waits: waitsForHost, run: reapplyHost,
+			long: "Apply the whole description again, or write one file again, whether or not drift was reported.\n" +
+				"To put back only what has drifted, use muster drift reapply.",
+			example: "  muster host reapply web1 --wait\n  muster host reapply web1 nginx nginx.conf --dry-run\n  muster host reapply -q state:not-applied --batch 5"},
 		{use: "pause HOST", short: "Begin a maintenance window, during which changes wait and no drift is corrected", route: "hosts.pause",
 			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. A change that has\n" +
 				"begun ends first, and drift is still reported, but not corrected. The command waits until the agent confirms that, and\n" +
-				"warns if it does not. To pause the machine itself, use muster host power HOST pause.",
+				"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
 			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
 			send:    pauseHost,
 			flags: func(f *pflag.FlagSet) {
@@ -210,25 +200,29 @@ func hostActions() []command {
 				return nil
 			}},
 		{use: "resume HOST", short: "End the maintenance window of a host", route: "hosts.resume"},
-		{use: "power HOST ACTION", short: "Change the power of a host's machine: start, stop, off, reboot, pause or resume", route: "host.instance.start", extra: 1,
-			example: "  muster host power web1 pause --wait\n  muster host power stop -q env:Dev --batch 5",
-			waits:   waitsItself, waitHelp: "wait until it is done", run: power},
 	}
 }
 
-func power(s *session) error {
-	verbs, verb := []string{"start", "stop", "off", "reboot", "pause", "resume"}, s.args[1]
-	all := machineCommands()
-	i := slices.IndexFunc(all, func(c command) bool { return c.route == powerRoute(verb) })
-	if i < 0 || !slices.Contains(verbs, verb) {
-		return usagef("%q is no power action: give one of %s", verb, strings.Join(verbs, ", "))
+// reapplyHost applies the whole description of a host, or one of its files.
+func reapplyHost(s *session) error {
+	if _, err := reappliedFile(s); err != nil {
+		return err
 	}
-	s.args, s.reported = s.args[:1], true
-	err := all[i].call(s)
-	if err == nil && s.tabular() {
-		s.note("%s", oneLine("requested: "+verb+" machine of host "+s.args[0]))
+	if len(s.args) == 1 {
+		return command{route: "host.compliance.rebuild", waits: waitsForHost}.call(s)
 	}
-	return err
+	return command{route: "host.applications.files.update", waits: waitsForHost}.call(s)
+}
+
+// reappliedFile returns the id of the file in the arguments of host reapply, "" if they name none.
+func reappliedFile(s *session) (string, error) {
+	switch len(s.args) {
+	case 1:
+		return "", nil
+	case 2:
+		return "", usagef("which file of %s? give APPLICATION FILE, or neither for the whole description", s.args[1])
+	}
+	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil
 }
 
 // daysValue is the value of a duration flag that also takes days.

@@ -16,7 +16,7 @@ import (
 
 const resourceHelp = `
 
-RESOURCE is the id that muster drift prints, like applications/web/files/site. For one host, its name or path is enough.`
+RESOURCE is the id that muster drift list prints, like applications/web/files/site. For one host, its name or path is enough.`
 
 const adoptHelp = `Make the actual state of a resource the described one. Without --accept or --yes, this only prints a proposal: the diff of
 the description, and the plan for all hosts that it changes. --accept applies exactly that proposal, and fails if the machine
@@ -48,9 +48,9 @@ func answerCommands() []command {
 			waits:   waitsForAll, run: answerQuestion, flags: func(f *pflag.FlagSet) { adoptFlags(f); waiveFlags(f) }},
 		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.drift.revoke", extra: 1,
 			example: "  muster drift revoke web1 /etc/motd", request: answerRequest, send: printAnswered(waiverColumns(), "revoked the waiver for")},
-		{use: "waivers " + selectorArgument, short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
-			example: "  muster drift waivers\n  muster drift waivers env:prod"},
-		{use: "questions " + selectorArgument, short: "List the open questions", run: listAnswers("questions.list", questionColumns()),
+		{use: "waivers [HOST]", short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
+			example: "  muster drift waivers\n  muster drift waivers -q env:prod"},
+		{use: "questions [HOST]", short: "List the open questions", run: listAnswers("questions.list", questionColumns()),
 			example: "  muster drift questions --to web-team\n  muster drift questions --all",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
@@ -147,7 +147,11 @@ func listAnswers(route string, cols []model.Column) func(*session) error {
 
 // readAnswers returns the waivers or the questions of the selected hosts.
 func readAnswers[T any](s *session, route string) ([]T, error) {
-	op, err := s.fleetOperation(route, s.givenSelector())
+	query, err := s.hostSelector()
+	if err != nil {
+		return nil, err
+	}
+	op, err := s.fleetOperation(route, query)
 	if err != nil {
 		return nil, err
 	}

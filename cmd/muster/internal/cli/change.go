@@ -20,7 +20,7 @@ func changeCommands() []command {
 			example: "  muster change list --host web1\n  muster change list --host web1 --since yesterday      # why did it change?",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("all", false, "show the processed ones too")
-				f.String("since", "", "all since this time, as for muster audit: yesterday, 2026-01-31, 24h, 7d")
+				f.String("since", "", "all since this time, as for muster log audit: yesterday, 2026-01-31, 24h, 7d")
 			}},
 		{use: "show NUMBER", short: "Show a change with its tasks", route: "host.changes.show", send: showChange},
 		{use: "clear", short: "Delete processed changes", route: "host.changes.clear",
@@ -42,8 +42,6 @@ func changeCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Int("after", 0, "wait for changes after this number, also if they are processed already")
 			}},
-		{use: "coming", short: "List writes of the organization whose changes are still being planned, host by host", route: "rollouts.pending.list", list: true,
-			columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
 	}
 }
 

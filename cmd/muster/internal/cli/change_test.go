@@ -19,7 +19,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh.ok("file upload motd " + sh.file("new.ftl", "now ${greeting!}\n") + " --application web")
 	sh.ok("change wait --host web1")
 	stop()
-	list, audit := sh.ok("change list --host web1 --since yesterday"), sh.ok("audit --host web1 --since yesterday")
+	list, audit := sh.ok("change list --host web1 --since yesterday"), sh.ok("log audit --host web1 --since yesterday")
 	for _, want := range []string{"created environments/Dev/hosts/web1/applications/web", "updated settings: greeting", "updated environments/Dev/settings: greeting", "applications/web/files/motd/content"} {
 		if got := strings.Map(letters, list); !strings.Contains(got, strings.Map(letters, want)) || !strings.Contains(got, "admin") {
 			t.Errorf("the changes lack %q:\n%s", want, list)
@@ -42,11 +42,11 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	pw := sh.file("anna", "anna's password")
 	sh.ok("user create anna --new-password-file " + pw)
 	sh.ok("group add users anna --host web1")
-	for id := range strings.FieldsSeq(sh.ok("invitation list -o name")) {
-		sh.ok("invitation confirm " + id)
+	for id := range strings.FieldsSeq(sh.ok("group invitation list -o name")) {
+		sh.ok("group invitation confirm " + id)
 	}
 	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "anna", pw
-	list, audit = sh.ok("change list --host web1 --all"), sh.ok("audit --host web1")
+	list, audit = sh.ok("change list --host web1 --all"), sh.ok("log audit --host web1")
 	if strings.Contains(list+audit, "greeting") || !strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
 		t.Errorf("a user of the host sees:\n%s%s", list, audit)
 	}

@@ -79,7 +79,7 @@ The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1
 				}},
 			{use: "rotate-gossip-key", short: "Encrypt the gossip between nodes with a new key; the leader also does this every 30 days", route: "cluster.rotate", send: reports("replaced the gossip key")},
 			{use: "rotate-login-keys", short: "Sign logins with a new key; ends all sessions of all users", route: "loginkeys.rotate", send: reports("replaced the login keys: all users must log in again")},
-			clusterRecover(), clusterKeyCommand(),
+			clusterRecover(), clusterKeyCommand(), snapshotCommand(), debugCommand(),
 		}}
 }
 

@@ -21,12 +21,12 @@ Entries are applied in this order. Texts in attributes are templates, unless the
 
 func collectionCommand() command {
 	return command{use: "collection", short: "Kinds of resources, and their attributes", long: collectionHelp,
-		example: "  muster collection list\n  muster collection show links",
+		example: "  muster application collection list\n  muster application collection show links",
 		sub: []command{
 			{use: "list", short: "List the built-in collections", route: "collections.list", list: true,
 				columns: columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description")},
 			{use: "show NAME", short: "Show the attributes of a collection, with an example", route: "collections.show", send: showCollection,
-				example: "  muster collection show links\n  muster collection show firewall --schema",
+				example: "  muster application collection show links\n  muster application collection show firewall --schema",
 				flags:   func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") }},
 		}}
 }

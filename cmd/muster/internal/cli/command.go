@@ -39,10 +39,11 @@ type command struct {
 	waitHelp string
 	timeout  time.Duration // default of --timeout, if not 10 minutes
 
-	flags func(f *pflag.FlagSet)
-	in    []string // path parameters for flags, besides those in the route
-	sub   []command
-	alias string
+	flags   func(f *pflag.FlagSet)
+	in      []string // path parameters for flags, besides those in the route
+	without []string // flags of the parent that mean nothing here, and are refused
+	sub     []command
+	alias   string
 }
 
 // access is what a command needs to use the API.
@@ -89,6 +90,9 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 		c.waitFlags(cmd.Flags(), help)
 	}
 	c.addRolloutFlags(cmd)
+	for _, name := range c.without {
+		refuseFlag(cmd.PersistentFlags(), name)
+	}
 	for i, sub := range c.sub {
 		if slices.ContainsFunc(c.sub[i+1:], func(later command) bool { return later.name() == sub.name() }) {
 			continue // a later command is specific to this type
@@ -154,11 +158,31 @@ func pathFlag(f *pflag.FlagSet, param string) {
 		f.StringP(name, "O", "", "organization ($MUSTER_ORGANIZATION)")
 	case param == "env":
 		f.StringP(name, "E", "", "environment ($MUSTER_ENVIRONMENT)")
+	case param == "host":
+		f.String(name, "", hostFlagHelp)
 	default:
 		f.String(name, "", name+" that is meant")
 	}
 	_ = f.SetAnnotation(name, namesType, []string{t.Name}) // the flag is there
 }
+
+// refuseFlag hides an inherited flag behind one that takes no value.
+func refuseFlag(f *pflag.FlagSet, name string) {
+	short := map[string]string{"environment": "E"}[name]
+	f.VarPF(refusedValue{}, name, short, "").Hidden = true
+}
+
+// refusedValue is the value of a flag that a command does not take.
+type refusedValue struct{}
+
+// Set implements pflag.Value.
+func (refusedValue) Set(string) error { return errors.New("this command does not take it") }
+
+// String implements pflag.Value.
+func (refusedValue) String() string { return "" }
+
+// Type implements pflag.Value.
+func (refusedValue) Type() string { return "string" }
 
 // execute runs the command.
 func (c command) execute(s *session) (err error) {
@@ -379,20 +403,19 @@ func checkArguments(cmd *cobra.Command) {
 	}
 	see := ": see " + cmd.CommandPath() + " --help"
 	if !cmd.Runnable() && cmd.HasSubCommands() {
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usagef("unknown command %q for %q%s", args[0], cmd.CommandPath(), see)
-			}
-			return cmd.Help()
-		}
-		cmd.Args = cobra.ArbitraryArgs
+		cmd.Args = refuseUnknownCommand
+		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 		return
 	}
+	if q := cmd.Flags().Lookup("query"); q != nil && takesHost(cmd.Use) {
+		q.Usage = "instead of HOST: " + q.Usage
+	}
 	words := argumentsOf(cmd.Use)
-	least := len(words) - strings.Count(cmd.Use, "[")
+	required, _, _ := strings.Cut(cmd.Use, "[")
+	least := len(argumentsOf(required))
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		words, least := words, least
-		if cmd.Annotations[selectsHost] != "" && cmd.Flags().Changed("query") {
+		if takesHost(cmd.Use) && cmd.Flags().Changed("query") {
 			if words, least = words[1:], least-1; len(args) > len(words) {
 				return usagef("give HOST or -q, not both%s", see)
 			}

@@ -116,16 +116,16 @@ func TestInvitationCommands(t *testing.T) {
 	sh := newShell(t)
 	sh.ok("organization create acme")
 	sh.ok("group add users newt")
-	id := strings.Fields(sh.ok("invitation list -o name"))
+	id := strings.Fields(sh.ok("group invitation list -o name"))
 	if len(id) != 1 {
 		t.Fatalf("invitations %q", id)
 	}
-	if _, _, code := sh.run("invitation confirm " + id[0]); code != exitConflict {
+	if _, _, code := sh.run("group invitation confirm " + id[0]); code != exitConflict {
 		t.Errorf("before there is such a user: %d", code)
 	}
 	sh.ok("user create newt --new-password-file " + filepath.Join(sh.dir, "pw"))
-	sh.ok("invitation confirm " + id[0]) // as an administrator of the site
-	if out := sh.ok("invitation list -o name"); out != "" {
+	sh.ok("group invitation confirm " + id[0]) // as an administrator of the site
+	if out := sh.ok("group invitation list -o name"); out != "" {
 		t.Errorf("afterwards: %s", out)
 	}
 }

@@ -21,8 +21,8 @@ func uncovered() map[string]string {
 		"distributions.rename": update, "applications.rename": update,
 		"account.verify":                    "how the published client logs in; muster login begins a session instead",
 		"rollouts.start":                    "needs hosts that match -q: TestSelectorBecomesAnAction",
-		"host.drift.resource.reapply":       "muster compliance fix asks for it as host.drift.reapply",
-		"host.machine.timeline.show":        "used by muster host provision --wait",
+		"host.drift.resource.reapply":       "muster drift reapply asks for it as host.drift.reapply",
+		"host.machine.timeline.show":        "used by muster machine provision --wait",
 		"platforms.machines.delete":         "muster platform clean, for each orphan in the list",
 		"links.show":                        "an address for machines without a login; muster host link makes it",
 		"login.show":                        "for browsers",
@@ -35,12 +35,12 @@ func uncovered() map[string]string {
 		"login.oidc.callback":               "for browsers",
 		"account.identities.link":           "for browsers",
 		"cluster.join":                      "muster cluster join and muster server --join, which ask the node itself",
-		"host.applications.files.diff.show": "muster compliance list and show ask for it: TestDriftIsReadable",
-		"host.compliance.services.show":     "muster compliance show asks for it as host.compliance.show",
-		"host.compliance.files.show":        "muster compliance show asks for it as host.compliance.show",
-		"host.compliance.packages.show":     "muster compliance show asks for it as host.compliance.show",
+		"host.applications.files.diff.show": "muster drift list and show ask for it: TestDriftIsReadable",
+		"host.compliance.services.show":     "muster drift show asks for it as host.compliance.show",
+		"host.compliance.files.show":        "muster drift show asks for it as host.compliance.show",
+		"host.compliance.packages.show":     "muster drift show asks for it as host.compliance.show",
 		"schedule.show":                     "for forms; muster job list shows the next run",
-		"host.inventory.documents.list":     "muster document list asks for any number of hosts",
+		"host.inventory.documents.list":     "muster inventory document list asks for any number of hosts",
 		"inventory.designs.load":            "needs a folder of views: TestVogelerSession",
 		"openapi.show":                      "for programs and browsers",
 		"organizations.import":              "needs a file that can be read: the test of muster organization import",
@@ -85,28 +85,28 @@ func commandLines(file string) map[string]string {
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "hostgroup", all)
-	nounLines(lines, "selectors", "selector", all)
-	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift", "search x"
+	nounLines(lines, "selectors", "host selector", all)
+	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
-	nounLines(lines, "webhooks", "webhook", all)
+	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)
 	nounLines(lines, "orchestrations.handlers", "orchestration handler --orchestration o", all)
 	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
 	nounLines(lines, "applications.gits", "application git --application a", all)
-	nounLines(lines, "flavors", "flavor", "list show")
+	nounLines(lines, "flavors", "distribution flavor", "list show")
 	nounLines(lines, "users", "user", "list show update delete")
-	nounLines(lines, "quotas", "quota", "list show update delete")
-	nounLines(lines, "machines", "machine", "list delete retry")
-	nounLines(lines, "invitations", "invitation", "list delete confirm")
+	nounLines(lines, "quotas", "organization quota", "list show update delete")
+	nounLines(lines, "machines", "machine operation", "list delete retry")
+	nounLines(lines, "invitations", "group invitation", "list delete confirm")
 	nounLines(lines, "enroltokens", "enrol-token -E e", "list delete")
-	nounLines(lines, "audit", "audit", "list")
+	nounLines(lines, "audit", "log audit", "list")
 	for level, flags := range map[string]string{"": "", "environment.": " -E e", "host.": " -E e --host h"} {
 		lines[level+"groups.list"] = "muster group list" + flags
 		lines[level+"groups.show"] = "muster group show x" + flags
 		lines[level+"groups.update"] = "muster group add x y" + flags
 		lines[level+"groups.tree.show"] = "muster group tree" + flags
-		lines[level+"audit.list"] = "muster audit" + flags
+		lines[level+"audit.list"] = "muster log audit" + flags
 		for _, kind := range []string{"agent", "notification", "other"} {
 			lines[level+kind+".list"] = "muster log " + kind + flags
 		}
@@ -130,8 +130,8 @@ func commandLines(file string) map[string]string {
 		lines["thumb.show@"+level] = "muster " + level + " thumb download x -"
 		lines["thumb.set@"+level] = "muster " + level + " thumb upload x " + file
 	}
-	lines["trees.content.show"] = "muster tree download x -" + settingsAt("application")
-	lines["trees.content.set"] = "muster tree upload x " + file + settingsAt("application")
+	lines["trees.content.show"] = "muster application tree download x -" + settingsAt("application")
+	lines["trees.content.set"] = "muster application tree upload x " + file + settingsAt("application")
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)
@@ -152,26 +152,30 @@ func settingLines(lines map[string]string, rows, level, flags string) {
 
 func hostLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
-		"hosts.clone": "clone h", "host.applications.list": "applications h", "host.applications.create": "install h a",
-		"host.applications.show": "context h a", "host.applications.update": "configure h a -f " + file, "host.applications.delete": "uninstall h a",
+		"hosts.clone": "clone h", "host.applications.list": "application list h", "host.applications.create": "install h a",
+		"host.applications.show": "application show h a", "host.applications.update": "application configure h a -f " + file, "host.applications.delete": "uninstall h a",
 		"host.applications.files.show": "render h a f", "host.applications.files.link.show": "link h a f",
-		"host.applications.handler.run": "run h a x", "host.applications.files.update": "update-file h a f",
-		"host.applications.services.restart": "restart-service h a s", "host.applications.services.update": "update-service h a s",
-		"host.applications.services.enable": "enable-service h a s", "host.applications.services.disable": "disable-service h a s",
-		"host.applications.packages.install": "install-package h a p", "host.applications.packages.update": "update-package h a p",
-		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "instance h",
-		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
-		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
-		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
-		"host.instance.pause": "power h pause", "host.instance.resume": "power h resume",
-		"host.machine.reenrol": "reenrol h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
-		"host.machine.token": "token h", "host.machine.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h", "host.orchestrations.list": "orchestrations h",
-		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
+		"host.applications.handler.run": "run-handler h a x", "host.applications.files.update": "reapply h a f",
+		"host.applications.services.restart": "service restart h a s", "host.applications.services.update": "service update h a s",
+		"host.applications.services.enable": "service enable h a s", "host.applications.services.disable": "service disable h a s",
+		"host.applications.packages.install": "package install h a p", "host.applications.packages.update": "package update h a p",
+		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h", "host.orchestrations.list": "orchestrations h",
+		"host.compliance.rebuild": "reapply h",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
-	for v := range strings.FieldsSeq("start stop off forget lock unlock") {
-		lines["host.instance."+v] = "muster host " + v + " h -E e"
+	for row, line := range map[string]string{
+		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "show h",
+		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
+		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
+		"host.machine.reenrol": "reenrol h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
+		"host.machine.token": "token h", "host.machine.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h",
+		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
+	} {
+		lines[row] = "muster machine " + line + " -E e"
+	}
+	for v := range strings.FieldsSeq("start stop off pause resume forget lock unlock") {
+		lines["host.instance."+v] = "muster machine " + v + " h -E e"
 	}
 	for _, what := range []string{"platform", "distribution"} {
 		for v, args := range map[string]string{"show": "", "set": " x", "delete": ""} {
@@ -183,58 +187,58 @@ func hostLines(lines map[string]string, file string) {
 	for v, args := range map[string]string{"list": "list", "show": "show 1", "delete": "delete 1", "clear": "clear", "retry": "retry 1", "cancel": "cancel 1"} {
 		lines["host.changes."+v] = "muster change " + args + " --host h -E e"
 	}
-	for v, args := range map[string]string{"list": "list", "show": "show applications/a/users/f", "delete": "delete applications/a/users/f", "clear": "delete --all", "rebuild": "rebuild"} {
-		lines["host.compliance."+v] = "muster compliance " + args + " --host h -E e"
+	for v, args := range map[string]string{"list": "list h", "show": "show h applications/a/users/f", "delete": "delete h applications/a/users/f", "clear": "delete h --all"} {
+		lines["host.compliance."+v] = "muster drift " + args + " -E e"
 	}
 	lines["host.compliance.list"] += " -o json" // tables make more requests
 	lines["host.compliance.show"] += " -o json"
 	lines["host.enforcement.show"] = "muster drift mode --host h -E e"
-	lines["host.sync.show"] = "muster compliance status --host h -E e"
-	lines["host.preview"] = "muster template preview --host h --template " + file + " -E e"
+	lines["host.sync.show"] = "muster drift status h -E e"
+	lines["host.preview"] = "muster template preview h --template " + file + " -E e"
 	lines["host.applications.origin-settings.show"] = "muster setting origin x --host h --application a -E e"
 }
 
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
-		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "quota mine",
-		"platforms.machines.list": "platform machines x", "host.machine.adopt": "platform adopt x --host h -E e",
+		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "organization quota mine",
+		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
 		"platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",
 		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",
 		"users.create": "user create x --new-password-file " + file, "users.password": "user password x --new-password-file " + file,
 		"users.totp.delete": "user reset-codes x", "users.sessions.list": "user sessions x", "users.sessions.delete": "user logout x",
 		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s", "users.identities.delete": "user unlink x i",
-		"enroltokens.create": "enrol-token create -E e", "events.list": "events", "organizations.events.list": "events",
+		"enroltokens.create": "enrol-token create -E e", "events.list": "log events", "organizations.events.list": "log events",
 		"account.signin_code": "web", "account.show": "account show", "account.sessions.list": "account sessions", "account.sessions.delete": "account revoke x",
 		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account codes begin",
 		"account.totp.confirm": "account codes confirm", "account.totp.delete": "account codes off",
 		"account.register": "account register x --email m --new-password-file " + file, "account.confirm": "account confirm",
 		"account.invitations.list": "account invitations", "account.invitations.accept": "account accept x", "account.invitations.decline": "account decline x",
 		"account.identities.list": "account identities", "account.identities.delete": "account unlink x",
-		"collections.list": "collection list", "collections.show": "collection show links",
+		"collections.list": "application collection list", "collections.show": "application collection show links",
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
-		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "snapshot save " + file + ".snap",
+		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
 		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
 		"rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
 		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
-		"host.drift.reapply": "compliance fix --host h -E e",
-		"audit.export":       "audit export", "rollouts.pending.list": "change coming", "webhooks.deliveries.list": "webhook deliveries x", "webhooks.run": "webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"host.drift.reapply": "drift reapply h -E e",
+		"audit.export":       "log audit export", "rollouts.pending.list": "rollout backlog", "webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
-		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "audit", "site.audit.export": "audit export",
+		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit", "site.audit.export": "log audit export",
 	} {
 		lines[row] = "muster " + line
 	}
 }
 
 func inventoryLines(lines map[string]string) {
-	nounLines(lines, "inventory.runs", "runs", "list show cancel")
-	nounLines(lines, "inventory.designs", "view", "list delete")
+	nounLines(lines, "inventory.runs", "inventory runs", "list show cancel")
+	nounLines(lines, "inventory.designs", "inventory view", "list delete")
 	for row, line := range map[string]string{
-		"inventory.runs.create": "run x -n all", "inventory.documents.list": "document list", "inventory.packages.list": "package list", "inventory.designs.views.show": "view query d/v",
-		"host.inventory.documents.show": "document show e/h x", "host.inventory.documents.delete": "document delete e/h x",
-		"host.inventory.documents.versions.list": "document versions e/h x", "host.inventory.documents.diff.show": "document diff e/h x",
+		"inventory.runs.create": "inventory run x -n all", "inventory.documents.list": "inventory document list", "inventory.packages.list": "inventory package list", "inventory.designs.views.show": "inventory view query d/v",
+		"host.inventory.documents.show": "inventory document show e/h x", "host.inventory.documents.delete": "inventory document delete e/h x",
+		"host.inventory.documents.versions.list": "inventory document versions e/h x", "host.inventory.documents.diff.show": "inventory document diff e/h x",
 	} {
 		lines[row] = "muster " + line
 	}

@@ -21,10 +21,10 @@ import (
 )
 
 func debugCommand() command {
-	return command{use: "debug", short: "Read the data folder of a stopped node",
+	return command{use: "debug", short: "The data directory of a stopped node: its log and its state", without: []string{"server"},
 		long: `Read the data folder of a stopped node, or a copy of one, without changing it. Secrets are not shown. For encrypted values,
 the organization and the key are shown.`,
-		example: "  muster debug log /var/lib/muster --from 1200\n  muster debug state /var/lib/muster host",
+		example: "  muster cluster debug log /var/lib/muster --from 1200\n  muster cluster debug state /var/lib/muster host",
 		sub: []command{
 			{use: "log DATA", short: "Print the entries of the node's log", access: offline, run: debugLog,
 				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown, only their size. A damaged
@@ -168,7 +168,7 @@ func (s *session) printState(f *cluster.Folder, view *state.View, at []string) e
 	case !found && len(at) == 2:
 		return fmt.Errorf("there is no row %q in the table %s", at[1], at[0])
 	case !found:
-		return fmt.Errorf("there is no row in a table %s: muster debug state DATA lists the tables", at[0])
+		return fmt.Errorf("there is no row in a table %s: muster cluster debug state DATA lists the tables", at[0])
 	case len(at) == 2:
 		return s.printDocument(items[0])
 	}

@@ -18,13 +18,14 @@ import (
 )
 
 const documentHelp = `A document is the answer of one host to one inventory command. It gets a new version when the answer changes.
-Agents keep facts, packages and commands current by themselves; muster run asks for the others.
+Agents keep facts, packages and commands current by themselves; muster inventory run asks for the others.
 
 WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d.`
 
-// inventoryCommands returns the commands of the configuration database.
-func inventoryCommands() []command {
-	return []command{runCommand(), runsCommand(), documentCommand(), factCommand(), packageCommand(), viewCommand()}
+func inventoryCommand() command {
+	return command{use: "inventory", short: "Inventory: the facts, packages and documents of hosts",
+		example: "  muster inventory fact show web1\n  muster inventory package list openssl --older-than 3.0.15\n  muster inventory run facter -q env:prod",
+		sub:     []command{runCommand(), runsCommand(), documentCommand(), factCommand(), packageCommand(), viewCommand()}}
 }
 
 func whenFlag(f *pflag.FlagSet, name, what string) {
@@ -113,24 +114,24 @@ func forDocument(route string, c command) command {
 }
 
 func documentCommand() command {
-	const example = "  muster document diff web1 packages --from 7d"
-	return command{use: "document", alias: "documents", short: "the stored answers to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "list [COMMAND]", short: "list documents of many hosts, or one value of each", run: listDocuments,
-			example: "  muster document list -q name:web1\n  muster document list facter --path kernelrelease -q env:prod -o csv",
+	const example = "  muster inventory document diff web1 packages --from 7d"
+	return command{use: "document", alias: "documents", short: "The stored answers to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
+		{use: "list [COMMAND]", short: "List documents of many hosts, or one value of each", run: listDocuments,
+			example: "  muster inventory document list -q name:web1\n  muster inventory document list facter --path kernelrelease -q env:prod -o csv",
 			flags:   func(f *pflag.FlagSet) { queryFlag(f); partFlags(f) }},
-		forDocument("host.inventory.documents.show", command{use: "show HOST COMMAND", short: "show a document", flags: partFlags, send: showDocument,
-			example: "  muster document show web1 facter\n  muster document show web1 packages --at yesterday"}),
-		forDocument("host.inventory.documents.versions.list", command{use: "versions HOST COMMAND", alias: "history", short: "list the versions of a document", list: true,
-			example: "  muster document versions web1 packages",
+		forDocument("host.inventory.documents.show", command{use: "show HOST COMMAND", short: "Show a document", flags: partFlags, send: showDocument,
+			example: "  muster inventory document show web1 facter\n  muster inventory document show web1 packages --at yesterday"}),
+		forDocument("host.inventory.documents.versions.list", command{use: "versions HOST COMMAND", alias: "history", short: "List the versions of a document", list: true,
+			example: "  muster inventory document versions web1 packages",
 			columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "BYTES", "size")}),
-		forDocument("host.inventory.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "compare a document between two times or two hosts", send: diffDocuments,
+		forDocument("host.inventory.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "Compare a document between two times or two hosts", send: diffDocuments,
 			long:    "Without flags, it shows the last change, or how the other host differs now. Lists and texts are compared by their lines, in any order.",
-			example: "  muster document diff web1 packages --from 7d\n  muster document diff web1 packages Staging/web2",
+			example: "  muster inventory document diff web1 packages --from 7d\n  muster inventory document diff web1 packages Staging/web2",
 			flags: func(f *pflag.FlagSet) {
 				whenFlag(f, "from", "the first document")
 				whenFlag(f, "to", "the second document")
 			}}),
-		forDocument("host.inventory.documents.delete", command{use: "delete HOST COMMAND", short: "delete a document with all its versions", example: "  muster document delete web1 ps"}),
+		forDocument("host.inventory.documents.delete", command{use: "delete HOST COMMAND", short: "Delete a document with all its versions", example: "  muster inventory document delete web1 ps"}),
 	}}
 }
 
@@ -242,16 +243,16 @@ func diffDocuments(s *session, op client.Op) error {
 func factCommand() command {
 	long := "Agents keep these facts current:\n\n  " + strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
 		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. In a selector, write fact.os:debian."
-	const example = "  muster fact list kernel -q env:prod"
-	return command{use: "fact", alias: "facts", short: "system, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "show HOST", short: "show all facts of a host", flags: atFlag, run: func(s *session) error {
+	const example = "  muster inventory fact list kernel -q env:prod"
+	return command{use: "fact", alias: "facts", short: "System, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, example: example, sub: []command{
+		{use: "show HOST", short: "Show all facts of a host", flags: atFlag, run: func(s *session) error {
 			op, err := s.onDocument("host.inventory.documents.show", model.DocumentFacts)
 			if err != nil {
 				return err
 			}
 			return showDocument(s, op)
 		}},
-		{use: "list FACT", short: "list one fact of many hosts", long: long, example: "  muster fact list kernel -q env:prod", run: listFact,
+		{use: "list FACT", short: "List one fact of many hosts", long: long, example: "  muster inventory fact list kernel -q env:prod", run: listFact,
 			flags: func(f *pflag.FlagSet) { queryFlag(f); atFlag(f) }},
 	}}
 }
@@ -269,12 +270,12 @@ func listFact(s *session) error {
 }
 
 func packageCommand() command {
-	const example = "  muster package list openssl --older-than 3.0.15"
-	return command{use: "package", alias: "packages", short: "the packages that are installed on hosts", in: []string{"org", "env"}, example: example, sub: []command{{
-		use: "list [PACKAGE]", short: "list who has a package, in which version, and since when", run: listPackages,
+	const example = "  muster inventory package list openssl --older-than 3.0.15"
+	return command{use: "package", alias: "packages", short: "The packages that are installed on hosts", in: []string{"org", "env"}, example: example, sub: []command{{
+		use: "list [PACKAGE]", short: "List who has a package, in which version, and since when", run: listPackages,
 		long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, INSTALLED when it first\n" +
 			"reported the package. \"before\" means that it was in the host's first report already.",
-		example: "  muster package list openssl --older-than 3.0.15\n  muster package list 'nginx*' -q env:prod -o csv",
+		example: "  muster inventory package list openssl --older-than 3.0.15\n  muster inventory package list 'nginx*' -q env:prod -o csv",
 		flags: func(f *pflag.FlagSet) {
 			queryFlag(f)
 			f.String("older-than", "", "only versions below this `VERSION`")

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
+
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -27,7 +29,87 @@ const syncHelp = `A host is IN_SYNC only if none of these applies:
 const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a drifted file leads
 from what was applied to the machine; that of a file that is not applied leads from the machine to the description.
 Secrets are masked. The agent is asked for the file, which needs the group users or admin and is recorded in the audit log.
--o json prints the compliance errors as the agent reported them; muster compliance status -o json also has what is not applied.`
+-o json prints the drift as the agent reported it; muster drift status -o json also has what is not applied.`
+
+const driftListHelp = `Without HOST, list the drift of all hosts, or of those that -q selects. Equal differences are shown once, with their hosts;
+-o csv and -o wide have a row for each host and resource. Open questions and waivers are listed below.
+
+With HOST, list what has drifted on it, cannot be checked or is not applied.
+
+` + diffHelp
+
+func driftCommand() command {
+	return command{use: "drift", short: "Drift: where machines differ from their description",
+		long:    "Drift is a difference between a machine and its description. Answer it with reapply, adopt, waive or ask.",
+		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1 --wait",
+		sub: append(answerCommands(), driftModeCommand(),
+			command{use: "list [HOST]", short: "List the drift of all hosts, or of one", route: "host.compliance.list", long: driftListHelp, run: listDrift,
+				example: "  muster drift list\n  muster drift list -q env:prod --by host\n  muster drift list -o csv\n  muster drift list web1 --diff",
+				flags: func(f *pflag.FlagSet) {
+					queryFlag(f)
+					f.String("by", "", "without HOST: group by resource (the default), host, environment or none")
+					f.String("resource", "", "without HOST: only the resource with this name or id")
+					f.Bool("diff", false, "with HOST: also print the diffs of files")
+				}},
+			command{use: "show HOST RESOURCE", short: "Show what differs at one resource, with the diff of a file", route: "host.compliance.list", extra: 1,
+				long: diffHelp, run: showDrift, example: "  muster drift show web1 applications/nginx/files/nginx.conf"},
+			command{use: "status HOST", short: "Show whether a host is in sync, or why not", route: "host.sync.show", long: syncHelp, columns: columns("SYNC", "sync", "REASON", "reason")},
+			command{use: "delete HOST [RESOURCE]", short: "Delete the report of a drifted resource, or all of a host", route: "host.compliance.clear", extra: 1, run: deleteDrift,
+				flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all reports of the host") }})}
+}
+
+// listDrift lists the drift of one host, or without HOST that of many.
+func listDrift(s *session) error {
+	switch {
+	case len(s.args) == 0 && s.on("diff"):
+		return usagef("--diff is for one host: give HOST")
+	case len(s.args) == 0:
+		return listFleetDrift(s)
+	case len(s.given("by", "resource")) > 0:
+		return usagef("--by and --resource are for many hosts: give -q name:%s instead of HOST", s.args[0])
+	}
+	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
+}
+
+func deleteDrift(s *session) error {
+	if s.on("all") == (len(s.args) > 1) {
+		return usagef("give either RESOURCE or --all")
+	}
+	if s.on("all") {
+		return command{route: "host.compliance.clear"}.call(s)
+	}
+	op, err := s.onDriftedResource("host.compliance.delete")
+	if err != nil {
+		return err
+	}
+	if err = s.cl.Call(s.ctx, op, nil); err == nil {
+		s.noteAnswered(op, "deleted the drift report", s.args[1])
+	}
+	return err
+}
+
+// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name may have
+// slashes.
+func (s *session) onDriftedResource(route string) (client.Op, error) {
+	op, parts := client.Op{Name: route}, strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
+	if len(parts) != 4 || parts[0] != "applications" {
+		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list", s.args[1])
+	}
+	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
+}
+
+// noteWaiting says if the host gets no changes at the moment, since the list may then be outdated.
+func (s *session) noteWaiting(host map[string]string) error {
+	var doc json.RawMessage
+	err := s.cl.Call(s.ctx, client.Op{Name: "host.instance.show", Params: host}, &doc)
+	if model.CodeOf(err) == model.NotFound { // the host has no machine
+		return nil
+	}
+	if why := field(parse(doc), "waiting"); err == nil && why != "" {
+		s.note("the host gets no changes: %s", why)
+	}
+	return err
+}
 
 // syncStatus returns why a host is not in sync.
 func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, err error) {
@@ -35,8 +117,8 @@ func (s *session) syncStatus(host map[string]string) (status model.SyncStatus, e
 	return status, err
 }
 
-// listDrift prints the resources of a host that are not in sync.
-func listDrift(s *session, op client.Op) error {
+// listHostDrift prints the resources of a host that are not in sync.
+func listHostDrift(s *session, op client.Op) error {
 	if s.whole() {
 		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 		if err != nil {
@@ -59,11 +141,11 @@ func listDrift(s *session, op client.Op) error {
 
 // showDrift prints one resource that is not in sync.
 func showDrift(s *session) error {
-	op, err := s.complianceError("host.compliance.show")
+	op, err := s.onDriftedResource("host.compliance.show")
 	if err != nil {
 		return err
 	}
-	id := strings.Trim(s.args[0], "/")
+	id := strings.Trim(s.args[1], "/")
 	if !s.whole() {
 		status, err := s.syncStatus(op.Params)
 		if err != nil {

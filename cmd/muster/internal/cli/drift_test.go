@@ -65,9 +65,9 @@ func TestOnlyCommandsForOneHostShowErrorsThatMayContainSecrets(t *testing.T) {
 	stop()
 	sh.drifts("services", "nginx", `{"error":""}`, `{"error":"it printed this"}`)
 	for line, want := range map[string]string{
-		"compliance list --host web1":                                 "it printed this",
-		"compliance show applications/web/services/nginx --host web1": "it printed this",
-		"drift": agents.HiddenOutput,
+		"drift list web1": "it printed this",
+		"drift show web1 applications/web/services/nginx": "it printed this",
+		"drift list": agents.HiddenOutput,
 	} {
 		if got := sh.ok(line); !strings.Contains(got, want) {
 			t.Errorf("%s: want %q in\n%s", line, want, got)
@@ -89,29 +89,29 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`, `{"content":"sha256:2e","mode":"0600","linesAdded":2,"linesRemoved":1}`)
 	sh.drifts("services", "nginx", `{"running":true}`, `{"running":false}`)
 	const diff = "\n-hello world\n+hello you\n second\n+third line\n"
-	for _, line := range []string{"compliance list --diff --host web1", "compliance show applications/web/files/motd --host web1"} {
+	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd"} {
 		got := sh.ok(line)
 		if !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
-	if got := sh.ok("compliance list --host web1"); !strings.Contains(got, "service nginx: stopped instead of running") {
+	if got := sh.ok("drift list web1"); !strings.Contains(got, "service nginx: stopped instead of running") {
 		t.Errorf("the list:\n%s", got)
 	}
-	if got := sh.ok("compliance list --host web1 -o json"); !strings.Contains(got, `"sha256:1f"`) {
+	if got := sh.ok("drift list web1 -o json"); !strings.Contains(got, `"sha256:1f"`) {
 		t.Errorf("the documents: %s", got)
 	}
 	for line, want := range map[string]string{
-		"host update-file web1 web motd --dry-run":     "content differs (+2 −1), mode 0600 instead of 0644\n     --- /etc/motd",
-		"compliance rebuild --host web1 --dry-run":     "on the machine: stopped instead of running",
-		"host update-service web1 web nginx --dry-run": "on the machine: stopped instead of running",
+		"host reapply web1 web motd --dry-run":         "content differs (+2 −1), mode 0600 instead of 0644\n     --- /etc/motd",
+		"host reapply web1 --dry-run":                  "on the machine: stopped instead of running",
+		"host service update web1 web nginx --dry-run": "on the machine: stopped instead of running",
 	} {
 		if got := sh.ok(line); !strings.Contains(got, want) || strings.Contains(got, "masked secrets") {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
 
-	for _, line := range []string{"events", "events -o json", "compliance list --host web1 -o json", "compliance status --host web1 -o json"} {
+	for _, line := range []string{"log events", "log events -o json", "drift list web1 -o json", "drift status web1 -o json"} {
 		if got := sh.ok(line); !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, "DRIFTED") {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
@@ -122,7 +122,7 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("user create ray --new-password-file " + pw)
 	sh.ok("group add readonly ray --environment=")
 	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "ray", pw
-	if got := sh.ok("compliance list --diff --host web1"); !strings.Contains(got, "content differs (+2 −1), mode") || strings.Contains(got, "third") {
+	if got := sh.ok("drift list web1 --diff"); !strings.Contains(got, "content differs (+2 −1), mode") || strings.Contains(got, "third") {
 		t.Errorf("a reader sees:\n%s", got)
 	}
 
@@ -131,7 +131,7 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("setting delete greeting")
 	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"
-	for _, line := range []string{"compliance list --diff --host web1", "compliance show applications/web/files/motd --host web1", "host update-file web1 web motd --dry-run", "host show web1"} {
+	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd", "host reapply web1 web motd --dry-run", "host show web1"} {
 		if got := sh.ok(line); strings.Contains(got, "hunter") || !strings.Contains(got, "hello ********") && line != "host show web1" {
 			t.Errorf("muster %s shows a secret, or no diff:\n%s", line, got)
 		}
@@ -148,7 +148,7 @@ func TestDryRunOfRepairShowsWhatIsNotApplied(t *testing.T) {
 	sh.ok("host install web1 web --wait")
 	stop()
 	sh.ok("setting set greeting moon --no-handlers")
-	for _, line := range []string{"compliance rebuild --host web1 --dry-run", "host update-file web1 web motd --dry-run"} {
+	for _, line := range []string{"host reapply web1 --dry-run", "host reapply web1 web motd --dry-run"} {
 		if got := sh.ok(line); !strings.Contains(got, "-hello world\n     +hello moon\n") {
 			t.Errorf("muster %s:\n%s", line, got)
 		}

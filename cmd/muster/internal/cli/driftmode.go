@@ -34,7 +34,7 @@ func driftModeCommand() command {
 			"  muster drift mode report --application nginx --resource files/nginx.conf\n  muster drift mode report-only --host db1\n" +
 			"  muster drift mode --host web1",
 		flags: func(f *pflag.FlagSet) {
-			f.String("host", "", "the host")
+			pathFlag(f, "host")
 			f.String("application", "", "the application, on all its hosts")
 			f.String("resource", "", "with --application: one of its resources, as COLLECTION/NAME")
 			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")

@@ -19,14 +19,14 @@ import (
 const followWait = 30 * time.Second
 
 func eventsCommand() command {
-	return command{use: "events", short: "What was created, updated and deleted, as the cluster remembers it", run: printEvents, in: []string{"org"},
+	return command{use: "events", short: "List what was created, updated and deleted, or follow it", run: printEvents, without: []string{"environment", "host"},
 		long: `What was created, updated and deleted: who did it, when, and the path of the object. It shows one
 organization, or for administrators all, if none is given. The cluster keeps some ten thousands of events, and
 deletes the oldest first.
 
 --follow continues until it is stopped, even if a node fails. Each event has a cursor; --after continues
 after it, on any node. If the cursor is too old, or from before a restore, the error says how to continue.`,
-		example: "  muster events --organization acme\n  muster events --follow --after now\n  muster events --follow -o json --after 1700000000000-42-1",
+		example: "  muster log events --organization acme\n  muster log events --follow --after now\n  muster log events --follow -o json --after 1700000000000-42-1",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("follow", false, "go on with what happens next; with -o json one object a line")
 			f.String("after", "", "only those after this cursor; now begins with the next")

@@ -15,20 +15,20 @@ import (
 
 func TestEventsCommand(t *testing.T) {
 	sh := newShell(t).seed()
-	out := sh.ok("events")
+	out := sh.ok("log events")
 	if !strings.Contains(out, "CURSOR") || !strings.Contains(out, "host.created") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)
 	}
 	var all []spec.Event
-	if err := json.Unmarshal([]byte(sh.ok("events -o json")), &all); err != nil || len(all) < 3 {
+	if err := json.Unmarshal([]byte(sh.ok("log events -o json")), &all); err != nil || len(all) < 3 {
 		t.Fatalf("%v, %v", all, err)
 	}
 	var rest []spec.Event
-	if err := json.Unmarshal([]byte(sh.ok("events -o json --after "+all[1].Cursor)), &rest); err != nil || len(rest) != len(all)-2 {
+	if err := json.Unmarshal([]byte(sh.ok("log events -o json --after "+all[1].Cursor)), &rest); err != nil || len(rest) != len(all)-2 {
 		t.Errorf("after the second of %d come %d, %v", len(all), len(rest), err)
 	}
 	for line, code := range map[string]int{
-		"events --after 7-7": exitFailed, "events --after x": exitFailed, "events -O nope": exitFailed, "events extra": exitUsage, "events --follow -o yaml": exitUsage,
+		"log events --after 7-7": exitFailed, "log events --after x": exitFailed, "log events -O nope": exitFailed, "log events extra": exitUsage, "log events --follow -o yaml": exitUsage,
 	} {
 		if _, errs, got := sh.run(line); got != code {
 			t.Errorf("muster %s: %d, %s", line, got, errs)
@@ -44,7 +44,7 @@ func TestEventsFollow(t *testing.T) {
 	var out, errs output
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	root.SetArgs([]string{"events", "--follow", "-o", "json"})
+	root.SetArgs([]string{"log", "events", "--follow", "-o", "json"})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)

@@ -47,7 +47,7 @@ func addUsageExamples(cmd *cobra.Command) {
 	for _, word := range argumentsOf(cmd.Use) {
 		words = append(words, sampleOf(word))
 	}
-	if cmd.Name() == "create" || cmd.Name() == "update" {
+	if (cmd.Name() == "create" || cmd.Name() == "update") && cmd.Flags().Lookup("file") != nil {
 		words = append(words, "-f "+cmd.Parent().Name()+".yaml")
 	}
 	if cmd.Flags().Lookup("wait") != nil {

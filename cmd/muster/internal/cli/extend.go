@@ -39,7 +39,7 @@ func (n noun) extend(c *command) {
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
-		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(),
+		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), typeCommand("quota"),
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
 	case "environment":
 		c.alias = "env"
@@ -47,6 +47,7 @@ func (n noun) extend(c *command) {
 		c.alias = "rule"
 	case "application":
 		c.alias = "app"
+		c.sub = append(c.sub, treeCommand(), collectionCommand())
 	case "platform":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.String("driver", "", "libvirt, free, or the full name of a driver's class; implies --default")
@@ -61,19 +62,16 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
-			f.String("flavor", "", "add the settings and the answer file of a flavor: see muster flavor list")
+			f.String("flavor", "", "add the settings and the answer file of a flavor: see muster distribution flavor list")
 			f.Bool("default", true, "with --flavor: add the answer file and its parameters")
 			settingFlag(f)
 			_ = f.SetAnnotation("flavor", namesType, []string{"flavor"}) // the flag is there
 		})
+		c.sub = append(c.sub, typeCommand("flavor"))
 	case "host":
 		c.alias = "hosts"
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
-		c.sub = append(c.sub, hostCommands()...)
-		c.sub = append(c.sub, consoleCommands()...)
-		c.sub = append(c.sub, hostLabel())
-		c.sub = append(c.sub, hostActions()...)
-		c.sub = append(c.sub, fleetHostCommands()...)
+		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), fleetHostCommands())
 	case "file":
 		c.in = []string{"plat", "dist"}
 		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload, waits: waitsForAll},
@@ -84,29 +82,31 @@ func (n noun) extend(c *command) {
 		extendSetting(n, c)
 	case "group":
 		c.in = []string{"env", "host"}
-		c.sub = append(groupCommands(n), c.sub[:2]...)
+		c.sub = append(groupCommands(n), c.sub[0], c.sub[1], typeCommand("invitation", "environment", "host"))
 	case "applicationkey":
 		c.sub = append(c.sub, command{use: "reset " + name, short: "Make a new token", route: "applicationkeys.reset", columns: cols})
 	case "webhook":
-		c.sub = append(c.sub, deliveries(n, "What a webhook was sent, and what it answered, the newest first"),
+		c.sub = append(c.sub, deliveries(n, "List what was sent to a webhook, with its responses, newest first"),
 			command{use: "run " + name, short: "Call a webhook now, and show its answer's status and properties", route: "webhooks.run", columns: columns("STATUS", "returnCode", "PROPERTIES", "properties"),
 				long: "Calls the webhook's address with its method, body, headers and parameters, signed like a delivery of events, from the node\n" +
 					"that is called. After a timeout, 429, 502, 503 or 504 it tries again up to twice. Each attempt is listed as a delivery.",
-				example: "  muster webhook run chat -O acme\n  muster webhook run deploy -O acme -o jsonpath='{.properties[0].value}'"})
+				example: "  muster notification webhook run chat -O acme\n  muster notification webhook run deploy -O acme -o jsonpath='{.properties[0].value}'"})
 	case "notification":
-		c.sub = append(c.sub, deliveries(n, "What a channel was sent, and what came of it, the newest first"),
+		c.sub = append(c.sub, typeCommand("webhook"), deliveries(n, "List what was sent to a channel, with the results, newest first"),
 			command{use: "test " + name, short: "Send a test message to a channel, and enable one that was disabled", route: "notifications.run",
 				long: "The leader sends it within seconds; muster notification deliveries shows the result."})
 	case "job":
 		c.sub = append(c.sub, command{use: "run " + name, short: "Run a job now", route: "jobs.run",
 			flags: func(f *pflag.FlagSet) { f.Bool("wait", false, "wait until its changes are processed") }})
 	case "machine":
+		c.use = "operation"
 		c.sub = append(c.sub, command{use: "delete " + name, short: "Stop trying to destroy a machine; it may continue to exist", route: "machines.delete"},
 			command{use: "retry " + name, short: "Retry immediately", route: "machines.retry"})
 	case "invitation":
 		c.sub = append(c.sub, command{use: "confirm " + name, short: "Add a user to the groups, whose account is newer than the invitation", route: "invitations.confirm"})
 	case "quota":
-		c.sub = append(c.sub, command{use: "mine", short: "Show that of the organization", route: "quota.show", columns: cols})
+		c.sub = append(c.sub, command{use: "mine", short: "Show the quota of your organization", flags: func(f *pflag.FlagSet) { pathFlag(f, "org") },
+			run: command{route: "quota.show", columns: cols}.call})
 	case "enrol-token":
 		c.sub = append(c.sub, enrolTokenCreate())
 	case "change":

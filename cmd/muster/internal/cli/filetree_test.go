@@ -26,7 +26,7 @@ func (sh *shell) folder(name string, files fstest.MapFS) string {
 // treeEquals checks that the tree t of an application is what a folder has.
 func (sh *shell) treeEquals(application, dir string) {
 	sh.t.Helper()
-	got, err1 := filetree.Unpack([]byte(sh.ok("tree download t - --application " + application)))
+	got, err1 := filetree.Unpack([]byte(sh.ok("application tree download t - --application " + application)))
 	want, err2 := filetree.Read(os.DirFS(dir), ".")
 	if err1 != nil || err2 != nil || !reflect.DeepEqual(got, want) {
 		sh.t.Errorf("%s has %v (%v), want %v (%v)", application, got, err1, want, err2)
@@ -40,8 +40,8 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	source := sh.folder("source", fstest.MapFS{
 		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755}, "empty": {Mode: os.ModeDir}, "logo": {Data: []byte("\x00\xff")}, "a.json": {Data: []byte("one\n")},
 	})
-	sh.ok("tree upload t " + source + " --application site")
-	if _, errs, code := sh.run("tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
+	sh.ok("application tree upload t " + source + " --application site")
+	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
 		t.Errorf("upload of a text: %d %s", code, errs)
 	}
 	dir, file := filepath.Join(sh.dir, "export"), filepath.Join(sh.dir, "acme.tar.zst")
@@ -88,7 +88,7 @@ func TestThousandsOfFilesAreImportedAndExported(t *testing.T) {
 	sh.ok("organization import " + file + " --name copy")
 	sh.ok("diff " + dir + " -O copy --detailed-exitcode")
 	sh.ok("file update f77 --application many -O copy -f " + sh.file("mode.json", `{"mode":"600"}`))
-	if got := sh.ok("audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") || strings.Contains(got, "f78") {
+	if got := sh.ok("log audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") || strings.Contains(got, "f78") {
 		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
 	}
 	sh.ok("organization delete copy")

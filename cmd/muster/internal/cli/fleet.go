@@ -47,24 +47,10 @@ func statusColumns() (cols []model.Column) {
 	return cols
 }
 
-// fleetCommands returns the top-level commands that ask about a whole organization.
-func fleetCommands() []command {
-	return []command{
-		{use: "drift " + selectorArgument, short: "Which hosts have drifted, and how", run: listFleetDrift, in: []string{"org", "env"},
-			sub: append(answerCommands(), driftModeCommand()),
-			long: "List the drift of all hosts, or of those that a selector matches. Equal differences are shown once, with their hosts.\n" +
-				"-o csv and -o wide have a row for each host and resource. muster compliance show prints the diff of a file.\n" +
-				"Answer drift with reapply, adopt, waive or ask. Open questions and waivers are listed below it.",
-			example: "  muster drift\n  muster drift env:prod --by host\n  muster drift -o csv",
-			flags: func(f *pflag.FlagSet) {
-				queryFlag(f)
-				f.String("by", "", "group by resource (the default), host, environment or none")
-				f.String("resource", "", "only the resource with this name or id")
-			}},
-		{use: "search WORD...", short: "Find hosts, applications, settings, files and other objects by name", run: searchObjects, in: []string{"org"},
-			example: "  muster search nginx\n  muster search 10.57.189",
-			flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") }},
-	}
+func searchCommand() command {
+	return command{use: "search WORD...", short: "Find hosts, applications, settings, files and other objects by name", run: searchObjects, in: []string{"org"},
+		example: "  muster search nginx\n  muster search 10.57.189",
+		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") }}
 }
 
 // documentsOf returns values as JSON, for printList.
@@ -136,17 +122,6 @@ func searchObjects(s *session) error {
 		s.note("%d of %d results: give more words, or --limit", found.Count, found.Total)
 	}
 	return nil
-}
-
-// listCompliance lists the drift of one host, or without --host that of many.
-func listCompliance(s *session) error {
-	switch {
-	case !s.cmd.Flags().Changed("host") && !s.on("diff"):
-		return listFleetDrift(s)
-	case s.text("query") != "":
-		return usagef("--host and --diff are for one host: leave them out, or -q")
-	}
-	return command{route: "host.compliance.list", send: listDrift}.call(s)
 }
 
 func listFleetDrift(s *session) error {

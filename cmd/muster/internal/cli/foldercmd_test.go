@@ -32,7 +32,7 @@ func (sh *shell) fill() *shell {
 		"hostgroup create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
 		"orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
 		"orchestration handler create on --trigger domain --orchestration roll",
-		"webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
+		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
 		"notification create chat --channel chat",
 	} {
 		sh.ok(line)
@@ -286,7 +286,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 			t.Errorf("after it was done: %d %s", code, got)
 		}
 	}
-	sh.ok("webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
+	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
 	_, errs, code := sh.run("export " + out)
 	for _, left := range []string{"applications/vault parameters/Password", "webhooks/hook token", "webhooks/hook headers/A"} {
 		if code != exitDone || !strings.Contains(errs, "secret left out: "+left) {
@@ -294,7 +294,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		}
 	}
 	sh.ok("import " + out + " -O copy")
-	for _, line := range []string{"parameter show Password --application vault -O copy -o json", "webhook show hook -O copy -o json"} {
+	for _, line := range []string{"parameter show Password --application vault -O copy -o json", "notification webhook show hook -O copy -o json"} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
 			t.Errorf("%s: %s", line, got)
 		}
@@ -335,7 +335,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "o")
-	sh.ok("webhook create hook --server example.org --event *")
+	sh.ok("notification webhook create hook --server example.org --event *")
 	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date 2050-01-01T00:00:00Z")
 	sh.ok("export " + dir)
 	for range 2 { // again, it is no conflict
@@ -343,12 +343,12 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)
 		}
-		if got := sh.ok("webhook show hook -O copy -o jsonpath={.paused}") + sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" || errs != "" && !strings.Contains(errs, "paused") {
+		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") + sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" || errs != "" && !strings.Contains(errs, "paused") {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}
-	sh.ok("webhook update hook --paused=false -O copy")
-	if got := sh.ok("webhook show hook -O copy -o json"); strings.Contains(got, "paused") {
+	sh.ok("notification webhook update hook --paused=false -O copy")
+	if got := sh.ok("notification webhook show hook -O copy -o json"); strings.Contains(got, "paused") {
 		t.Errorf("enabled again: %s", got)
 	}
 }

@@ -32,7 +32,7 @@ func attach(field string) func(s *session, op *client.Op) error {
 
 // hostCommands returns the commands that only hosts have.
 func hostCommands() []command {
-	all := []command{
+	return []command{
 		{use: "clone HOST", short: "Copy one; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
 		{use: "install HOST APPLICATION", short: "Install an application on a host", route: "host.applications.create", extra: 1, waits: waitsForHost, request: attach("application"),
 			example: "  muster host install web1 web --wait\n  muster host install web -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait",
@@ -45,14 +45,30 @@ func hostCommands() []command {
 				"changed is restored. Packages that were there, data in directories, and what other applications declare stay.\n" +
 				"--dry-run asks the machine, and lists what would be removed, what would be restored and what would stay.",
 			example: "  muster host uninstall web1 shop --dry-run\n  muster host uninstall web1 shop --wait\n  muster host uninstall web1 shop --purge --dry-run"},
-		{use: "run HOST APPLICATION HANDLER", short: "Run a handler of an application", route: "host.applications.handler.run", waits: waitsForHost},
-		{use: "update-file HOST APPLICATION FILE", short: "Write a file to the host again", route: "host.applications.files.update", waits: waitsForHost},
-		{use: "restart-service HOST APPLICATION SERVICE", short: "Restart a service", route: "host.applications.services.restart", waits: waitsForHost},
-		{use: "update-service HOST APPLICATION SERVICE", short: "Bring a service into the described state", route: "host.applications.services.update", waits: waitsForHost},
-		{use: "enable-service HOST APPLICATION SERVICE", short: "Enable a service, and start it", route: "host.applications.services.enable", waits: waitsForHost},
-		{use: "disable-service HOST APPLICATION SERVICE", short: "Disable a service, and stop it", route: "host.applications.services.disable", waits: waitsForHost},
-		{use: "install-package HOST APPLICATION PACKAGE", short: "Install a package", route: "host.applications.packages.install", waits: waitsForHost, flags: releaseFlag},
-		{use: "update-package HOST APPLICATION PACKAGE", short: "Bring a package to its newest version", route: "host.applications.packages.update", waits: waitsForHost, flags: releaseFlag},
+		{use: "run-handler HOST APPLICATION HANDLER", short: "Run a handler of an application", route: "host.applications.handler.run", waits: waitsForHost},
+		{use: "service", short: "Services of the applications on a host", sub: []command{
+			{use: "restart HOST APPLICATION SERVICE", short: "Restart a service", route: "host.applications.services.restart", waits: waitsForHost},
+			{use: "update HOST APPLICATION SERVICE", short: "Bring a service into the described state", route: "host.applications.services.update", waits: waitsForHost},
+			{use: "enable HOST APPLICATION SERVICE", short: "Enable a service, and start it", route: "host.applications.services.enable", waits: waitsForHost},
+			{use: "disable HOST APPLICATION SERVICE", short: "Disable a service, and stop it", route: "host.applications.services.disable", waits: waitsForHost},
+		}},
+		{use: "package", short: "Packages of the applications on a host", sub: []command{
+			{use: "install HOST APPLICATION PACKAGE", short: "Install a package", route: "host.applications.packages.install", waits: waitsForHost, flags: releaseFlag},
+			{use: "update HOST APPLICATION PACKAGE", short: "Bring a package to its newest version", route: "host.applications.packages.update", waits: waitsForHost, flags: releaseFlag},
+		}},
+		{use: "render HOST APPLICATION FILE", short: "Print a file as it is written on the host", route: "host.applications.files.show", raw: true},
+		link("HOST APPLICATION FILE", "host.applications.files.link.show"),
+		{use: "orchestrations HOST", short: "List the orchestrations that it is in", route: "host.orchestrations.list", list: true, columns: columns("NAME", "name")},
+		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
+		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("selector", "environment"),
+	}
+}
+
+func hostApplicationCommand() command {
+	return command{use: "application", short: "Applications on a host, with their settings and services", sub: []command{
+		{use: "list HOST", short: "List the applications on a host", route: "host.applications.list", list: true, columns: columns("APPLICATION", "application", "SETTINGS", "settings")},
+		{use: "show HOST APPLICATION", short: "Show an application on a host, with its settings", route: "host.applications.show",
+			columns: columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services", "ENABLED", "enabled")},
 		{use: "configure HOST APPLICATION", short: "Change which services of an application run on it", route: "host.applications.update", waits: waitsForHost,
 			columns: columns("APPLICATION", "application", "SERVICES", "services"), flags: fileFlag("document in JSON or YAML; - reads standard input"),
 			request: func(s *session, op *client.Op) (err error) {
@@ -62,27 +78,7 @@ func hostCommands() []command {
 				op.Body, err = s.readDocument()
 				return err
 			}},
-		{use: "render HOST APPLICATION FILE", short: "Print a file as it is written on the host", route: "host.applications.files.show", raw: true},
-		link("HOST APPLICATION FILE", "host.applications.files.link.show"),
-		{use: "applications HOST", short: "List the applications on a host", route: "host.applications.list", list: true, columns: columns("APPLICATION", "application", "SETTINGS", "settings")},
-		{use: "context HOST APPLICATION", short: "Show an application on a host, with its settings", route: "host.applications.show",
-			columns: columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services", "ENABLED", "enabled")},
-		{use: "alerts HOST", short: "List the alerts of its monitoring", route: "host.instance.alerts.list", list: true,
-			columns: columns("TIME", "timestamp", "LEVEL", "level", "COLLECTION", "collection", "PROPERTY", "property", "OUTPUT", "output")},
-		{use: "clear-alerts HOST", short: "Delete the alerts of its monitoring", route: "host.instance.alerts.clear"},
-		{use: "orchestrations HOST", short: "List the orchestrations that it is in", route: "host.orchestrations.list", list: true, columns: columns("NAME", "name")},
-		{use: "fetch HOST PATH", short: "Print a file of its machine, which its agent reads", route: "host.instance.files.show", extra: 1, raw: true,
-			request: func(s *session, op *client.Op) error { op.Query.Set("path", s.args[1]); return nil },
-			long: "Print a file of the machine of a host. The path is absolute. It needs the group users or admin, since files may have\n" +
-				"secrets, and is recorded in the audit log. The limit is 8 MiB.",
-			example: "  muster host fetch web1 /etc/nginx/nginx.conf"},
-		{use: "sensor HOST COLLECTION SENSOR", short: "Print the current state that its agent observes", route: "host.instance.status.show", send: sensor,
-			long: "Print the value of a sensor. The collection hosts has those of the machine: cpu, hostname, ip, load, macaddress,\n" +
-				"memavailable, memtotal, platform, uptime; other collections have the state of their resources.",
-			example: "  muster host sensor web1 hosts uptime\n  muster host sensor web1 services nginx\n  muster host sensor web1 links current"},
-		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
-	}
-	return append(all, machineCommands()...)
+	}}
 }
 
 // showHost prints a host. Tables are followed by what failed on it, and by the command for each.
@@ -108,7 +104,6 @@ func showHost(s *session, op client.Op) error {
 	if err := json.Unmarshal(whole, &host); err != nil {
 		return fmt.Errorf("reading the host: %w", err)
 	}
-	where := host.Flags()
 	for _, num := range host.Failed {
 		var ch client.Change
 		params := maps.Clone(op.Params)
@@ -121,28 +116,18 @@ func showHost(s *session, op client.Op) error {
 			return err
 		}
 		s.noteFailures(ch)
-		s.note("  to repeat what failed: muster change retry %d --wait %s", num, where)
+		s.note("  to repeat what failed: muster change retry %d --wait %s", num, host.Flags())
 	}
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
-		s.note("  to apply the description: muster compliance rebuild --wait %s", where)
+		s.note("  to apply the description: muster host reapply --wait %s", host.Arguments())
 	}
 	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || host.State == model.HostError && len(host.Failed) == 0 {
-		s.note("  to see more: muster compliance list %s", where)
+		s.note("  to see more: muster drift list %s", host.Arguments())
 	}
 	return nil
 }
 
 func releaseFlag(f *pflag.FlagSet) { f.String("release", "", "version of the package") }
-
-func sensor(s *session, op client.Op) error {
-	var doc struct {
-		Status map[string]json.RawMessage `json:"status"`
-	}
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
-		return err
-	}
-	return s.printDocument(doc.Status[s.args[2]])
-}
 
 // attachment returns the commands for a host's platform or distribution.
 func attachment(what, name string) command {

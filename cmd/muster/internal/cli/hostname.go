@@ -9,6 +9,12 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
+// hostFlagHelp describes --host, which only names the owner of another object.
+const hostFlagHelp = "host that it belongs to, as HOST or ENVIRONMENT/HOST: see muster help naming-hosts"
+
+// takesHost reports whether the first argument in a usage line is a host.
+func takesHost(use string) bool { return slices.Index(argumentsOf(use), "HOST") == 0 }
+
 // takeHost returns the name of the host in the first argument or in --host, or "". It replaces ENVIRONMENT/HOST, as lists and plans
 // print it, by the name and --environment.
 func (c command) takeHost(s *session) (string, error) {
@@ -17,7 +23,7 @@ func (c command) takeHost(s *session) (string, error) {
 		return "", nil
 	}
 	given := s.text("host")
-	isArgument := c.route != "" && len(s.args) > 0 && slices.Index(argumentsOf(c.use), "HOST") == 0
+	isArgument := c.route != "" && len(s.args) > 0 && takesHost(c.use)
 	if isArgument {
 		given = s.args[0]
 	}

@@ -28,14 +28,14 @@ func TestLikelyMistakesGetAProposal(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("environment create Prod")
 	for line, want := range map[string]string{
-		"host show web1 -E Prod":        "did you mean Dev/web1?",
-		"host show Dev/web1 -E Prod":    "leave out --environment",
-		"host install web* web -E Dev":  "give -q 'web*'",
-		"package list openssl<3":        "--older-than",
-		"package list opensl":           "no host has reported",
-		"change list --since yesterday": "muster rollout list",
-		"host pause Dev/web1 --for 2d":  "paused host",
-		"host pause Dev/web1 --for 2x":  "30m, 2h or 7d",
+		"host show web1 -E Prod":           "did you mean Dev/web1?",
+		"host show Dev/web1 -E Prod":       "leave out --environment",
+		"host install web* web -E Dev":     "give -q 'web*'",
+		"inventory package list openssl<3": "--older-than",
+		"inventory package list opensl":    "no host has reported",
+		"change list --since yesterday":    "muster rollout list",
+		"host pause Dev/web1 --for 2d":     "paused host",
+		"host pause Dev/web1 --for 2x":     "30m, 2h or 7d",
 	} {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)

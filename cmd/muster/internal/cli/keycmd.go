@@ -24,7 +24,7 @@ the file DATA/cluster/pki/cluster-keys. It is in no log and no snapshot. Export 
 store it separately from the snapshots: without the key, a snapshot cannot be restored into another cluster. Store the
 passphrase separately from both.`,
 		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n  muster cluster key rotate\n" +
-			"  muster snapshot verify muster.snapshot --key-file /media/safe/muster.keys",
+			"  muster cluster snapshot verify muster.snapshot --key-file /media/safe/muster.keys",
 		sub: []command{
 			{use: "export FILE", short: "Copy the cluster's keys out of the data folder of a node, encrypted with a passphrase", access: offline, run: exportKeys,
 				long: `Copy the cluster's keys, earlier ones included, out of the data folder of a node, which may run, and encrypt them with a

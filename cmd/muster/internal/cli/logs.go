@@ -95,7 +95,7 @@ func newest(s *session, op *client.Op) error {
 }
 
 func auditCommand() command {
-	return command{use: "audit", short: "The audit log: who did what, from which address, with the values before and after", route: "audit.list", level: auditLevel, list: true, in: []string{"org", "env", "host"},
+	return command{use: "audit", short: "List who did what, from which address, with the values before and after", route: "audit.list", level: auditLevel, list: true, in: []string{"org", "env", "host"},
 		columns: columns("TIME", "timestamp", "ACTOR", "username", "MESSAGE", "message"),
 		flags: func(f *pflag.FlagSet) {
 			auditFlags(f)
@@ -112,10 +112,10 @@ fields of each object before and after the write, with masked secrets.
 For a host, it also shows what was done elsewhere and changed the host: to settings of its organization and environment, and to
 its applications, platform and distribution. The host's stored changes say what that was: see muster change list --all.
 
-"muster audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the
+"muster log audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the
 cursor of the last line.`,
-		example: "  muster audit --host web1 -O acme -E Prod --since yesterday\n  muster audit -O acme --since 24h\n  muster audit -O acme --kind setting --text port -o yaml\n  muster audit -O acme --secrets\n  muster audit export -O acme > audit.jsonl",
-		sub: []command{{use: "export", short: "Write all stored records as JSON lines", route: "audit.export", flags: auditFlags, request: auditFilter,
+		example: "  muster log audit --host web1 -O acme -E Prod --since yesterday\n  muster log audit -O acme --since 24h\n  muster log audit -O acme --kind setting --text port -o yaml\n  muster log audit -O acme --secrets\n  muster log audit export -O acme > audit.jsonl",
+		sub: []command{{use: "export", short: "Write all stored records as JSON lines", route: "audit.export", without: []string{"environment", "host"}, flags: auditFlags, request: auditFilter,
 			level: func(s *session) (string, error) {
 				if s.value("organization") == "" {
 					return "site", nil
@@ -131,11 +131,12 @@ func deliveries(n noun, short string) command {
 		columns: columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS", "status", "ERROR", "error", "NEXT", "next")}
 }
 
-// logCommand returns the commands for logs other than the audit log.
+// logCommand returns the commands for logs.
 func logCommand() command {
-	c := command{use: "log", short: "Logs of an organization, an environment or a host: agents, notifications, others", in: []string{"env", "host"},
-		example: "  muster log agent -O acme\n  muster log other -O acme -E Dev --host web1"}
-	for _, kind := range [][2]string{{"agent", "What agents reported"}, {"notification", "Who was notified"}, {"other", "What else happened"}} {
+	c := command{use: "log", short: "Logs: who did what, events, and what agents reported", in: []string{"env", "host"},
+		sub:     []command{auditCommand(), eventsCommand()},
+		example: "  muster log audit -O acme --since yesterday\n  muster log events --follow\n  muster log agent -O acme\n  muster log other -O acme -E Dev --host web1"}
+	for _, kind := range [][2]string{{"agent", "List what agents reported"}, {"notification", "List who was notified"}, {"other", "List what else happened"}} {
 		c.sub = append(c.sub, command{use: kind[0], short: kind[1], route: kind[0] + ".list", level: flagLevel, list: true, columns: columns("TIME", "timestamp", "MESSAGE", "message")})
 	}
 	return c

@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -19,17 +20,25 @@ type noun struct {
 	level func(s *session) (string, error) // returns the level of the objects from the flags; nil if there is only one
 }
 
-// nounCommands returns the commands of all types. Types that belong neither to an organization nor to an environment are
-// subcommands of their owner.
+// nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an environment are
+// subcommands of their owner. Some others are subcommands of a related command.
 func nounCommands() []command {
+	related := []string{"flavor", "invitation", "machine", "quota", "selector", "webhook"}
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
-		if t.Command.Noun != "" && (t.Owner == "" || ofScope(owner.Param)) {
+		if t.Command.Noun != "" && (t.Owner == "" || ofScope(owner.Param)) && !slices.Contains(related, t.Name) {
 			all = append(all, nounOf(t).command())
 		}
 	}
 	return all
+}
+
+// typeCommand returns the command of the type with this name, which refuses some flags of its parent.
+func typeCommand(name string, without ...string) command {
+	c := nounOf(typeWhere(func(t model.Type) bool { return t.Name == name })).command()
+	c.without = without
+	return c
 }
 
 func (n noun) command() command {

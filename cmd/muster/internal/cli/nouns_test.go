@@ -224,8 +224,8 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"enrol-token create -E Dev --uses 2", "muster-enrol-1.abc\n"},
 		{"enrol-token list -E Dev -o name", "t1\n"},
 		{"enrol-token delete t1 -E Dev", ""},
-		{"host instance web1 -E Dev", "HOST"},
-		{"compliance list --host web1 -E Dev", "ID  DIFFERENCE"},
+		{"machine show web1 -E Dev", "HOST"},
+		{"drift list web1 -E Dev", "ID  DIFFERENCE"},
 		{"host delete web2 -E Dev", ""},
 		{"user delete anna", ""},
 	} {
@@ -273,15 +273,15 @@ func TestWaitAndExitCodes(t *testing.T) {
 	if out := sh.ok("host install web1 web --wait"); out != "" {
 		t.Errorf("install prints %q", out)
 	}
-	sh.ok("host run web1 web again --wait")
-	sh.ok("host update-file web1 web motd --wait")
+	sh.ok("host run-handler web1 web again --wait")
+	sh.ok("host reapply web1 web motd --wait")
 	sh.ok("setting set greeting world --host web1 --wait")
 	if got := sh.ok("host render web1 web motd"); got != "hello world\n" {
 		t.Errorf("rendered: %q", got)
 	}
 	stop()
 	stop = sh.agent("no such user")
-	_, errs, code := sh.run("host restart-service web1 web nginx --wait")
+	_, errs, code := sh.run("host service restart web1 web nginx --wait")
 	if code != exitTasksFailed || !strings.Contains(errs, "no such user") {
 		t.Errorf("a failed task: exit %d, %s", code, errs)
 	}
@@ -297,12 +297,12 @@ func TestWaitAndExitCodes(t *testing.T) {
 	sh.ok("change wait --host web1") // nothing is pending, and earlier failures are not this wait's
 	stop = sh.agent("")
 	sh.ok("change retry " + num + " --host web1 --wait")
-	sh.ok("compliance rebuild --host web1 --wait")
+	sh.ok("host reapply web1 --wait")
 	stop()
 	if got := sh.ok("change list --all --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {
 		t.Errorf("changes: %s", got)
 	}
-	if _, errs, code = sh.run("host update-file web1 web motd --wait --timeout 50ms"); code != exitWaitOver || !strings.Contains(errs, "50ms") {
+	if _, errs, code = sh.run("host reapply web1 web motd --wait --timeout 50ms"); code != exitWaitOver || !strings.Contains(errs, "50ms") {
 		t.Errorf("a wait that runs out: exit %d, %s", code, errs)
 	}
 	for _, c := range []struct {
@@ -321,7 +321,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 		{"organization create -f /nonexistent", exitUsage, "reading the document"},
 		{"organization create -f " + sh.file("bad", "- a\n- b"), exitUsage, "neither JSON nor YAML"},
 		{"setting list --application web", exitUsage, "give --host too"},
-		{"compliance show x --host web1", exitUsage, "applications/APPLICATION"},
+		{"drift show web1 x", exitUsage, "applications/APPLICATION"},
 		{"user create x", exitUsage, "--new-password-file"},
 		{"organization list --api http://127.0.0.1:1/api", exitUnreachable, "cannot be reached"},
 		{"organization list --api nonsense", exitUsage, "must look like"},

@@ -192,7 +192,7 @@ func importOrganization(s *session) (err error) {
 func (s *session) notePaused(paths []string) {
 	if len(paths) > 0 {
 		s.note("paused, so that the copy does not act like the original: %s", oneLine(strings.Join(paths, ", ")))
-		s.note("to start them: muster job update NAME --enabled=true, muster webhook update NAME --paused=false, muster notification update NAME --paused=false")
+		s.note("to start them: muster job update NAME --enabled=true, muster notification webhook update NAME --paused=false, muster notification update NAME --paused=false")
 	}
 }
 

@@ -48,7 +48,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 	})
 	for host, want := range map[string][]string{
 		"web 1": {"change 7 failed (Install nginx)", "change 7, task 1, Install package nginx: no such package", "muster change retry 7 --wait --host 'web 1' -E e -O o"},
-		"drift": {"a resource has drifted", "muster compliance list --host drift -E e -O o"},
+		"drift": {"a resource has drifted", "muster drift list drift -E e -O o"},
 	} {
 		out, errs, code := sh.runArgs("host", "show", host)
 		for _, text := range want {

@@ -20,7 +20,7 @@ func clusterRecover() command {
 
 It changes the data folder of a stopped node, so that the node is the only member of its cluster. The node's data is kept. Data
 that only the lost nodes had is lost, including acknowledged writes if this node was behind. So choose the node with the
-highest index (muster debug state DATA shows it). A new epoch begins.
+highest index (muster cluster debug state DATA shows it). A new epoch begins.
 
 Then start the node, check it with muster cluster status, and let the others join again with a token and EMPTY
 data folders. Never start a lost node with its old folder: two such nodes could form a second cluster.`,

@@ -46,10 +46,12 @@ func rolloutCommand() command {
 	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have begun finish their change.")
 	pause.waits = waitsNot
 	retry := control("retry", "Repeat it on the hosts on which it failed", "Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
-	retry.flags = func(f *pflag.FlagSet) { f.String("host", "", "only this host, as NAME or ENVIRONMENT/NAME") }
+	retry.flags = func(f *pflag.FlagSet) {
+		f.String("host", "", "only the change of this host, as HOST or ENVIRONMENT/HOST")
+	}
 	revert := control("revert", "Restore the description before it, as a new rollout", "Hosts that it has not reached get nothing. --dry-run shows the plan.")
 	revert.use, revert.waits = "revert ID", waitsForAll
-	return command{use: "rollout", short: "Writes on their way to many hosts: who changed what, and how far it is", in: []string{"org"},
+	return command{use: "rollout", short: "Rollouts: who changed what, and how far it has reached the hosts", in: []string{"org"},
 		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, a write reaches them in\n" +
 			"waves: a wave begins when the one before has ended, and none begins after too many failures. Hosts that are offline or\n" +
 			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
@@ -64,6 +66,8 @@ func rolloutCommand() command {
 				flags: func(f *pflag.FlagSet) {
 					f.String("state", "", "only pending, running, succeeded, failed, cancelled or skipped")
 				}},
+			{use: "backlog", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
+				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
 			pause, retry, revert,
 			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),
 			control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back."),

@@ -107,18 +107,18 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"host install a":           `"install","application":"a"`,
 		"host uninstall a --purge": `"remove","application":"a","purge":true`,
 		"host reapply":             `"reapply"`,
-		"host run a h":             `"handler","application":"a","handler":"h"`,
-		"host update-file a f":     `"reapply","resource":"applications/a/files/f"`,
-		"host update-package a p":  `"package","application":"a","name":"p","verb":"update"`,
-		"host upgrade-agent":       `"upgrade","for":"2m0s"`,
-		"host stop":                `"power","verb":"stop"`,
-		"host power pause":         `"power","verb":"pause"`,
+		"host run-handler a h":     `"handler","application":"a","handler":"h"`,
+		"host reapply a f":         `"reapply","resource":"applications/a/files/f"`,
+		"host package update a p":  `"package","application":"a","name":"p","verb":"update"`,
+		"machine upgrade-agent":    `"upgrade","for":"2m0s"`,
+		"machine stop":             `"power","verb":"stop"`,
+		"machine pause":            `"power","verb":"pause"`,
 		"host move e":              `"move","environment":"e"`,
 		"host label a=b,c-":        `"label","labels":{"a":"b","c":null}`,
 		"host pause --for 2h":      `"pause","for":"2h0m0s"`,
 		"host delete --yes":        `"delete"`,
 		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
-		"compliance fix":           `"fix"`,
+		"drift reapply":            `"fix"`,
 	} {
 		if out := sh.ask(line + " -q h* --batch 2"); len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)
@@ -131,7 +131,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 	if out := sh.ask("host delete -y -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
 		t.Fatalf("an empty batch: %s", out)
 	}
-	for _, line := range []string{"host delete -q h*", "host destroy -q h*"} {
+	for _, line := range []string{"host delete -q h*", "machine destroy -q h*"} {
 		if out := sh.ask(line); len(sent) != 0 || !strings.Contains(out, "not confirmed") {
 			t.Fatalf("%s did not ask: %s", line, out)
 		}

@@ -25,7 +25,7 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 func Root(version string, env func(string) string, others ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
-		Short: "keep machines in the state that their owners described",
+		Short: "Keep machines in the state that their owners described",
 		Long: `Muster keeps machines in the state that their owners described.
 
   Try it out:      muster dev                      (one process; prints what to type next)
@@ -35,16 +35,11 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usagef("unknown command %q: see muster --help", args[0])
-			}
-			return nil
-		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return printFirstSteps(cmd.OutOrStdout(), env) },
+		Args:          refuseUnknownCommand,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return printFirstSteps(cmd.OutOrStdout(), env) },
 	}
 	root.SetVersionTemplate("muster {{.Version}}\n")
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError(err) })
+	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(others...)
 	root.AddCommand(clientCommands(env)...)
 	root.AddCommand(helpTopics()...)
@@ -73,10 +68,8 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
-	all := append(nounCommands(), treeCommand(), templateCommand(), instanceCommand(), complianceCommand(), accountCommand(), eventsCommand(), auditCommand(), logCommand(),
-		rolloutCommand(), clusterCommand(), snapshotCommand(), debugCommand(), webCommand(), collectionCommand())
-	all = append(all, fleetCommands()...)
-	all = append(all, inventoryCommands()...)
+	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(), searchCommand(),
+		accountCommand(), logCommand(), clusterCommand(), webCommand())
 	var cmds []*cobra.Command
 	for _, c := range append(all, folderCommands()...) {
 		cmd := c.build(env, true)

@@ -19,10 +19,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runHelp = `Ask hosts to execute an inventory command, and show their answers as they come. Each answer is stored: see muster document.
+const runHelp = `Ask hosts to execute an inventory command, and show their answers as they come. Each answer is stored: see muster inventory document.
 
 Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages
-and commands are built in. muster document show HOST commands lists what a machine has.
+and commands are built in. muster inventory document show HOST commands lists what a machine has.
 
 The command ends when all connected hosts have answered. Offline hosts are named, and answer when they return within 7 days.
 The exit status is 3 if the command failed on a host, and 4 after --timeout.`
@@ -37,36 +37,37 @@ func followFlags(f *pflag.FlagSet) {
 
 func runCommand() command {
 	return command{
-		use: "run [COMMAND]", short: "ask hosts to execute an inventory command", long: runHelp, in: []string{"org", "env"},
-		example: "  muster run facter -q 'env:prod'\n  muster run -c facter -n all\n  muster run ps -n web1 --full",
+		use: "run [HOST] [COMMAND]", short: "Ask hosts to execute an inventory command", long: runHelp, in: []string{"org", "env"},
+		example: "  muster inventory run facter -q 'env:prod'\n  muster inventory run -c facter -n all\n  muster inventory run web1 ps --full",
 		run:     startRun, waits: waitsItself, waitHelp: "also wait for hosts that are offline",
 		flags: func(f *pflag.FlagSet) {
 			selectorFlags(f)
 			followFlags(f)
 			f.StringP("command", "c", "", "the command, instead of the argument")
-			f.StringArrayP("node", "n", nil, "`NAME` of a host, or all, instead of -q; may be repeated")
+			f.StringArrayP("node", "n", nil, "instead of HOST, as in Vogeler: `NAME` of a host, or all; may be repeated")
 		},
 	}
 }
 
 func runsCommand() command {
-	const example = "  muster runs list"
-	return command{use: "runs", short: "earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
-		{use: "list", short: "list the runs, newest first", route: "inventory.runs.list", list: true, columns: columns(
+	const example = "  muster inventory runs list"
+	return command{use: "runs", short: "Earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
+		{use: "list", short: "List the runs, newest first", route: "inventory.runs.list", list: true, columns: columns(
 			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
-		{use: "show RUN", short: "show the answers to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
+		{use: "show RUN", short: "Show the answers to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
 			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
 			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
-		{use: "cancel RUN", short: "stop asking the hosts that have not answered", route: "inventory.runs.cancel"},
+		{use: "cancel RUN", short: "Stop asking the hosts that have not answered", route: "inventory.runs.cancel"},
 	}}
 }
 
 func startRun(s *session) (err error) {
 	request := spec.RunRequest{Command: s.text("command")}
-	if (request.Command == "") == (len(s.args) == 0) {
-		return usagef("name one command, as in muster run facts -n all")
-	} else if len(s.args) > 0 {
-		request.Command = s.args[0]
+	if last := len(s.args) - 1; request.Command == "" && last >= 0 {
+		request.Command, s.args = s.args[last], s.args[:last]
+	}
+	if request.Command == "" || len(s.args) > 1 {
+		return usagef("name one command, as in muster inventory run facts -n all")
 	}
 	op := client.Op{Name: "inventory.runs.create", Body: &request}
 	if err := s.fill(&op, nil); err != nil {
@@ -91,14 +92,16 @@ func startRun(s *session) (err error) {
 	return s.followRun(op.Params["org"], run.ID)
 }
 
-// runSelector returns the selector of -q or -n.
+// runSelector returns the selector of HOST, -q or -n.
 func (s *session) runSelector(command string) (string, error) {
 	nodes := s.list("node")
 	switch {
-	case (len(nodes) == 0) == (s.text("query") == ""):
-		return "", usagef("which hosts? give either -q SELECTOR, or -n NAME, or -n all")
+	case len(s.args)+min(len(nodes), 1)+len(s.given("query")) != 1:
+		return "", usagef("which hosts? give either HOST, or -q SELECTOR, or -n NAME, or -n all")
+	case len(s.args) == 1:
+		return s.hostSelector()
 	case len(nodes) == 0:
-		return s.confirmedSelector("run "+command, false)
+		return s.confirmedSelector("inventory run "+command, false)
 	case slices.Contains(nodes, "all"):
 		return s.selector("*"), nil
 	}
@@ -131,7 +134,7 @@ func (s *session) followRun(org, id string) error {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{status: exitWaitOver,
-		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster runs show %s", timeout, id)})
+		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs show %s", timeout, id)})
 	defer cancel()
 	status, values := newStatusLine(s.cmd.ErrOrStderr()), !s.on("summary") && s.form != "name"
 	var last spec.RunProgress
@@ -221,9 +224,9 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 	}
 	switch {
 	case p.State != model.RunOpen && p.State != model.RunDone:
-		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster runs list", p.State)
+		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs list", p.State)
 	case p.Offline > 0:
-		s.note("they answer when they return: see muster runs show %s", p.ID)
+		s.note("they answer when they return: see muster inventory runs show %s", p.ID)
 	}
 	if p.Failed > 0 {
 		return failedError(p.Failed, "host")

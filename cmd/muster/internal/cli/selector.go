@@ -15,7 +15,7 @@ import (
 )
 
 // selectorArgument is the argument of commands that take a selector without -q.
-const selectorArgument = "[QUERY...]"
+const selectorArgument = "[SELECTOR...]"
 
 // fleetPage is how many items one request asks for.
 const fleetPage = "10000"
@@ -75,6 +75,24 @@ func bothSelectors(a, b string) string {
 // givenSelector returns the selector in the arguments, -q and -E.
 func (s *session) givenSelector() string {
 	return s.selector(bothSelectors(strings.Join(s.args, " "), s.text("query")))
+}
+
+// hostSelector returns the selector of the host in the first argument, or without arguments that of -q and -E.
+func (s *session) hostSelector() (string, error) {
+	if len(s.args) == 0 {
+		return s.selector(s.text("query")), nil
+	}
+	name, err := s.findHost(s.args[0])
+	if err != nil {
+		return "", err
+	}
+	show := client.Op{Name: "hosts.show"}
+	if err := s.fill(&show, []string{name.Environment, name.Host}); err != nil {
+		return "", err
+	}
+	var host model.Host
+	err = s.cl.Call(s.ctx, show, &host)
+	return model.Term("id", host.UUID), err
 }
 
 // fleetOperation returns the operation of a route of the organization for a selector.
@@ -207,7 +225,7 @@ func selectorTopic() *cobra.Command {
   fact.os:debian           fact.cpus>=8
   package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does
   document.facter.a.b:x    a value in the answer to an inventory command; document:facter is any answer
-  group:shop               a saved selector: see muster selector
+  group:shop               a saved selector: see muster host selector
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
 quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the details.

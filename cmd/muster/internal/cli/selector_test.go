@@ -32,13 +32,13 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 
 func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("selector create z -q web* --label tier=front")
-	sh.ok("selector create m -q group:z")
-	sh.ok("selector create a -q group:m")
+	sh.ok("host selector create z -q web* --label tier=front")
+	sh.ok("host selector create m -q group:z")
+	sh.ok("host selector create a -q group:m")
 	folder := t.TempDir()
 	sh.ok("export " + folder)
 	for _, name := range []string{"a", "m", "z"} {
-		sh.ok("selector delete " + name)
+		sh.ok("host selector delete " + name)
 	}
 	sh.ok("apply -f " + folder)
 	if out := sh.ok("host list group:a label.tier:front -o name"); out != "Dev/web1\n" {

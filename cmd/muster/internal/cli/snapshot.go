@@ -30,7 +30,7 @@ func snapshotCommand() command {
 	keys := func(help string) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) { keyFileFlags(f, help) }
 	}
-	return command{use: "snapshot", short: "Save, restore and check snapshots of the whole cluster",
+	return command{use: "snapshot", short: "Snapshots of the whole cluster: save, restore and check them",
 		long: `Save, restore and check snapshots of the whole cluster.
 
 A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
@@ -38,16 +38,15 @@ are encrypted with the cluster key, which is in no snapshot: store a copy of the
 Names and hashes of passwords are not encrypted, so protect a snapshot like a password. save and restore call the node in --api,
 or the first in --server that answers, and need an administrator of the site. inspect and verify read a file, or a folder in
 DATA/cluster/raft/snapshots, and need no server.`,
-		example: "  muster snapshot save muster.snapshot\n  muster snapshot verify muster.snapshot\n  muster snapshot restore muster.snapshot",
+		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
-			{use: "save FILE", short: "Write a snapshot of the running cluster to a file", run: saveSnapshot, flags: serverFlag,
+			{use: "save FILE", short: "Write a snapshot of the running cluster to a file", run: saveSnapshot,
 				long: `Write a snapshot of the running cluster to a file. It contains all writes that were acknowledged before.
 The file is created with mode 0600 once it is complete and checked, and replaces an existing one. FILE may also be a link, a pipe or a device, or - for the standard output.
 
 It contains secrets: protect it like a password.`},
 			{use: "restore FILE", short: "Replace the state of the running cluster by that of a snapshot", run: restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
-					serverFlag(f)
 					f.Bool("yes", false, "do not ask")
 					keyFileFlags(f, ", of the cluster that the snapshot is of")
 				},
@@ -171,7 +170,7 @@ func openSnapshot(path string) (f *os.File, isFolder bool, err error) {
 		f, err = os.Open(path)
 	}
 	if isFolder && errors.Is(err, fs.ErrNotExist) {
-		return nil, true, usagef("%s is no snapshot: give a file that muster snapshot save wrote, or one of the folders in DATA/cluster/raft/snapshots", filepath.Dir(path))
+		return nil, true, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the folders in DATA/cluster/raft/snapshots", filepath.Dir(path))
 	}
 	if err != nil {
 		return nil, false, usageError(fmt.Errorf("reading the snapshot: %w", err))

@@ -22,7 +22,7 @@ func delimiterFlags(f *pflag.FlagSet) {
 
 func templateCommand() command {
 	return command{use: "template", short: "Try a template, without a server or for a host",
-		example: "  muster template render --template nginx.conf --data settings.json\n  muster template preview --host web1 --template nginx.conf",
+		example: "  muster template render --template nginx.conf --data settings.json\n  muster template preview web1 --template nginx.conf",
 		sub: []command{
 			{use: "render --template FILE --data FILE [--start S --end E]", short: "Render a template with the settings of a JSON file", access: offline, run: renderTemplate,
 				long: "Render a FreeMarker template with the settings of a JSON file, an object of name: value.\n" +
@@ -33,10 +33,10 @@ func templateCommand() command {
 					delimiterFlags(f)
 					f.String("data", "", "the JSON object of settings, or - for standard input")
 				}},
-			{use: "preview --host HOST --template FILE [--application NAME] [--start S --end E]", short: "Render a template with the settings of a host", route: "host.preview", raw: true, request: preview,
+			{use: "preview HOST --template FILE [--application NAME] [--start S --end E]", short: "Render a template with the settings of a host", route: "host.preview", raw: true, request: preview,
 				long: "Render a template on the server, with the settings for a host, or for an application on it.\n" +
 					"Nothing is stored. Secrets that you may not see are replaced by ********.",
-				example: "  muster template preview --host web1 --template nginx.conf --application nginx",
+				example: "  muster template preview web1 --template nginx.conf --application nginx",
 				flags: func(f *pflag.FlagSet) {
 					delimiterFlags(f)
 					f.String("application", "", "application on the host whose settings are used")

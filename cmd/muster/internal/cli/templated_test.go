@@ -14,8 +14,8 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	ks := sh.file("ks", "lang ${lang!} zone ${zone!}\n")
 	picture := filepath.Join(sh.dir, "picture.out")
 	for _, c := range []struct{ line, want string }{
-		{"flavor list -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\n"},
-		{"flavor show debian -o json", `"key": "kickstartName"`},
+		{"distribution flavor list -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\n"},
+		{"distribution flavor show debian -o json", `"key": "kickstartName"`},
 		{"platform create -f " + sh.file("cloud.yaml", "name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n") + " --test -o name", "cloud\n"},
 		{"platform list -o name", "cloud\n"},
 		{"platform update cloud --description d -o json", `"description": "d"`},
@@ -56,7 +56,7 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"orchestration clone roll roll2 -o name", "roll2\n"},
 		{"orchestration handler create on --trigger port --orchestration roll -o name", "on\n"},
 		{"orchestration handler list --orchestration roll -o json", `"port"`},
-		{"webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\n") + " -o name", "hook\n"},
+		{"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\n") + " -o name", "hook\n"},
 		{"notification create chat --channel chat -o name", "chat\n"},
 		{"application module create nodejs --stream 20 --application web -o name", "nodejs\n"},
 		{"application git create site --endpoint https://example.org/x --application web -o name", "site\n"},

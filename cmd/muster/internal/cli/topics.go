@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 )
@@ -66,6 +65,16 @@ JSON arrays, so an expression for a list begins with [*]:`,
   muster host list -O acme -E Dev -o jsonpath='[*].name'
   muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
   muster host show web1 -O acme -E Dev -o jsonpath='{.name} is {.state}{"\n"}'`},
+		{Use: "naming-hosts", Short: "How commands name hosts", Long: `One host is the first argument of a command, as HOST or ENVIRONMENT/HOST.
+For several, give -q SELECTOR in its place: see muster help selectors.
+host list and host count also take the selector without -q.
+
+--host, like -O and -E, only says whose setting, change, group, log or drift
+mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler did.`,
+			Example: `  muster host install web1 shop
+  muster host install shop -q 'env:Prod label.tier:web'
+  muster machine reboot Prod/web1
+  muster setting set port 8080 --host web1`},
 		selectorTopic(),
 		{Use: "rights", Short: "The groups, and what their members may do", Long: `Every organization, environment and host has these groups:
 
@@ -103,34 +112,4 @@ Secrets are never arguments: they are read from files, standard input or a termi
 		topic.SetHelpTemplate("{{.Long}}{{with .Example}}\n\n{{.}}{{end}}\n")
 	}
 	return topics
-}
-
-// addGroups groups the commands in the help. Nouns that are not listed here are what users describe.
-func addGroups(root *cobra.Command) {
-	const describe = "Describe:"
-	groups := []struct {
-		title string
-		names []string
-	}{
-		{"Begin:", []string{"dev", "server", "login", "logout", "web", "context", "account"}},
-		{describe, nil},
-		{"Hosts, and what happens on them:", []string{"host", "instance", "change", "rollout", "machine", "compliance", "drift", "search", "selector", "hostgroup", "orchestration", "job", "enrol-token"}},
-		{"What is on the hosts:", []string{"run", "runs", "document", "fact", "package", "view"}},
-		{"Folders and files:", []string{"export", "import", "diff", "apply", "edit"}},
-		{"People and programs:", []string{"user", "group", "key", "invitation", "quota", "webhook", "notification", "events", "audit", "log"}},
-		{"The cluster:", []string{"cluster", "snapshot", "debug", "recover"}},
-	}
-	for _, g := range groups {
-		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
-	}
-	for _, cmd := range root.Commands() {
-		if cmd.HasSubCommands() {
-			cmd.GroupID = describe
-		}
-		for _, g := range groups {
-			if slices.Contains(g.names, cmd.Name()) {
-				cmd.GroupID = g.title
-			}
-		}
-	}
 }

@@ -13,7 +13,7 @@ var types = sync.OnceValue(func() []model.Type {
 	return append(model.Types(),
 		model.Type{Name: "flavor", Route: "flavors", Param: "flavor", NameField: "name", Command: model.Command{
 			Noun: "flavor", Argument: "FLAVOR", Summary: "Flavors: kinds of distributions, and the settings that their installers take",
-			Example: "  muster flavor list\n  muster flavor show debian -o yaml",
+			Example: "  muster distribution flavor list\n  muster distribution flavor show debian -o yaml",
 			Columns: columns("NAME", "name", "DESCRIPTION", "description", "PARAMETERS", "parameters"),
 		}},
 		model.Type{Name: "file", Route: "files", Param: "file", NameField: "name", Command: model.Command{
@@ -33,7 +33,7 @@ var types = sync.OnceValue(func() []model.Type {
 			Waits:   true,
 		}},
 		model.Type{Name: "setting", Route: "settings", Param: "key", NameField: "key", Command: model.Command{
-			Noun: "setting", Argument: "KEY", Summary: "Settings of organizations, environments, hosts, host groups, platforms, distributions, and what is on hosts",
+			Noun: "setting", Argument: "KEY", Summary: "Settings: the values in templates, from organization to host",
 			Example: "  muster setting set domain example.org -O acme\n" +
 				"  muster setting set port 8080 -O acme -E Dev --host web1 --application nginx --wait\n" +
 				"  muster setting origin port -O acme -E Dev --host web1 --application nginx\n" +
@@ -52,8 +52,8 @@ var types = sync.OnceValue(func() []model.Type {
 			Columns: columns("NUMBER", "orderNum", "DESCRIPTION", "description", "TASKS", "tasks"),
 		}},
 		model.Type{Name: "machine", Route: "machines", Param: "id", NameField: "id", Command: model.Command{
-			Noun: "machine", Argument: "ID", Summary: "Machines that are being created, started, stopped or destroyed, and what went wrong with them",
-			Example: "  muster machine list -O acme\n  muster machine retry 0123456789ABCDEF0123456789ABCDEF",
+			Noun: "machine", Argument: "ID", Summary: "Operations under way: machines that are being created, started, stopped or destroyed",
+			Example: "  muster machine operation list -O acme\n  muster machine operation retry 0123456789ABCDEF0123456789ABCDEF",
 			Columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step", "ATTEMPTS", "attempts", "FAILED", "failed", "ERROR", "error"),
 		}},
 		model.Type{Name: "enrol-token", Route: "enroltokens", Param: "id", NameField: "id", Command: model.Command{
@@ -65,12 +65,12 @@ var types = sync.OnceValue(func() []model.Type {
 		}},
 		model.Type{Name: "invitation", Route: "invitations", Param: "id", NameField: "uuid", Command: model.Command{
 			Noun: "invitation", Argument: "ID", Summary: "Users who are invited to groups, and who has to be confirmed",
-			Example: "  muster invitation list -O acme\n  muster invitation confirm ID -O acme",
+			Example: "  muster group invitation list -O acme\n  muster group invitation confirm ID -O acme",
 			Columns: columns("ID", "uuid", "USER", "username", "GROUP", "group", "ENVIRONMENT", "environment", "HOST", "host", "ACCEPTED", "accepted", "FULL NAME", "fullname", "BY", "by"),
 		}},
 		model.Type{Name: "quota", Route: "quotas", Param: "name", NameField: "organization", Command: model.Command{
 			Noun: "quota", Argument: "ORGANIZATION", Summary: "Quotas of organizations, and how much of them is used",
-			Example: "  muster quota mine -O acme\n  muster quota update acme -f quota.yaml      # administrators of the site\n  muster quota delete acme                    # back to the default",
+			Example: "  muster organization quota mine -O acme\n  muster organization quota update acme -f quota.yaml      # administrators of the site\n  muster organization quota delete acme                    # back to the default",
 			Columns: columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "OF", "quota.hosts", "APPLICATIONS", "used.applications", "OF", "quota.applications",
 				"BYTES", "used.bytes", "OF", "quota.bytes", "CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight", "DEFAULT", "default"),
 		}},

@@ -26,14 +26,14 @@ doc is one host: system_name, environment, and a field for each inventory comman
 A view is computed when it is queried, within 10 seconds.`
 
 func viewCommand() command {
-	const example = "  muster view load ./_design\n  muster view query reports/by_os --group"
-	return command{use: "view", alias: "views", short: "reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "load DIR", short: "load the design documents in a folder, and replace those of the same names", long: viewHelp,
-			example: "  muster view load ./_design", route: "inventory.designs.load", extra: 1, send: loadDesigns},
-		{use: "list", short: "list the views", route: "inventory.designs.list", send: listViews},
-		{use: "query DESIGN/VIEW", alias: "show", short: "compute a view", run: queryView, flags: viewFlags,
-			example: "  muster view query system_records/by_name\n  muster view query reports/by_os --group -q env:prod -o csv"},
-		{use: "delete DESIGN", short: "delete a design document with its views", route: "inventory.designs.delete"},
+	const example = "  muster inventory view load ./_design\n  muster inventory view query reports/by_os --group"
+	return command{use: "view", alias: "views", short: "Reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
+		{use: "load DIR", short: "Load the design documents in a folder, and replace those of the same names", long: viewHelp,
+			example: "  muster inventory view load ./_design", route: "inventory.designs.load", extra: 1, send: loadDesigns},
+		{use: "list", short: "List the views", route: "inventory.designs.list", send: listViews},
+		{use: "query DESIGN/VIEW", alias: "show", short: "Compute a view", run: queryView, flags: viewFlags,
+			example: "  muster inventory view query system_records/by_name\n  muster inventory view query reports/by_os --group -q env:prod -o csv"},
+		{use: "delete DESIGN", short: "Delete a design document with its views", route: "inventory.designs.delete"},
 	}}
 }
 
@@ -94,7 +94,7 @@ func loadDesigns(s *session, op client.Op) (err error) {
 	}
 	if err = listViews(s, op); err == nil && s.tabular() {
 		s.reported = true
-		s.note("loaded into organization %s; compute one with muster view query DESIGN/VIEW", oneLine(op.Params["org"]))
+		s.note("loaded into organization %s; compute one with muster inventory view query DESIGN/VIEW", oneLine(op.Params["org"]))
 	}
 	return err
 }
@@ -122,7 +122,7 @@ func listViews(s *session, op client.Op) error {
 func queryView(s *session) error {
 	design, view, _ := strings.Cut(s.args[0], "/")
 	if design == "" || view == "" {
-		return usagef("name the view as DESIGN/VIEW: see muster view list")
+		return usagef("name the view as DESIGN/VIEW: see muster inventory view list")
 	}
 	op := client.Op{Name: "inventory.designs.views.show"}
 	if err := s.fill(&op, []string{design, view}); err != nil {

@@ -95,7 +95,7 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.Advertise, "advertise", "", "host name, or address, under which other nodes reach this one; a name also holds when addresses change (default: found by looking at the interfaces)")
 	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "wait for this many nodes, then form a new cluster (with --join and --token-file)")
 	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by commas); a member finds the others there if all have new addresses")
-	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token printed on a member; with --bootstrap-expect, the secret")
+	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed on a member; with --bootstrap-expect, the secret")
 	s.StringVar(&c.RaftStore, "raft-store", "", "storage of the Raft log: wal or boltdb (default: wal for a new data folder, else the one that it has)")
 	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10, "multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while processors are busy; higher ones are for slow networks; set the same on all nodes")
 	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0, "interval of snapshots of the cluster to this node's disk; 0 disables them")

@@ -60,7 +60,7 @@ func DevCommand(version string) *cobra.Command {
 	var simulate bool
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "run a whole installation in this process, to try things out",
+		Short: "Run a whole installation in this process, to try things out",
 		Long: `Run one node, or three, in this process, with embedded hubs, an organization "Dev" with an environment
 "Default", and a token with which any number of agents may enrol. It prints how to use it from another
 terminal, and writes the same to DIR/dev.json once it is ready. State survives a restart with the same --data;

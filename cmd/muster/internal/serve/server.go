@@ -35,7 +35,7 @@ func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "server",
-		Short: "run one orchestrator node",
+		Short: "Run one orchestrator node",
 		Long: `Run one orchestrator node: the REST API, its share of the replicated state, and a hub for agents.
 
 On an empty data folder it makes a cluster of one, with its own certificate authority and a first

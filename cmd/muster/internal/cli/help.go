@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// helpGroup is a heading in the help, with the names of its commands.
+type helpGroup struct{ title, names string }
+
+// helpGroups returns the groups of the commands that have many subcommands. The first group of muster has a line for each command.
+func helpGroups() map[string][]helpGroup {
+	return map[string][]helpGroup{
+		"muster": {
+			{"Daily work", "host application setting apply rollout drift machine inventory"},
+			{"Begin", "dev login logout web context account completion"},
+			{"Describe", "organization environment hostgroup file parameter template platform distribution"},
+			{"Operate", "change search log enrol-token job orchestration"},
+			{"Folders", "export import diff"},
+			{"People", "user group key notification"},
+			{"Nodes", "server cluster"},
+		},
+		"muster host": {
+			{"Look", "list show timeline count trend render link orchestrations"},
+			{"Act", "install uninstall reapply run-handler pause resume service package"},
+			{"Describe", "create update edit clone label move delete application platform distribution selector"},
+		},
+		"muster cluster": {
+			{"Members", "status token join leave remove transfer-leadership"},
+			{"Keys", "key rotate-gossip-key rotate-login-keys"},
+			{"Backup and repair", "snapshot recover debug"},
+		},
+		"muster machine": {
+			{"Look", "show fetch sensor console screen vnc alerts clear-alerts"},
+			{"Create and destroy", "provision image adopt lock unlock forget destroy operation"},
+			{"Power", "start stop reboot off pause resume"},
+			{"Agent", "upgrade-agent token reenrol separate"},
+		},
+	}
+}
+
+// addGroups groups the commands in the help, and makes the help of muster itself fit one screen.
+func addGroups(root *cobra.Command) {
+	for path, groups := range helpGroups() {
+		parent, _, _ := root.Find(strings.Fields(path)[1:]) // a test checks the paths
+		for _, g := range groups {
+			parent.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
+			for _, cmd := range parent.Commands() {
+				if slices.Contains(strings.Fields(g.names), cmd.Name()) {
+					cmd.GroupID = g.title
+				}
+			}
+		}
+	}
+	root.SetCompletionCommandGroupID("Begin")
+	standard := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if cmd == root {
+			_, _ = fmt.Fprint(cmd.OutOrStdout(), overview(root)) // an error cannot be reported
+		} else {
+			standard(cmd, args)
+		}
+	})
+}
+
+// overview returns the help of muster: the daily commands with a line each, and the others by name.
+func overview(root *cobra.Command) string {
+	const indent, width = 15, 80
+	var b strings.Builder
+	byName := func(title string, names []string) {
+		lines := wrap(strings.Join(names, ", "), width-indent, 0)
+		fmt.Fprintf(&b, "%-*s%s\n", indent, title+":", strings.Join(lines, "\n"+strings.Repeat(" ", indent)))
+	}
+	groups := helpGroups()["muster"]
+	fmt.Fprintf(&b, "Muster keeps machines in the state that their owners described.\n\n%s:\n", groups[0].title)
+	for name := range strings.FieldsSeq(groups[0].names) {
+		cmd, _, _ := root.Find([]string{name}) // a test checks the names
+		fmt.Fprintf(&b, "  %-*s%s\n", indent-2, name, cmd.Short)
+	}
+	b.WriteString("\n")
+	for _, g := range groups[1:] {
+		byName(g.title, strings.Fields(g.names))
+	}
+	var topics []string
+	for _, cmd := range root.Commands() {
+		if cmd.IsAdditionalHelpTopicCommand() {
+			topics = append(topics, cmd.Name())
+		}
+	}
+	byName("Help topics", topics)
+	b.WriteString("\nTry it out with muster dev. See also muster help COMMAND|TOPIC, and --version.\n")
+	return b.String()
+}
