@@ -15,7 +15,7 @@ export const hostStates = {
   "not-provisioned": { kind: "none", word: "Not provisioned" },
 };
 
-/** changeKind returns the kind of Status for the state of a change, or of a host within one. */
+/** changeKind returns the kind of Status for the state of a change, of a rollout, or of a host within one. */
 export const changeKind = (state) =>
   ({ succeeded: "ok", failed: "error", stopped: "error", running: "running", paused: "unapplied", pending: "pending" })[state] ?? "none";
 
@@ -40,8 +40,8 @@ export function useFleet(org) {
   return { total: data?.total, first: data?.items[0], states, environments: data?.groups ?? [], error };
 }
 
-/** useOpenChanges reads the changes that are running, paused or stopped. */
-export const useOpenChanges = (org) => useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
+/** useOpenRollouts reads the rollouts that are running, paused or stopped. */
+export const useOpenRollouts = (org) => useData(org && withQuery(orgPath(org, "rollouts", ""), { state: "open" }), onChanges);
 
-/** finished returns the number of hosts on which a change has ended. */
+/** finished returns the number of hosts on which a rollout has ended. */
 export const finished = ({ hosts, counts }) => hosts - (counts.pending ?? 0) - (counts.running ?? 0);

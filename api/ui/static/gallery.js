@@ -76,8 +76,8 @@ const sections = {
     <${NoMatches} />
     <${EmptyState} title="No jobs yet" text="A job acts on a host at a set time." />
   `,
-  Changes: html`
-    <${ProgressBar} change=${{ hosts: 10, counts: { succeeded: 6, failed: 1 } }} />
+  Rollouts: html`
+    <${ProgressBar} rollout=${{ hosts: 10, counts: { succeeded: 6, failed: 1 } }} />
     <${HostGrid} hosts=${hosts} label="120 hosts" onChoose=${({ host }) => notify(host)} />
     <${TrendChart} points=${points} current=${4} />
     <${DiffBox} text=${diff} />

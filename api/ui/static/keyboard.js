@@ -14,7 +14,7 @@ export const shortcuts = [
   { group: "Everywhere", keys: ["/", "Ctrl K"], text: "Search, go to or do anything", run: openPalette },
   { group: "Everywhere", keys: ["Escape"], text: "Go back one step", run: back },
   { group: "Everywhere", keys: ["?"], text: "Show all shortcuts", run: () => openScreenDialog("shortcuts") },
-  ...["Overview", "Hosts", "Drift", "Changes", "Applications", "Settings"].map(goTo),
+  ...["Overview", "Hosts", "Drift", "Rollouts", "Applications", "Settings"].map(goTo),
   { group: "In lists", keys: ["f"], text: "Filter", run: () => focus(document.querySelector(".query input")) },
   { group: "In lists", keys: ["j", "ArrowDown"], text: "Next row; Shift selects", run: (event) => move(1, event) },
   { group: "In lists", keys: ["k", "ArrowUp"], text: "Previous row; Shift selects", run: (event) => move(-1, event) },

@@ -22,13 +22,13 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		.observe(announcement, { subtree: true, childList: true, characterData: true }))`)
 	m.edit("web1")
 	m.block("web2")
-	change := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/rollouts/_start", `{"q": "name:web2", "action": "reapply"}`))
+	rollout := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/rollouts/_start", `{"q": "name:web2", "action": "reapply"}`))
 
 	const host = "/hosts/Production/web1/"
 	for _, screen := range [][2]string{
 		{"", "2 causes on 2 hosts"},
-		{"/changes/" + change.ID, "1 host with this error"},
-		{"/changes", "1 failed"},
+		{"/rollouts/" + rollout.ID, "1 host with this error"},
+		{"/rollouts", "1 failed"},
 		{"/hosts?q=-state:offline&sort=-name", "site.conf drifted"},
 		{"/drift?group=host&open=Production/web1", "512m"},
 		{host + "applications", "/etc/nginx/site.conf"},

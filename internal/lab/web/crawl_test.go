@@ -19,7 +19,7 @@ import (
 // crawl follows the links from the open page, and calls check on one screen for each path, or with deep for each set of parameters.
 func crawl(p *Page, deep bool, check func(address string)) {
 	p.t.Helper()
-	ids := regexp.MustCompile(`=[^&]*|changes/.*|web-\d+`)
+	ids := regexp.MustCompile(`=[^&]*|rollouts/.*|web-\d+`)
 	seen := map[string]bool{}
 	for queue := []string{p.Eval("location.pathname")}; len(queue) > 0; queue = queue[1:] {
 		p.Visit(queue[0])

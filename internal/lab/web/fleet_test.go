@@ -122,7 +122,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	p.See("web1 is offline. The change waits for the agent.")
 	submit(p)
 	p.See("Waits for the agent of web1")
-	p.Click("View change")
+	p.Click("View rollout")
 	p.Click("Cancel remaining hosts")
 	p.See("Running steps finish first")
 	submit(p)
@@ -248,7 +248,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	p.See("web2 first, in batches of 1", "listen 8443;")
 	inspect(p, "plan")
 	submit(p)
-	p.Click("View change")
+	p.Click("View rollout")
 	for _, step := range [][2]string{{"Pause", "Paused"}, {"Resume", "Running"}} {
 		p.Click(step[0])
 		submit(p)
@@ -260,7 +260,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	m.unblock("web2")
 	p.Click("Revert")
 	submit(p)
-	p.See("View reverted change")
+	p.See("View reverted rollout")
 	waitText(p, ".head .status", "Succeeded")
 	if i := slices.IndexFunc(hosts, func(host string) bool { return !strings.Contains(m.read(host), "listen 80;") }); i >= 0 {
 		t.Errorf("%s has:\n%s", hosts[i], m.read(hosts[i]))

@@ -27,9 +27,9 @@ func BenchmarkPictures(b *testing.B) {
 	p := m.Open("{O}")
 	p.See("3 causes on 10 hosts")
 	p.Screenshots("overview")
-	p.Click("css:a.change")
+	p.Click("css:a.rollout")
 	p.See("3 hosts with this error")
-	p.Screenshots("change")
+	p.Screenshots("rollout")
 	p.Visit("{O}/hosts?q=application:web")
 	for _, host := range staging[:3] {
 		p.Click("Select " + host)

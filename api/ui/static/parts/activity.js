@@ -12,7 +12,7 @@ const nouns = {
   instance: "the machine",
   machine: "the machine",
   notifications: "channel",
-  plans: "a change",
+  rollouts: "a rollout",
   selectors: "view",
 };
 const pastTense = {

@@ -29,7 +29,7 @@ async function follow(path, signal, onText, onError) {
   }
 }
 
-/** The output of the serial console of the instance at a path. It follows the end unless the user has scrolled away. */
+/** The output of the serial console of the machine at a path. It follows the end unless the user has scrolled away. */
 export function SerialConsole({ path, state }) {
   const [text, setText] = useState("");
   const [error, setError] = useState(undefined);
@@ -89,7 +89,7 @@ function Remote({ path, onEnd }) {
   `;
 }
 
-/** A picture of the screen of the instance at a path, and on request the screen itself, with keyboard and mouse. */
+/** A picture of the screen of the machine at a path, and on request the screen itself, with keyboard and mouse. */
 export function Display({ path }) {
   const [{ connected, reason }, setState] = useState({ connected: false, reason: "" });
   const screen = useData(!connected && `${path}screen`, { as: "blob", reveal: true, on: ["machine"] });

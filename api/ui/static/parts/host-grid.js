@@ -2,7 +2,7 @@ import { h, html } from "../vendor/preact.js";
 
 const maxSquares = 2000;
 
-/** worstFirst are the states of a host within a change. */
+/** worstFirst are the states of a host within a rollout. */
 export const worstFirst = ["failed", "running", "pending", "cancelled", "succeeded", "skipped"];
 
 /** squares returns the host that each square shows. Above 2,000 hosts a square stands for several, and shows the worst. */
@@ -12,7 +12,7 @@ export function squares(hosts) {
   return Array.from({ length: Math.ceil(hosts.length / size) }, (_, i) => hosts.slice(i * size, (i + 1) * size).reduce(worse));
 }
 
-/** HostGrid shows the progress of a change as squares. A click chooses a host, which the list below does for the keyboard. */
+/** HostGrid shows the progress of a rollout as squares. A click chooses a host, which the list below does for the keyboard. */
 export function HostGrid({ hosts, label, onChoose }) {
   const shown = squares(hosts);
   const choose = ({ target, currentTarget }) => target !== currentTarget && onChoose(shown[[...currentTarget.children].indexOf(target)]);

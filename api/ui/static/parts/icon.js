@@ -7,7 +7,7 @@ const paths = {
   overview: "M2.5 7 8 2.5 13.5 7v6.5h-4v-4h-3v4h-4z",
   hosts: "M2.5 2.5h11V7h-11zM2.5 9h11v4.5h-11zM5 4.75h.01M5 11.25h.01",
   drift: "M8 2 14 8 8 14 2 8zM8 5.6v2.8M8 10.4h.01",
-  changes: "M2 8h3l2-5 3 10 2-5h2",
+  rollouts: "M2 8h3l2-5 3 10 2-5h2",
   applications: "M8 2 13.5 5v6L8 14l-5.5-3V5zM2.7 5.1 8 8l5.3-2.9M8 8v6",
   settings: "M2.5 4.5h6M11.5 4.5h2M2.5 11.5h2M7.5 11.5h6" + circle(10, 4.5, 1.5) + circle(6, 11.5, 1.5),
   platforms: "m8 2.5 6 3-6 3-6-3zM2 8.5l6 3 6-3M2 11l6 3 6-3",

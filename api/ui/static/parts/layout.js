@@ -1,6 +1,6 @@
 import { html, useEffect, useRef } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { useFleet, useOpenChanges } from "../fleet.js";
+import { useFleet, useOpenRollouts } from "../fleet.js";
 import { connection, useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { organization, route, sections } from "../routes.js";
@@ -29,7 +29,7 @@ function Sidebar({ onClose }) {
   const org = organization.value;
   const fleet = useFleet(org);
   const drift = useData(org && orgPath(org, "drift", "") + "?limit=1", { on: ["drift", "group"] }).data;
-  const counts = { Hosts: fleet.total, Drift: drift?.hosts, Changes: useOpenChanges(org).data?.count };
+  const counts = { Hosts: fleet.total, Drift: drift?.hosts, Rollouts: useOpenRollouts(org).data?.count };
   const groups = Object.groupBy(sections(org), (section) => section.group);
   useStateAnnouncement(fleet);
   const link = ({ label, href }) => html`

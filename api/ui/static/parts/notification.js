@@ -23,20 +23,20 @@ export function announce(topic, text) {
   if (!announceTimer) flush();
 }
 
-/** useProgressAnnouncement announces the progress of a change. */
-export function useProgressAnnouncement(change) {
-  const failed = change?.counts.failed ? `, ${number(change.counts.failed)} failed` : "";
-  const text = change && `${number(finished(change))} of ${count(change.hosts, "host")} done${failed}`;
-  useEffect(() => void (text && announce(change.id, text)), [text]);
+/** useProgressAnnouncement announces the progress of a rollout. */
+export function useProgressAnnouncement(rollout) {
+  const failed = rollout?.counts.failed ? `, ${number(rollout.counts.failed)} failed` : "";
+  const text = rollout && `${number(finished(rollout))} of ${count(rollout.hosts, "host")} done${failed}`;
+  useEffect(() => void (text && announce(rollout.id, text)), [text]);
 }
 
-/** notify shows a short text. With an organization and a rollout it also shows the progress of that change. */
-export function notify(text, org = "", rollout = "") {
-  notes.value = [...notes.value.filter((note) => !rollout || note.rollout !== rollout).slice(-2), { key: Math.random(), text, org, rollout }];
+/** notify shows a short text. With an organization and the id of a rollout it also shows its progress. */
+export function notify(text, org = "", id = "") {
+  notes.value = [...notes.value.filter((note) => !id || note.id !== id).slice(-2), { key: Math.random(), text, org, id }];
   announce("notification", text);
 }
 
-/** write sends a request. If it causes a change, a notification with the title shows the progress. */
+/** write sends a request. If it causes a rollout, a notification with the title shows the progress. */
 export async function write(request, title = "") {
   const answer = await send(request);
   const rollout = answer.headers.get("X-Muster-Rollout");
@@ -45,34 +45,34 @@ export async function write(request, title = "") {
 }
 
 function Notification({ note }) {
-  const { text, org, rollout } = note;
-  const { data: change, error } = useData(rollout && orgPath(org, "rollouts", rollout), onChanges);
+  const { text, org, id } = note;
+  const { data: rollout, error } = useData(id && orgPath(org, "rollouts", id), onChanges);
   const [inUse, setInUse] = useState(false);
-  const url = orgURL(org, "rollouts", rollout);
+  const url = orgURL(org, "rollouts", id);
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
-  const expires = !inUse && (!rollout || error?.status === 404 || ["succeeded", "cancelled"].includes(change?.state));
-  useProgressAnnouncement(change);
-  const onItsScreen = rollout && pathname.value === url;
+  const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "cancelled"].includes(rollout?.state));
+  useProgressAnnouncement(rollout);
+  const onItsScreen = id && pathname.value === url;
   useEffect(() => {
     if (onItsScreen) return close();
     const timer = expires && setTimeout(close, 8000);
     return () => clearTimeout(timer);
   }, [expires, onItsScreen]);
-  const waitsFor = change?.state === "running" && change.waiting?.find((wait) => wait.waiting.includes("offline"));
+  const waitsFor = rollout?.state === "running" && rollout.waiting?.find((wait) => wait.waiting.includes("offline"));
   return html`
     <div class="notification" onPointerEnter=${() => setInUse(true)} onPointerLeave=${() => setInUse(false)} onfocusin=${() => setInUse(true)}>
       <div class="row">
-        <b class="grow">${text || inWords(change?.description)}</b>
+        <b class="grow">${text || inWords(rollout?.description)}</b>
         <button class="btn quiet s" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
       </div>
       ${
-        change &&
+        rollout &&
         html`
-        <${ProgressBar} change=${change} />
+        <${ProgressBar} rollout=${rollout} />
         <div class="row small muted">
-          <span>${sentence(change.state)}: ${number(finished(change))} of ${count(change.hosts, "host")}</span>
-          ${change.counts.failed > 0 && html`<span class="status error">${number(change.counts.failed)} failed</span>`}
-          <a class="link end" href=${url}>View change</a>
+          <span>${sentence(rollout.state)}: ${number(finished(rollout))} of ${count(rollout.hosts, "host")}</span>
+          ${rollout.counts.failed > 0 && html`<span class="status error">${number(rollout.counts.failed)} failed</span>`}
+          <a class="link end" href=${url}>View rollout</a>
         </div>
         ${waitsFor && html`<p class="small muted">Waits for the agent of ${waitsFor.host}.</p>`}
       `

@@ -11,8 +11,8 @@ export const StatusTag = ({ kind, children }) => html`<span class="tag ${kind}">
 export const HostStatus = ({ status }) =>
   html`<span class="status ${hostStates[status]?.kind}">${hostStates[status]?.word ?? status}</span>`;
 
-/** ProgressBar shows the shares of a change's hosts that succeeded and failed. The numbers must be beside it. */
-export function ProgressBar({ change: { hosts, counts } }) {
+/** ProgressBar shows the shares of a rollout's hosts that succeeded and failed. The numbers must be beside it. */
+export function ProgressBar({ rollout: { hosts, counts } }) {
   const share = (n, kind) => n > 0 && html`<i class=${kind} style=${{ width: `${(100 * n) / hosts}%` }}></i>`;
   return html`<div class="meter" aria-hidden="true">${share(counts.succeeded, "")}${share(counts.failed, "error")}</div>`;
 }

@@ -8,7 +8,7 @@ import { Field } from "./field.js";
 import { write } from "./notification.js";
 import { affectedHosts, Plan, usePlan } from "./plan.js";
 
-/** Waves edits how a change reaches many hosts. planned is what the server would do, which includes the organization's default. */
+/** Waves edits how a rollout reaches many hosts. planned is what the server would do, which includes the organization's default. */
 function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), onChange }) {
   const field = (name, label, placeholder) => html`
     <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />

@@ -17,7 +17,7 @@ function actionsOf(cluster, { name, voter, healthy }) {
   const transfer = () =>
     confirmWrite({
       title: `Make ${name} the leader`,
-      text: `${cluster.leader} hands over to ${name}. Requests wait for a moment, and running changes go on.`,
+      text: `${cluster.leader} hands over to ${name}. Requests wait for a moment, and running rollouts go on.`,
       verb: "Transfer leadership",
       request: { method: "POST", path: "/cluster/leader", body: { to: name } },
       command: command("cluster", "transfer-leadership", name),

@@ -125,7 +125,7 @@ const Unconnected = ({ org, host }) => html`
   </p>
 `;
 
-function Repair({ org, host }) {
+function Reapply({ org, host }) {
   const { environment: env, name } = host;
   const request = { method: "PUT", path: hostPath(org, env, name, "drift", "_reapply") };
   const reapply = () =>
@@ -172,8 +172,8 @@ export default function Guide({ org }) {
           result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}>
           <${Configure} org=${org} host=${host} />
         <//>
-        <${Step} position="3" title="See drift, and repair it" done=${repaired} active=${configured && !repaired} result="The file is as expected again">
-          <${drifted ? Repair : CauseDrift} org=${org} host=${host} />
+        <${Step} position="3" title="See drift, and reapply the file" done=${repaired} active=${configured && !repaired} result="The file is as expected again">
+          <${drifted ? Reapply : CauseDrift} org=${org} host=${host} />
         <//>
       </ol>
       ${!host && html`<p class="muted">No machine at hand? <a class="link" href=${orgURL(org, "hosts", "new")}>Provision one on a platform</a>.</p>`}

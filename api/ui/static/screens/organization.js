@@ -20,7 +20,7 @@ function edit(org) {
     path: orgPath(org),
     fields: {
       description: textField("Description"),
-      batch: textField("Batch", { description: "How many hosts a change reaches at a time: 5 or 10%. Empty for all at once." }),
+      batch: textField("Batch", { description: "How many hosts a rollout reaches at a time: 5 or 10%. Empty for all at once." }),
       maxFailures: { type: "integer", minimum: 0, pretty: "Stop after failures" },
     },
     toForm: ({ description, waves }) => ({ description, ...waves }),

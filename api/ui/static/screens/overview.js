@@ -1,6 +1,6 @@
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenChanges } from "../fleet.js";
+import { finished, fleetPath, hostStates, hostsURL, inWords, onHosts, useFleet, useOpenRollouts } from "../fleet.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
@@ -138,25 +138,25 @@ function Environments({ org, environments }) {
   return html`<${Card} title="Environments"><${Table} label="Environments" rows=${environments} columns=${columns} rowKey=${(row) => row.value} /><//>`;
 }
 
-function RunningChanges({ org }) {
-  const changes = useOpenChanges(org).data?.items;
-  const entry = (change) => html`
-    <a key=${change.id} class="change" href=${orgURL(org, "rollouts", change.id)}>
+function RunningRollouts({ org }) {
+  const rollouts = useOpenRollouts(org).data?.items;
+  const entry = (rollout) => html`
+    <a key=${rollout.id} class="rollout" href=${orgURL(org, "rollouts", rollout.id)}>
       <div class="row">
-        <b class="truncate grow">${inWords(change.description)}</b>
-        <span class="num muted">${number(finished(change))} of ${number(change.hosts)}</span>
+        <b class="truncate grow">${inWords(rollout.description)}</b>
+        <span class="num muted">${number(finished(rollout))} of ${number(rollout.hosts)}</span>
       </div>
-      <${ProgressBar} change=${change} />
+      <${ProgressBar} rollout=${rollout} />
       <div class="row small muted">
-        ${change.state !== "running" && html`<span class="differs">${sentence(change.state)}</span>`}
-        <span class="truncate grow">${change.environment} ${change.actor && `by ${change.actor}`}</span>
-        ${change.counts.failed > 0 && html`<span class="removed">${number(change.counts.failed)} failed</span>`}
+        ${rollout.state !== "running" && html`<span class="differs">${sentence(rollout.state)}</span>`}
+        <span class="truncate grow">${rollout.environment} ${rollout.actor && `by ${rollout.actor}`}</span>
+        ${rollout.counts.failed > 0 && html`<span class="removed">${number(rollout.counts.failed)} failed</span>`}
       </div>
     </a>
   `;
   return html`
-    <${Card} title="Running changes" actions=${link(orgURL(org, "rollouts"), "All changes")}>
-      ${changes?.slice(0, 5).map(entry)}${changes?.length === 0 && html`<p class="padded muted">No change is running.</p>`}
+    <${Card} title="Running rollouts" actions=${link(orgURL(org, "rollouts"), "All rollouts")}>
+      ${rollouts?.slice(0, 5).map(entry)}${rollouts?.length === 0 && html`<p class="padded muted">No rollout is running.</p>`}
     <//>
   `;
 }
@@ -176,7 +176,7 @@ export default function Overview({ org }) {
           <${Screen} file="drift-answers" props=${{ org }} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
-        <div class="stack"><${RunningChanges} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
+        <div class="stack"><${RunningRollouts} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
       </div>
     </div>
   `;

@@ -17,7 +17,7 @@ import { confirmWrite } from "../parts/write.js";
 
 const hostKey = (row) => `${row.environment}/${row.host}`;
 
-/** describeActions returns the button and the explanation of each action on a change. */
+/** describeActions returns the button and the explanation of each action on a rollout. */
 function describeActions({ counts }) {
   return {
     retry: {
@@ -28,70 +28,70 @@ function describeActions({ counts }) {
     resume: { verb: "Resume", text: `Goes on with ${count(counts.pending, "pending host")}.` },
     revert: {
       verb: "Revert",
-      text: "Restores the configuration from before this change, and applies it to the hosts that got the change.",
+      text: "Restores the configuration from before this rollout, and applies it to the hosts that it reached.",
     },
     cancel: {
       verb: "Cancel remaining hosts",
-      text: `${count(counts.pending, "pending host")} will not get this change. Running steps finish first.`,
+      text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.`,
       danger: true,
     },
   };
 }
 
-/** laterSteps returns the rollout of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
-function laterSteps(change, action, rows) {
+/** laterSteps returns the plan of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
+function laterSteps(rollout, action, rows) {
   const state = { retry: "failed", resume: "pending" }[action];
-  const step = (row) => ({ description: row.step ? `From step ${row.step}` : change.description });
+  const step = (row) => ({ description: row.step ? `From step ${row.step}` : rollout.description });
   const hosts = rows.filter((row) => row.state === state).map((row) => ({ host: row.host, changes: [{ tasks: [step(row)] }] }));
   return state && { count: hosts.length, hosts };
 }
 
-function confirmAction(org, change, action, rows, host = "") {
-  const description = describeActions(change)[action];
+function confirmAction(org, rollout, action, rows, host = "") {
+  const description = describeActions(rollout)[action];
   const verb = host ? `Retry ${host.split("/")[1]}` : description.verb;
   confirmWrite({
     ...description,
     verb,
-    title: `${verb}: ${inWords(change.description)}`,
-    request: { method: "PUT", path: orgPath(org, "rollouts", change.id, `_${action}`), query: { host } },
-    command: command("rollout", action, change.id, { host, org }),
-    known: laterSteps(change, action, rows),
+    title: `${verb}: ${inWords(rollout.description)}`,
+    request: { method: "PUT", path: orgPath(org, "rollouts", rollout.id, `_${action}`), query: { host } },
+    command: command("rollout", action, rollout.id, { host, org }),
+    known: laterSteps(rollout, action, rows),
     noWaves: action !== "revert",
-    onDone: ({ data }) => data.id && data.id !== change.id && navigate(orgURL(org, "rollouts", data.id)),
+    onDone: ({ data }) => data.id && data.id !== rollout.id && navigate(orgURL(org, "rollouts", data.id)),
   });
 }
 
-function Origin({ org, change }) {
-  const { environment, query, waves } = change;
+function Origin({ org, rollout }) {
+  const { environment, query, waves } = rollout;
   const other = (id, text) => id && html`<a class="link" href=${orgURL(org, "rollouts", id)}>${text}</a>`;
-  const audit = withQuery(orgURL(org, "audit"), { q: change.request });
+  const audit = withQuery(orgURL(org, "audit"), { q: rollout.request });
   return html`
     <div class="meta">
       ${environment && html`<span>in <b>${environment}</b></span>`}
       ${query?.length < 80 && html`<span>on <a href=${hostsURL(org, query)}><b>${query}</b></a></span>`}
-      ${change.actor && html`<span>by <b>${change.actor}</b></span>`}
-      <span>started <b>${clock(change.created)}</b>, <${Time} value=${change.created} /></span>
-      ${change.ended && html`<span>took <b>${took({ started: change.created, ended: change.ended })}</b></span>`}
+      ${rollout.actor && html`<span>by <b>${rollout.actor}</b></span>`}
+      <span>started <b>${clock(rollout.created)}</b>, <${Time} value=${rollout.created} /></span>
+      ${rollout.ended && html`<span>took <b>${took({ started: rollout.created, ended: rollout.ended })}</b></span>`}
       ${waves?.canary && html`<span>canary <b>${waves.canary}</b></span>`}
       ${waves?.batch && html`<span>batches of <b>${waves.batch}</b></span>`}
       ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
-      ${other(change.reverts, "View reverted change")}${other(change.replacedBy, "View later change")}
-      ${change.request && may("read", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
+      ${other(rollout.reverts, "View reverted rollout")}${other(rollout.replacedBy, "View later rollout")}
+      ${rollout.request && may("read", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
     </div>
   `;
 }
 
-function Progress({ change, hosts }) {
-  const states = ["succeeded", "failed", "running", "pending", "cancelled", "skipped"].filter((state) => change.counts[state]);
-  const text = (state) => `${number(change.counts[state])} ${state}`;
+function Progress({ rollout, hosts }) {
+  const states = ["succeeded", "failed", "running", "pending", "cancelled", "skipped"].filter((state) => rollout.counts[state]);
+  const text = (state) => `${number(rollout.counts[state])} ${state}`;
   return html`
     <section class="card progress" aria-label="Progress">
       <div class="keys">
-        <strong class="big">${number(finished(change))} of ${number(change.hosts)}</strong>
+        <strong class="big">${number(finished(rollout))} of ${number(rollout.hosts)}</strong>
         ${states.map((state) => html`<a key=${state} class="status ${changeKind(state)}" href=${urlWith({ state })}>${text(state)}</a>`)}
-        ${change.planning && html`<span class="muted">More hosts are being added</span>`}
+        ${rollout.planning && html`<span class="muted">More hosts are being added</span>`}
       </div>
-      <${HostGrid} hosts=${hosts} label="${count(change.hosts, "host")}: ${states.map(text).join(", ")}"
+      <${HostGrid} hosts=${hosts} label="${count(rollout.hosts, "host")}: ${states.map(text).join(", ")}"
         onChoose=${(row) => setParams({ host: hostKey(row) })} />
     </section>
   `;
@@ -134,13 +134,13 @@ function Failures({ rows, ...table }) {
   `;
 }
 
-function Hosts({ org, change, hosts }) {
+function Hosts({ org, rollout, hosts }) {
   const byState = Object.groupBy(hosts, (row) => row.state);
   const filter = param("state");
   const states = worstFirst.filter((state) => byState[state] || state === filter);
   const shown = states.filter((state) => byState[state] && (!filter || state === filter));
   const current = hosts.find((row) => hostKey(row) === param("host")) ?? byState[shown[0]]?.[0];
-  const retry = change.actions?.includes("retry") && ((row) => confirmAction(org, change, "retry", [row], hostKey(row)));
+  const retry = rollout.actions?.includes("retry") && ((row) => confirmAction(org, rollout, "retry", [row], hostKey(row)));
   const tag = (state) => html`
     <a key=${state} class="tag ${state === filter ? "on" : state === "failed" ? "error" : ""}" aria-current=${state === filter || undefined}
       href=${urlWith({ state: state === filter ? "" : state })}>${sentence(state)} ${number(byState[state]?.length)}</a>
@@ -172,23 +172,23 @@ function HostSteps({ org, row }) {
   `;
 }
 
-/** Change follows one change on all of its hosts. */
-export default function Change({ org, rollout }) {
-  const { data: change, error } = useData(orgPath(org, "rollouts", rollout), onChanges);
-  const hosts = useData(orgPath(org, "rollouts", rollout, "hosts", ""), onChanges).data?.items ?? [];
-  useProgressAnnouncement(change);
-  const offered = change ? Object.entries(describeActions(change)).filter(([action]) => change.actions?.includes(action)) : [];
+/** Rollout follows one rollout on all of its hosts. */
+export default function Rollout({ org, rollout: id }) {
+  const { data: rollout, error } = useData(orgPath(org, "rollouts", id), onChanges);
+  const hosts = useData(orgPath(org, "rollouts", id, "hosts", ""), onChanges).data?.items ?? [];
+  useProgressAnnouncement(rollout);
+  const offered = rollout ? Object.entries(describeActions(rollout)).filter(([action]) => rollout.actions?.includes(action)) : [];
   const button = ([action, { verb, danger = false }]) => html`
-    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, change, action, hosts)}>${verb}</button>
+    <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, rollout, action, hosts)}>${verb}</button>
   `;
-  const note = change && html`<${StatusTag} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`;
+  const note = rollout && html`<${StatusTag} kind=${changeKind(rollout.state)}>${sentence(rollout.state)}<//>`;
   return html`
-    <${Page} title=${inWords(change?.description) || "Change"} note=${note} command=${command("rollout", "show", rollout, { org })}>
+    <${Page} title=${inWords(rollout?.description) || "Rollout"} note=${note} command=${command("rollout", "show", id, { org })}>
       ${offered.map(button)}
     <//>
-    ${change && html`<${Origin} org=${org} change=${change} />`}
+    ${rollout && html`<${Origin} org=${org} rollout=${rollout} />`}
     <${ErrorMessage} error=${error} />
-    ${change?.reason && change.state !== "running" && html`<p class="notice drift" role="status">${sentence(change.reason)}</p>`}
-    ${change && html`<div class="stack"><${Progress} change=${change} hosts=${hosts} /><${Hosts} org=${org} change=${change} hosts=${hosts} /></div>`}
+    ${rollout?.reason && rollout.state !== "running" && html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`}
+    ${rollout && html`<div class="stack"><${Progress} rollout=${rollout} hosts=${hosts} /><${Hosts} org=${org} rollout=${rollout} hosts=${hosts} /></div>`}
   `;
 }

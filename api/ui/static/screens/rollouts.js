@@ -1,6 +1,6 @@
 import { html, useState } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
-import { changeKind, finished, hostsURL, inWords, onChanges, useOpenChanges } from "../fleet.js";
+import { changeKind, finished, hostsURL, inWords, onChanges, useOpenRollouts } from "../fleet.js";
 import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { command, count, number, sentence } from "../text.js";
@@ -11,10 +11,10 @@ import { Time } from "../parts/time.js";
 
 const maxLimit = 1000;
 
-function Result(change) {
-  const { counts, hosts } = change;
-  if (finished(change) < hosts) {
-    return html`<div class="row"><${ProgressBar} change=${change} /><span class="num">${number(finished(change))} of ${number(hosts)}</span></div>`;
+function Result(rollout) {
+  const { counts, hosts } = rollout;
+  if (finished(rollout) < hosts) {
+    return html`<div class="row"><${ProgressBar} rollout=${rollout} /><span class="num">${number(finished(rollout))} of ${number(hosts)}</span></div>`;
   }
   const exceptions = ["failed", "cancelled", "skipped"]
     .filter((state) => counts[state])
@@ -27,18 +27,18 @@ const columnsOf = (org) => [
     title: "State",
     width: 116,
     facet: true,
-    value: (change) => sentence(change.state),
-    cell: (change) => html`<${Status} kind=${changeKind(change.state)}>${sentence(change.state)}<//>`,
+    value: (rollout) => sentence(rollout.state),
+    cell: (rollout) => html`<${Status} kind=${changeKind(rollout.state)}>${sentence(rollout.state)}<//>`,
   },
   {
-    title: "Change",
+    title: "Rollout",
     class: "truncate wide",
-    value: (change) => inWords(change.description),
-    href: (change) => orgURL(org, "rollouts", change.id),
+    value: (rollout) => inWords(rollout.description),
+    href: (rollout) => orgURL(org, "rollouts", rollout.id),
   },
-  { title: "Hosts", class: "muted nowrap optional", width: 180, value: (change) => change.hosts, cell: Result },
-  { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (change) => change.environment },
-  { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (change) => change.actor },
+  { title: "Hosts", class: "muted nowrap optional", width: 180, value: (rollout) => rollout.hosts, cell: Result },
+  { title: "Environment", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.environment },
+  { title: "By", class: "muted truncate optional", width: 120, facet: true, value: (rollout) => rollout.actor },
   {
     title: "Age",
     class: "num muted optional",
@@ -48,25 +48,25 @@ const columnsOf = (org) => [
   },
 ];
 
-/** Changes lists what was written, by whom and with which result. Open changes come first. */
-export default function Changes({ org }) {
+/** Rollouts lists what was written, by whom and with which result. Open rollouts come first. */
+export default function Rollouts({ org }) {
   const [limit, setLimit] = useState(100);
   const query = { limit: param("q") ? maxLimit : limit, cursor: param("cursor") };
   const source = useData(withQuery(orgPath(org, "rollouts", ""), query), { ...onChanges, keep: true });
-  const open = useOpenChanges(org).data?.items ?? [];
-  const rows = source.data && [...new Map([...open, ...source.data.items].map((change) => [change.id, change])).values()];
+  const open = useOpenRollouts(org).data?.items ?? [];
+  const rows = source.data && [...new Map([...open, ...source.data.items].map((rollout) => [rollout.id, rollout])).values()];
   const empty = html`
-    <${EmptyState} title="No changes yet" text="A change is what one write does on all hosts that it affects."
+    <${EmptyState} title="No rollouts yet" text="A rollout is what one write does on all hosts that it affects."
       command=${command("host", "install", "APPLICATION", { q: "*", org })}>
       <a class="btn primary" href=${hostsURL(org)}>Choose hosts</a>
     <//>
   `;
   const older =
     query.limit < maxLimit
-      ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older changes</button>`
-      : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older changes</a>`;
+      ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older rollouts</button>`
+      : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older rollouts</a>`;
   return html`
-    <${Page} title="Changes" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org })} />
-    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="change" empty=${empty}>${source.data?.cursor && older}<//>
+    <${Page} title="Rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org })} />
+    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${empty}>${source.data?.cursor && older}<//>
   `;
 }
