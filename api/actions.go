@@ -1,54 +1,116 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 func actionEndpoints() map[string]endpoint {
-	fix := acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-		id := c.query.Get("resource")
-		if name, ok := c.params["file"]; ok {
-			id = model.Origin{Application: c.params["app"], Type: c.params["type"], Name: name}.ID()
-		}
-		if id != "" {
-			var err error
-			if id, err = reapplyResource(tx, at.host, id); err != nil {
-				return nil, err
-			}
-		}
-		change, err := orchestrate.FixDrift(tx, at.host, id)
-		if err == nil && change == nil && id != "" {
-			err = model.Errorf(model.NotFound, "host %q has no compliance error %.200q", at.host.Name, id)
-		}
-		return c.queuedAnswer(tx, at, change, err)
-	})
-	return map[string]endpoint{
-		"rollouts.start":              {need: auth.SeeName, secrets: noSecrets, body: objectBody, dryRunField: true, write: withBody(runAction)},
-		"host.drift.reapply":          fix,
-		"host.drift.resource.reapply": fix,
-		"host.timeline.show":          {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
-		"hosts.pause": changing(auth.Operate, noSecrets, withBody(func(_ *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			if err := orchestrate.PauseHost(tx, at.org.ID, at.host.ID, a.For, a.Reason); err != nil {
-				return nil, err
-			}
-			h, _ := state.Get[model.HostRow](tx, at.host.ID)
-			return h.Pause, nil
-		})),
+	all := map[string]endpoint{
+		"rollouts.start":     {need: auth.SeeName, secrets: noSecrets, body: objectBody, dryRunField: true, write: withBody(runAction)},
+		"host.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"host.enforcement.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
 		}),
-		"hosts.resume": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return done{true}, orchestrate.ResumeHost(tx, at.org.ID, at.host.ID)
+		"actions.list": reading(auth.SeeName, noSecrets, func(*call, state.Reader, scope) (any, error) {
+			return unpagedList(rollout.Definitions()), nil
 		}),
 	}
+	for _, action := range rollout.Actions() {
+		for _, route := range action.Routes {
+			if !route.Edit {
+				all[route.Name] = hostActionEndpoint(action, route)
+			}
+		}
+	}
+	return all
+}
+
+// needOf returns what a caller must be allowed for a right.
+func needOf(right model.Right) auth.Action {
+	if right == model.RightOperate {
+		return auth.Operate
+	}
+	return auth.Manage
+}
+
+// hostActionEndpoint returns the endpoint that does an action on the host in the path.
+func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
+	do := func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
+		a.Action, a.Verb = action.Name, route.Verb
+		result, err := c.world().Do(tx, at.host, a)
+		if err != nil {
+			return nil, err
+		}
+		return c.actionResponse(tx, at, a.Action, result)
+	}
+	if route.Body {
+		return changing(needOf(action.Right), noSecrets, withBody(do))
+	}
+	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return do(c, tx, at, c.urlArguments(action.Name)) })
+	if action.Name == "provision" {
+		e.prepare = checkProvisioning
+	}
+	return e
+}
+
+// urlArguments returns the arguments of an action that are in the path and the query.
+func (c *call) urlArguments(action string) model.HostAction {
+	a := model.HostAction{
+		Application: c.params["app"], Handler: c.params["handler"], Name: cmp.Or(c.params["svc"], c.params["pkg"], c.params["file"]),
+		Release: c.query.Get("release"), For: c.query.Get("trial"),
+	}
+	if file, ok := c.params["file"]; ok {
+		a.Resource = model.Origin{Application: a.Application, Type: cmp.Or(c.params["type"], model.TypeFiles), Name: file}.ID()
+	} else if action == "reapply-drift" {
+		a.Resource = c.query.Get("resource")
+	}
+	return a
+}
+
+// actionResponse returns the document for the result of an action on one host.
+func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any) (any, error) {
+	change, queues := result.(*model.Change)
+	switch action {
+	case "handler": // the client compares the response with the keys of changes, so it has no quotes and no newline (contract section 2.1)
+		if change == nil {
+			return text("nothing-to-do"), nil
+		}
+		return text(change.ID), nil
+	case "waive":
+		w := result.(*model.WaiverRow)
+		doc := drift.DescribeWaiver(tx, w)
+		c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
+		return doc, nil
+	case "revoke":
+		doc := drift.DescribeWaiver(tx.Before(), result.(*model.WaiverRow))
+		c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
+		return doc, nil
+	case "ask":
+		doc := drift.DescribeQuestion(tx, result.(*model.QuestionRow))
+		c.summary = "asked about " + doc.Resource + " of " + doc.Host
+		return doc, nil
+	case "provision":
+		return c.instance(tx, at, nil)
+	case "pause":
+		h, _ := state.Get[model.HostRow](tx, at.host.ID)
+		return h.Pause, nil
+	case "resume":
+		return done{true}, nil
+	}
+	if queues {
+		return c.queuedAnswer(tx, at, change, nil)
+	}
+	return nil, nil
 }
 
 func (c *call) world() rollout.World {
@@ -67,15 +129,8 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	if err != nil {
 		return nil, err
 	}
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.grants.role(h.EnvID(), h.ID).May(auth.Operate) })
-	if len(refused) > 0 {
-		return nil, &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
-			"your groups do not allow changing %d of the %d hosts: leave them out of the selection", len(refused), len(hosts))}
-	}
-	for _, h := range hosts {
-		if err := at.mayAct(view, h, &req.HostAction); err != nil {
-			return nil, err
-		}
+	if err := at.mayActOnAll(view, hosts, &req.HostAction); err != nil {
+		return nil, err
 	}
 	if bare && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Invalid,
@@ -121,6 +176,25 @@ func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) 
 	return hosts, selected.BareWords && req.Hosts == nil, nil
 }
 
+// mayActOnAll checks the caller's right to do an action on each host. Errors: Forbidden, Invalid.
+func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
+	def, err := rollout.ActionNamed(a.Action)
+	if err != nil {
+		return err
+	}
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.grants.role(h.EnvID(), h.ID).May(needOf(def.Right)) })
+	if len(refused) > 0 {
+		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
+			"your groups do not allow changing %d of the %d hosts: leave them out of the selection", len(refused), len(hosts))}
+	}
+	for _, h := range hosts {
+		if err := at.mayAct(r, h, a); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // mayAct checks the rights that an action needs beyond changing its host.
 func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) error {
 	if a.Action != "move" || a.Environment == "" {
@@ -136,7 +210,7 @@ func (c *call) completePlan(plan *model.Plan) {
 		return
 	}
 	plan.Waves = c.rollout.Waves
-	plan.Waves.Canary = c.query.Get("canary")
+	plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	if s := c.selection; s.Selected != nil {
 		plan.Description, plan.Selected, plan.Skipped, plan.Refused = s.Description, s.Selected, s.Skipped, s.Refused
 		plan.Count, plan.LeftOut, plan.Confirm = s.Count, s.LeftOut, s.Confirm

@@ -141,7 +141,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 	w.play([]exchange{
 		{"PUT", h + "/_resume", "", 409, "muster machine resume"},
 		{"PUT", h + "/_pause", `{"for": "1d"}`, 200, `"by":"admin"`},
-		{"PUT", h + "/drift/applications/web/services/nginx/_reapply", "", 404, "no compliance error"},
+		{"PUT", h + "/drift/applications/web/services/nginx/_reapply", "", 404, "no drift of"},
 		{"PUT", h + "/drift/applications/web/files/site.conf/_reapply", "", 200, "paused by admin until"},
 		{"PUT", h + "/drift/_reapply", "", 200, "Reapply applications/web/files/site.conf"},
 	})

@@ -15,35 +15,8 @@ import (
 func answerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.drift.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
-		"host.drift.waive": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			w, err := drift.Waive(tx, at.host, a)
-			if err != nil {
-				return nil, err
-			}
-			doc := drift.DescribeWaiver(tx, w)
-			c.summary = "waived the drift of " + doc.Resource + " on " + doc.Host + ": " + w.Reason
-			return doc, nil
-		})),
-		"host.drift.revoke": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			w, err := drift.Revoke(tx, at.host, a.Resource)
-			if err != nil {
-				return nil, err
-			}
-			doc := drift.DescribeWaiver(tx.Before(), w)
-			c.summary = "revoked the waiver for " + doc.Resource + " of " + doc.Host
-			return doc, nil
-		})),
-		"host.drift.ask": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-			q, err := drift.Ask(tx, at.host, a)
-			if err != nil {
-				return nil, err
-			}
-			doc := drift.DescribeQuestion(tx, q)
-			c.summary = "asked about " + doc.Resource + " of " + doc.Host
-			return doc, nil
-		})),
-		"waivers.list":   reading(auth.SeeName, marksSecrets, listWaivers),
-		"questions.list": reading(auth.SeeName, marksSecrets, listQuestions),
+		"waivers.list":     reading(auth.SeeName, marksSecrets, listWaivers),
+		"questions.list":   reading(auth.SeeName, marksSecrets, listQuestions),
 	}
 }
 
@@ -89,16 +62,6 @@ func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 func sortedList[T any](items []T) spec.List[T] {
 	slices.SortFunc(items, func(a, b T) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
 	return list(items)
-}
-
-// reapplyResource returns the id of a drifted resource that is reapplied by name. That is an answer, which ends its waiver.
-func reapplyResource(tx *state.Tx, h *model.HostRow, name string) (string, error) {
-	found, err := drift.Find(tx, h, name)
-	if err != nil {
-		return "", err
-	}
-	res := agents.ResourceOf(tx, found)
-	return agents.OriginOf(tx, &res).ID(), agents.RecordAnswer(tx, found, model.AnswerReapply)
 }
 
 // fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a replay.

@@ -148,7 +148,7 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 	before := other()
 	const resource = `, "resource": "applications/web/files/site.conf"`
 	for _, action := range []string{
-		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource, `"fix"`, `"pause", "for": "1h"`, `"resume"`,
+		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource, `"reapply-drift"`, `"pause", "for": "1h"`, `"resume"`,
 	} {
 		for _, c := range []struct {
 			who, query, hosts string

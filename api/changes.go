@@ -108,44 +108,6 @@ func (c *call) queuedAnswer(r state.Reader, at scope, change *model.Change, err 
 	return orchestrate.GetChange(r, at.org.ID, at.host.ID, change.OrderNum, c.sees(r, at))
 }
 
-// liveAction returns the endpoint of a live action.
-func liveAction(f func(c *call, tx *state.Tx, orgID, hostID, app string) (*model.Change, error)) endpoint {
-	return acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-		change, err := f(c, tx, at.org.ID, at.host.ID, c.params["app"])
-		return c.queuedAnswer(tx, at, change, err)
-	})
-}
-
-func liveEndpoints() map[string]endpoint {
-	all := map[string]endpoint{
-		// The client compares the answer with the keys of changes, so it has no quotes and no newline (contract section 2.1).
-		"host.applications.handler.run": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			change, err := orchestrate.RunHandler(tx, at.org.ID, at.host.ID, c.params["app"], c.params["handler"])
-			if err != nil {
-				return nil, err
-			}
-			if change == nil {
-				return text("nothing-to-do"), nil
-			}
-			return text(change.ID), nil
-		}),
-		"host.applications.files.update": liveAction(func(c *call, tx *state.Tx, orgID, hostID, app string) (*model.Change, error) {
-			return orchestrate.ApplyFile(tx, orgID, hostID, app, c.params["file"])
-		}),
-	}
-	for _, verb := range []string{"restart", "update", "enable", "disable"} {
-		all["host.applications.services."+verb] = liveAction(func(c *call, tx *state.Tx, orgID, hostID, app string) (*model.Change, error) {
-			return orchestrate.RunServiceAction(tx, orgID, hostID, app, c.params["svc"], verb)
-		})
-	}
-	for _, verb := range []string{"install", "update"} {
-		all["host.applications.packages."+verb] = liveAction(func(c *call, tx *state.Tx, orgID, hostID, app string) (*model.Change, error) {
-			return orchestrate.RunPackageAction(tx, orgID, hostID, app, c.params["pkg"], verb, c.query.Get("release"))
-		})
-	}
-	return all
-}
-
 func complianceEndpoints() map[string]endpoint {
 	show := func(typ, param string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -170,10 +132,6 @@ func complianceEndpoints() map[string]endpoint {
 		}),
 		"host.compliance.clear": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return nil, agents.DeleteComplianceErrors(tx, at.org.ID, at.host.ID)
-		}),
-		"host.compliance.rebuild": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			change, err := orchestrate.Rebuild(tx, at.org.ID, at.host.ID)
-			return c.queuedAnswer(tx, at, change, err)
 		}),
 	}
 }

@@ -50,10 +50,14 @@ func (c *call) seesOutput(r state.Reader, at scope, h *model.HostRow, command st
 // seesPlugins reports whether the caller may see the output of a host's plugins. They may print whatever is on the machine, so that
 // needs the same rights as its files.
 func (c *call) seesPlugins(r state.Reader, at scope, envID, hostID string) bool {
-	if c.maskSecrets || !at.grants.role(envID, hostID).May(auth.ReadSecret) {
+	return !c.maskSecrets && at.seesPlugins(r, c.sees(r, at), envID, hostID)
+}
+
+func (at scope) seesPlugins(r state.Reader, see plan.See, envID, hostID string) bool {
+	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
 	}
-	return at.grants.mayEverywhere(auth.ReadSecret) || c.sees(r, at).Secrets(plan.HostSecrets(r, hostID))
+	return at.grants.mayEverywhere(auth.ReadSecret) || see.Secrets(plan.HostSecrets(r, hostID))
 }
 
 // showsOutput makes the audit log record that the output of a plugin was read.

@@ -19,7 +19,7 @@ func endpoints() map[string]endpoint {
 		fleetEndpoints(),
 		rolloutEndpoints(), actionEndpoints(),
 		documentEndpoints(), runEndpoints(), designEndpoints(),
-		hostEndpoints(), contextEndpoints(), liveEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
+		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
 		bootEndpoints(), consoleEndpoints(), answerEndpoints(),
 		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(), attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), orchestrationEndpoints(), orchestrationHandlerEndpoints(),

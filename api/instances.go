@@ -80,24 +80,11 @@ func (c *call) instance(r state.Reader, at scope, err error) (any, error) {
 }
 
 func instanceEndpoints() map[string]endpoint {
-	locked := func(locked bool) endpoint {
-		return acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.LockInstance(tx, at.org.ID, at.host.ID, locked)
-		})
-	}
-	power := func(do model.MachineAction) endpoint {
-		return acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.Power(tx, at.org.ID, at.host.ID, do, c.srv.cfg.Machines.Driver)
-		})
-	}
 	replace := func(revoke revokeFunc) endpoint {
 		// The machine that enrols with the token gets the secrets of the host.
 		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
 	}
 	return map[string]endpoint{
-		"host.instance.set": {need: auth.Operate, secrets: noSecrets, prepare: checkProvisioning, write: func(c *call, tx *state.Tx, at scope) (any, error) {
-			return c.instance(tx, at, orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver))
-		}},
 		"host.instance.properties.set": {need: auth.Operate, body: listBody, secrets: noSecrets, write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
 			return c.instance(tx, at, orchestrate.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
 		})},
@@ -105,20 +92,6 @@ func instanceEndpoints() map[string]endpoint {
 			return c.instance(r, at, nil)
 		}),
 		"host.instance.vnc.show": reading(auth.Read, noSecrets, showConsole),
-		"host.instance.delete": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.Destroy(tx, at.org.ID, at.host.ID)
-		}),
-		"host.instance.forget": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.DeleteInstance(tx, at.org.ID, at.host.ID)
-		}),
-		"host.instance.lock":   locked(true),
-		"host.instance.unlock": locked(false),
-		"host.instance.start":  power(model.ActionStart),
-		"host.instance.pause":  power(model.ActionPause),
-		"host.instance.resume": power(model.ActionResume),
-		"host.instance.stop":   power(model.ActionStop),
-		"host.instance.off":    power(model.ActionOff),
-		"host.machine.reboot":  power(model.ActionReboot),
 		"host.instance.create_image": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
 			if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) { // distributions belong to the organization
 				return nil, forbidden()
@@ -136,10 +109,9 @@ func instanceEndpoints() map[string]endpoint {
 			_, err := document.Instance(tx, at.org.ID, at.host.ID)
 			return nil, err
 		}),
-		"host.machine.token":         acting(auth.ReadSecret, holdsSecrets, showMachineToken),
-		"host.machine.separate":      replace(orchestrate.Separate),
-		"host.machine.reenrol":       replace(orchestrate.Reenrol),
-		"host.machine.upgrade_agent": acting(auth.Operate, noSecrets, upgradeAgent),
+		"host.machine.token":    acting(auth.ReadSecret, holdsSecrets, showMachineToken),
+		"host.machine.separate": replace(orchestrate.Separate),
+		"host.machine.reenrol":  replace(orchestrate.Reenrol),
 		"machines.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return list(slices.DeleteFunc(orchestrate.Machines(r, at.org.ID), func(m model.Machine) bool {
 				return !at.machineRole(r, m.ID).May(auth.Read)

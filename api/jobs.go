@@ -6,7 +6,9 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -22,35 +24,93 @@ func (c caller) jobActor() model.JobActor {
 	return m
 }
 
-// MayOperate reports whether the creator of a job may change a host now. A user that was deleted, or a key that has expired, may not.
-func MayOperate(r state.Reader, m model.JobActor, h *model.HostRow) bool {
+// scopeOfActor returns the current rights of a job's actor. A user that was deleted, or a key that has expired, has none.
+func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
 	var c caller
 	if m.UserID != "" {
 		c.user, _ = state.Get[model.UserRow](r, m.UserID)
 	} else if k, ok := state.Get[model.ApplicationKeyRow](r, m.KeyID); ok && (k.Expires.IsZero() || r.Now().Before(k.Expires)) {
 		c.key = k
 	}
-	if c.user == nil && c.key == nil {
-		return false
+	org, ok := state.Get[model.OrganizationRow](r, orgID)
+	if !ok || c.user == nil && c.key == nil {
+		return scope{}, false
 	}
-	return c.grantsOf(r, h.OrgID).role(h.EnvID(), h.ID).May(auth.Operate)
+	at = scope{org: org, grants: c.grantsOf(r, orgID)}
+	return at, at.grants.any
 }
+
+// JobWorld returns the world in which jobs run with the rights that their actors have in the API.
+func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
+	return jobs.World{
+		Actions: actions,
+		May: func(r state.Reader, m model.JobActor, h *model.HostRow, right model.Right) bool {
+			at, ok := scopeOfActor(r, m, h.OrgID)
+			return ok && at.grants.role(h.EnvID(), h.ID).May(needOf(right))
+		},
+		Select: func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) { return selectForJob(tx, hosts, req) },
+	}
+}
+
+// selectForJob implements jobs.World.Select, with the checks of runAction.
+func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
+	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
+	if !ok {
+		return out, model.Errorf(model.Forbidden, "%s has no rights in the organization any more: save the job again to run it with yours", req.Actor.Name)
+	}
+	view := tx.Before()
+	selected, err := index.Get(view, req.OrgID).Select(req.Q, at.fleetAccess(view, at.sees(view, false)))
+	if err != nil {
+		return out, err
+	}
+	if selected.BareWords {
+		return out, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts. "+
+			"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist")
+	}
+	selected.SortByName()
+	for _, h := range selected.Hosts {
+		out.Hosts = append(out.Hosts, h.Row)
+	}
+	if req.Canary != "" {
+		canary, err := at.findHost(view, "canary", req.Canary)
+		if err != nil {
+			return out, err
+		}
+		out.CanaryID = canary.ID
+	}
+	return out, at.mayActOnAll(view, out.Hosts, &req.Action)
+}
+
+func (c *call) jobWorld() jobs.World { return JobWorld(c.world(), c.srv.cfg.Fleet) }
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
 		read: auth.Read, change: auth.Operate, secrets: noSecrets,
 		doc: func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job { return jobs.Doc(r, row) },
 		create: func(c *call, tx *state.Tx, at scope, doc model.Job) (*model.JobRow, error) {
-			return jobs.Create(tx, at.org.ID, doc, c.caller.jobActor())
+			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.jobActor())
+			return c.checkedJob(tx, j, err)
 		},
 		update: func(c *call, tx *state.Tx, at scope, _ string) (*model.JobRow, error) {
-			return jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.jobActor())
+			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.jobActor())
+			return c.checkedJob(tx, j, err)
 		},
 		remove: jobs.Delete,
 	}.endpoints()
 	all["jobs.run"] = endpoint{need: auth.Operate, secrets: noSecrets, ownWait: true, write: runJob, after: awaitJob}
 	all["schedule.show"] = endpoint{need: auth.Read, secrets: noSecrets, run: showSchedule}
 	return all
+}
+
+// checkedJob returns a job that was written, if the caller could run it now.
+func (c *call) checkedJob(tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
+	if err != nil {
+		return nil, err
+	}
+	if j.Document.Query != "" {
+		state.Admit(tx, j.OrgID)
+	}
+	return j, jobs.Check(tx, j, c.jobWorld())
 }
 
 // showSchedule returns the next runs of a job with the cron expression and the date of the query.
@@ -83,13 +143,22 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 	if h := jobs.Target(tx, row); h != nil {
 		c.waitFor = h.ID
 	}
-	world := jobs.World{Driver: c.srv.cfg.Machines.Driver, May: MayOperate}
-	return done{true}, jobs.Run(tx, at.org.ID, row.Name, c.caller.jobActor(), world)
+	waves, err := c.waves(tx.Before(), at)
+	if err != nil {
+		return nil, err
+	}
+	if row.Document.Query != "" {
+		state.Admit(tx, at.org.ID)
+	}
+	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
+	return done{true}, err
 }
 
-// awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait).
+// awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For a job with a
+// selector it returns Conflict unless the rollout has succeeded.
 func awaitJob(c *call) (any, error) {
-	if !c.flag("wait", false) || c.waitFor == "" {
+	onSelection := c.rollout != nil && c.rollout.Action != nil
+	if !c.flag("wait", false) || c.waitFor == "" && !onSelection {
 		return done{true}, nil
 	}
 	ctx, cancel := context.WithCancel(c.req.Context())
@@ -102,11 +171,20 @@ func awaitJob(c *call) (any, error) {
 	}
 	for {
 		ws := state.NewWatchSet()
-		if !jobs.Busy(c.srv.cfg.Store.Local().Watched(ws), c.waitFor) {
+		view := c.srv.cfg.Store.Local().Watched(ws)
+		if onSelection {
+			switch now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now {
+			case model.RolloutSucceeded:
+				return done{true}, nil
+			case model.RolloutRunning:
+			default:
+				return nil, model.Errorf(model.Conflict, "%s", jobs.DescribeFailure(c.rollout.ID, now))
+			}
+		} else if !jobs.Busy(view, c.waitFor) {
 			return done{true}, nil
 		}
 		if err := ws.Wait(ctx); err != nil {
-			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: look at the host")
+			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: see muster job show")
 		}
 	}
 }

@@ -69,7 +69,11 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 // sees returns what the caller may see of settings. Everything that shows values, or texts in which some may be, asks it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
 	// An answer without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
-	masked := c.maskSecrets || c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)
+	return at.sees(r, c.maskSecrets || c.endpoint.secrets != noSecrets && c.flag("obfuscate", false))
+}
+
+// sees returns which settings the rights allow to see. If masked, they include no secrets.
+func (at scope) sees(r state.Reader, masked bool) plan.See {
 	return func(o model.Owner, secret bool) bool {
 		role := at.roleAt(r, o)
 		return role.May(auth.Read) && (!secret || !masked && role.May(auth.ReadSecret))

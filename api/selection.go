@@ -4,6 +4,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -22,14 +23,21 @@ func (c *call) fleet(r state.Reader, at scope) *fleet.Fleet { return c.srv.cfg.F
 // fleetAccess returns what the caller may see of hosts. A query that looks into documents with secrets counts as reading secrets.
 func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 	masked := c.maskSecrets || c.flag("obfuscate", false)
+	access := at.fleetAccess(state.Committed(r), c.sees(state.Committed(r), at))
+	secrets := access.Secrets
+	access.Secrets = func(envID, hostID string) bool {
+		may := !masked && secrets(envID, hostID)
+		c.showsSecret = c.showsSecret || may && c.isRead()
+		return may
+	}
+	return access
+}
+
+func (at scope) fleetAccess(r state.Reader, see plan.See) fleet.Access {
 	return fleet.Access{
-		Read: func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(auth.Read) },
-		Secrets: func(envID, hostID string) bool {
-			may := !masked && c.seesPlugins(state.Committed(r), at, envID, hostID)
-			c.showsSecret = c.showsSecret || may && c.isRead()
-			return may
-		},
-		Settings: c.sees(state.Committed(r), at),
+		Read:     func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(auth.Read) },
+		Secrets:  func(envID, hostID string) bool { return at.seesPlugins(r, see, envID, hostID) },
+		Settings: see,
 		Complete: at.grants.mayEverywhere(auth.Read),
 	}
 }

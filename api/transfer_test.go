@@ -213,7 +213,7 @@ func plainDoc(t *testing.T, body string) string {
 	strip = func(v any) any {
 		switch d := v.(type) {
 		case map[string]any:
-			for _, own := range []string{"uuid", "version", "access", "state", "sync", "reason", "failedChanges", "used", "lastRun", "lastError", "applicationkeys", "applicationKeys"} {
+			for _, own := range []string{"uuid", "version", "access", "state", "sync", "reason", "failedChanges", "used", "lastRun", "lastError", "lastRollout", "lastResult", "applicationkeys", "applicationKeys"} {
 				delete(d, own)
 			}
 			for k := range d {

@@ -11,6 +11,7 @@ func rollouts() []Section {
 		{PUT, "{O}/rollouts/{rollout}/_cancel", "rollouts.cancel", 200, "", "empty", "Rollout"},
 		{PUT, "{O}/rollouts/{rollout}/_retry", "rollouts.retry", 200, "host", "empty", "Rollout"},
 		{PUT, "{O}/rollouts/{rollout}/_revert", "rollouts.revert", 200, waves, "empty", "Rollout: the new one"},
+		{GET, "{O}/actions/", "actions.list", 200, "", "", "list of ActionDefinition"},
 		{POST, "{O}/rollouts/_start", "rollouts.start", 200, waves, "ActionRequest", "Rollout"},
 		{PUT, "{H}/_pause", "hosts.pause", 200, "", "HostAction with for and reason", "Pause"},
 		{GET, "{H}/enforcement", "host.enforcement.show", 200, "resources", "", "Enforcement"},

@@ -21,7 +21,7 @@ func wireTypes() map[string]reflect.Type {
 		HostList{}, SearchResults{}, model.DriftList{}, model.Suggestion{}, model.HostCounts{},
 		model.Flavor{}, model.File{}, model.Parameter{}, model.Setting{}, model.SettingTree{}, model.SettingImpact{}, model.OriginSetting{},
 		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},
-		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.RolloutProgress{}, model.Quota{}, model.QuotaUse{},
+		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.ActionDefinition{}, model.RolloutProgress{}, model.Quota{}, model.QuotaUse{},
 		model.AdoptRequest{}, model.Adoption{}, model.HostWaiver{}, model.HostQuestion{},
 		ConsoleOutput{}, Collection{},
 		model.Rollout{}, model.RolloutHost{}, model.ActionRequest{}, model.HostAction{}, model.Pause{}, model.Enforcement{}, TimelineEntry{},

@@ -97,14 +97,7 @@ func wait(ctx context.Context, ws *state.WatchSet, next time.Time, ran bool, now
 
 // runOne runs a job and records its error. It returns only errors of the store.
 func runOne(ctx context.Context, cfg Config, id string) error {
-	err := cfg.Store.Update(ctx, func(tx *state.Tx) error {
-		j, ok := state.Get[model.JobRow](tx, id)
-		if !ok {
-			return nil
-		}
-		tx.SetActor("job " + j.Name)
-		return jobs.RunDue(tx, id, cfg.World)
-	})
+	err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.RunDue(tx, id, cfg.World) })
 	switch model.CodeOf(err) {
 	case "":
 		return nil

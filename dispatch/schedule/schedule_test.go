@@ -85,8 +85,7 @@ func (w *fixture) startLeader() (stop func()) {
 	done := make(chan error, 1)
 	go func() {
 		done <- schedule.Run(ctx, schedule.Config{Store: w.db, Log: slog.New(slog.DiscardHandler), World: jobs.World{
-			Driver: func(string) (orchestrate.DriverInfo, bool) { return orchestrate.DriverInfo{}, false },
-			May: func(_ state.Reader, _ model.JobActor, h *model.HostRow) bool {
+			May: func(_ state.Reader, _ model.JobActor, h *model.HostRow, _ model.Right) bool {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				w.asked = append(w.asked, h.OrgID)

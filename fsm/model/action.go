@@ -30,6 +30,39 @@ type HostAction struct {
 	Remind      string             `json:"remind,omitempty"`  // time between its reminders
 }
 
+// ActionDefinition describes an action on a host.
+type ActionDefinition struct {
+	Name      string           `json:"name"`
+	Help      string           `json:"help"`
+	Right     Right            `json:"right"` // that the caller needs at each host
+	Arguments []ActionArgument `json:"arguments,omitempty"`
+}
+
+// Right is what a caller must be allowed to do.
+type Right string
+
+// RightOperate is the right to change a host.
+const RightOperate Right = "operate"
+
+// ActionArgument describes a field of HostAction that an action reads.
+type ActionArgument struct {
+	Name     string       `json:"name"`
+	Help     string       `json:"help"`
+	Type     ArgumentType `json:"type"`
+	Required bool         `json:"required,omitempty"`
+	Values   []string     `json:"values,omitempty"` // all that are allowed, if they are few
+}
+
+// ArgumentType is the type of an action's argument.
+type ArgumentType string
+
+// The types of arguments.
+const (
+	ArgumentString  ArgumentType = "string"
+	ArgumentBoolean ArgumentType = "boolean"
+	ArgumentJSON    ArgumentType = "json"
+)
+
 // ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that match.
 type ActionRequest struct {
 	HostAction

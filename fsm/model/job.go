@@ -3,6 +3,9 @@ package model
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
 	"strings"
 	"time"
 )
@@ -24,11 +27,6 @@ const (
 	JobRunHandler     JobAction = "RUN_HANDLER"  // the input continues with applications/APP/handlers/NAME
 )
 
-// JobActions returns all known actions.
-func JobActions() []JobAction {
-	return []JobAction{JobDeleteHost, JobProvisionHost, JobDeleteInstance, JobStartHost, JobPauseHost, JobResumeHost, JobStopHost, JobOffHost, JobRebuildHost, JobRunHandler}
-}
-
 // Job is the document of contract section 3.6: an action that runs once at a date, or repeatedly by a cron expression.
 type Job struct {
 	UUID         string          `json:"uuid"`
@@ -43,10 +41,19 @@ type Job struct {
 	Input        string          `json:"input"`
 	Operation    json.RawMessage `json:"operation"` // an object, stored as given
 
+	// A job with a selector has no input. It runs an action of ActionDefinition as a rollout. Not in the contract.
+	Query       string                     `json:"q,omitempty"`
+	Arguments   map[string]json.RawMessage `json:"arguments,omitempty"` // fields of HostAction
+	Batch       string                     `json:"batch,omitempty"`
+	MaxFailures int                        `json:"maxFailures,omitempty"`
+	Canary      string                     `json:"canary,omitempty"` // HOST or ENVIRONMENT/HOST
+
 	// Results. Not in the contract.
-	Next      string `json:"nextRun,omitempty"`
-	LastRun   string `json:"lastRun,omitempty"`
-	LastError string `json:"lastError,omitempty"`
+	Next        string       `json:"nextRun,omitempty"`
+	LastRun     string       `json:"lastRun,omitempty"`
+	LastError   string       `json:"lastError,omitempty"`
+	LastRollout string       `json:"lastRollout,omitempty"` // id
+	LastResult  RolloutState `json:"lastResult,omitempty"`  // the state of that rollout; failed if none could begin; skipped if no host matched
 
 	preserved
 }
@@ -62,6 +69,7 @@ func (j Job) MarshalJSON() ([]byte, error) {
 // Normalize sets defaults, and removes the fields that only the server sets.
 func (j *Job) Normalize() {
 	j.UUID, j.Version, j.Organization, j.Next, j.LastRun, j.LastError = "", 0, "", "", "", ""
+	j.LastRollout, j.LastResult = "", ""
 	if len(j.Enabled) == 0 || string(j.Enabled) == "null" {
 		j.Enabled = json.RawMessage("true")
 	}
@@ -126,7 +134,36 @@ func (j *Job) Validate() error {
 		_, err := ParseJobInput(j.Input)
 		c.check(err)
 	}
+	j.validateSelection(&c)
 	return c.err()
+}
+
+// validateSelection checks the fields of a job with a selector. Ignoring a misspelled one could reach all hosts at once.
+func (j *Job) validateSelection(c *checker) {
+	if j.Query == "" {
+		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
+			c.fail("q is missing: arguments, batch, maxFailures and canary are for a job with a selector")
+		}
+		return
+	}
+	if strings.TrimSpace(j.Query) == "" {
+		c.fail(`q is blank: give a selector; "*" selects all hosts`)
+	}
+	if j.Input != "" {
+		c.fail("give the hosts in q or in input, not in both")
+	}
+	c.check(j.Waves().Validate())
+	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
+	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
+		if !slices.ContainsFunc(known, func(f field) bool { return f.name == name }) {
+			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures and canary", name)
+		}
+	}
+}
+
+// Waves returns how the job reaches its hosts. The canary is a name.
+func (j *Job) Waves() Waves {
+	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary}
 }
 
 // JobTarget is the target in a job's input.
@@ -175,6 +212,8 @@ type JobRow struct {
 	LastRun  time.Time `json:"lastRun,omitzero"`
 	Error    string    `json:"error,omitempty"` // of the last run
 	Runs     int       `json:"runs,omitempty"`
+	Rollout  string    `json:"rollout,omitempty"` // id of the rollout that it began last
+	Skipped  bool      `json:"skipped,omitempty"` // no host matched in the last run
 }
 
 // Table names the table of jobs.

@@ -215,7 +215,7 @@ func hostType() Type {
 			Noun: "host", Argument: "HOST", Summary: "Hosts: find them, install applications, and see their history",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
 				"  muster host run-handler web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
-			Columns: []Column{{"NAME", "name"}, {"STATE", "state"}, {"SYNC", "sync"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
+			Columns: []Column{{"NAME", "name"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
 			Flags: []Flag{
 				descriptionFlag(), driftFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
 				{Name: "platform", Field: "platform", Help: "its platform (create only)"}, {Name: "distribution", Field: "distribution", Help: "its distribution (create only)"},
@@ -293,14 +293,17 @@ func jobType() Type {
 		New: func() any { return &Job{} }, Secrets: []string{"operation.arguments"}, // any argument may be a password
 		Command: Command{
 			Noun: "job", Argument: "JOB", Summary: "Jobs: actions on hosts at a date, or by a cron expression",
-			Example: "  muster job create nightly-stop --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --cron '0 22 * * mon-fri' -O acme\n" +
+			Example: "  muster job create repair --action reapply-drift -q 'env:Prod state:drifted' --batch 10% --cron '0 3 * * *'\n" +
+				"  muster job create restart --action service --arg application=web --arg name=nginx --arg verb=restart -q app:web --canary web1\n" +
+				"  muster job create nightly-stop --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --cron '0 22 * * mon-fri' -O acme\n" +
 				"  muster job run nightly-stop --wait",
 			Columns: []Column{
-				{"NAME", "name"}, {"ENABLED", "enabled"}, {"CRON", "cron"}, {"DATE", "date"}, {"ACTION", "action"}, {"INPUT", "input"}, {"NEXT", "nextRun"}, {"ERROR", "lastError"},
+				{"NAME", "name"}, {"ENABLED", "enabled"}, {"CRON", "cron"}, {"DATE", "date"}, {"ACTION", "action"}, {"SELECTOR", "q"}, {"INPUT", "input"}, {"NEXT", "nextRun"},
+				{"RESULT", "lastResult"}, {"ERROR", "lastError"},
 			},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "action", Field: "action", Help: "what to do: DELETE_HOST, PROVISION_HOST, START_HOST, STOP_HOST, ..."},
-				{Name: "input", Field: "input", Help: "path of the host: organizations/ORG/environments/ENV/hosts/HOST"},
+				descriptionFlag(), {Name: "action", Field: "action", Help: "what to do: see muster job actions; with --input, a name of ComodIT such as STOP_HOST"},
+				{Name: "input", Field: "input", Help: "instead of -q: path of one host: organizations/ORG/environments/ENV/hosts/HOST"},
 				{Name: "cron", Field: "cron", Help: "when, as five fields of crontab, in UTC"}, {Name: "date", Field: "date", Help: "when, once: 2018-04-04T15:37:30.612+0200"},
 				{Name: "enabled", Field: "enabled", Help: "true or false"},
 			},

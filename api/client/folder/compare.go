@@ -97,7 +97,7 @@ func Compare(local, server *Tree) []Difference {
 // serverFields are set only by the server, in any document.
 func serverFields() []string {
 	return []string{"uuid", "version", "organization", "canonicalName", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs", "locked",
-		"nextRun", "lastRun", "lastError"}
+		"nextRun", "lastRun", "lastError", "lastRollout", "lastResult"}
 }
 
 // sent reports whether a field is compared and sent as a whole.

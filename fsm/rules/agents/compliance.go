@@ -136,7 +136,7 @@ func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 	}
 	if size > limit {
 		row.Expected = json.RawMessage(`{}`)
-		row.Observed = model.ToJSON(map[string]string{"omitted": "the states in the compliance errors of this host are too large"})
+		row.Observed = model.ToJSON(map[string]string{"omitted": "the states of the drifted resources of this host are too large"})
 	}
 }
 

@@ -47,7 +47,7 @@ func report(w *rulestest.Synced, name string, compliant bool, limit int) {
 	})
 }
 
-const unlisted = "READY DRIFTED; compliance errors were deleted or too many to list, and their resources were not repaired"
+const unlisted = "READY DRIFTED; reports of drift were deleted or too many to list, and their resources were not reapplied"
 
 func TestDriftBeyondTheLimitKeepsHostDrifted(t *testing.T) {
 	t.Parallel()

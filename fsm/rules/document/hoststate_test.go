@@ -34,7 +34,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 		report(`{"present":true}`, `{"present":false}`)
 		w.Expect("ERROR DRIFTED; /etc/a: missing")
 		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, w.Org, w.HostID) })
-		w.Expect("READY DRIFTED; compliance errors were deleted or too many to list, and their resources were not repaired")
+		w.Expect("READY DRIFTED; reports of drift were deleted or too many to list, and their resources were not reapplied")
 		end()
 		w.Expect(rulestest.InSync)
 	}

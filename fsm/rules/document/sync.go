@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-const unlistedText = "compliance errors were deleted or too many to list, and their resources were not repaired"
+const unlistedText = "reports of drift were deleted or too many to list, and their resources were not reapplied"
 
 func hasUnlistedDrift(r state.Reader, hostID string) bool {
 	return len(state.Keys[model.UnlistedDrift](r, model.UnlistedDriftOf(hostID))) > 0

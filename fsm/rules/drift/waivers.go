@@ -30,7 +30,7 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, 
 	all := state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID))
 	c, err := find(r, all, name, func(c *model.ComplianceRow) model.HostResource { return agents.ResourceOf(r, c) })
 	if c == nil && err == nil {
-		err = model.Errorf(model.NotFound, "host %q has no compliance error %.200q: see muster drift list", h.Name, name)
+		err = model.Errorf(model.NotFound, "host %q has no drift of %.200q: see muster drift list", h.Name, name)
 	}
 	return c, err
 }

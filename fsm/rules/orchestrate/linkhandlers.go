@@ -117,8 +117,26 @@ func moveJobInputs(tx *state.Tx, orgID, was, is string) error {
 	})
 }
 
-// moveApplicationJobs rewrites the inputs of jobs that name a renamed application.
+// moveApplicationJobs rewrites the inputs and arguments of jobs that name a renamed application.
 func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
+	for _, j := range lookup.All[model.JobRow](tx, orgID) {
+		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
+		origin, _ := ParseResource(a.Resource)
+		if err != nil || a.Application != was && origin.Application != was {
+			continue
+		}
+		j, _ = state.Edit[model.JobRow](tx, j.ID)
+		if a.Application == was {
+			j.Document.Arguments["application"] = model.ToJSON(is)
+		} else {
+			origin.Application = is
+			j.Document.Arguments["resource"] = model.ToJSON(origin.ID())
+		}
+		j.Version++
+		if err := state.Put(tx, j); err != nil {
+			return err
+		}
+	}
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		t, err := model.ParseJobInput(input)
 		if err != nil || t.Application != was {

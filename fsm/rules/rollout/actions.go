@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -23,70 +24,8 @@ type World struct {
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
 }
 
-// kind is a kind of action.
-type kind struct {
-	title      string // with the required fields in braces
-	verbs      []string
-	run        func(t *target) error
-	machine    bool // hosts without an enrolled machine are skipped
-	noAgent    bool // it does not wait for the agent, nor for the end of a pause
-	driver     bool // it ends when the driver has done its work
-	reversible bool // run sets the undo
-}
-
 // actionRevert carries out the undo that each host has in the replaced rollout. Only Revert creates it.
 const actionRevert = "revert"
-
-func kinds() map[string]kind {
-	plain := func(title string, f func(tx *state.Tx, orgID, hostID string) error) kind {
-		return kind{title: title, noAgent: true, run: func(t *target) error {
-			if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
-				return errNoMachine
-			}
-			return f(t.tx, t.host.OrgID, t.host.ID)
-		}}
-	}
-	lock := func(title string, locked bool) kind {
-		return plain(title, func(tx *state.Tx, orgID, hostID string) error {
-			return orchestrate.LockInstance(tx, orgID, hostID, locked)
-		})
-	}
-	return map[string]kind{
-		"install":   {title: "Install {application}", run: (*target).install, reversible: true},
-		"remove":    {title: "Remove {application}", run: (*target).remove, reversible: true},
-		"configure": {title: "Configure the services of {application}", run: (*target).configure, reversible: true},
-		"set":       {title: "Set {key}", run: (*target).set, reversible: true},
-		"unset":     {title: "Delete setting {key}", run: (*target).set, reversible: true},
-		"move":      {title: "Move to {environment}", run: (*target).move, reversible: true},
-		"label":     {title: "Label {labels}", run: (*target).label, reversible: true, noAgent: true},
-		"reapply":   {title: "Reapply", run: (*target).reapply, machine: true},
-		"fix":       {title: "Repair drift", run: (*target).fix, machine: true},
-		"waive":     {title: "Waive drift ({reason})", run: (*target).waive, machine: true, noAgent: true},
-		"revoke":    {title: "Revoke the waiver", run: (*target).revoke, machine: true, noAgent: true},
-		"ask":       {title: "Ask about drift", run: (*target).ask, machine: true, noAgent: true},
-		"handler":   {title: "Run handler {handler} of {application}", run: (*target).handler, machine: true},
-		"service":   {title: "Service {name} of {application}: {verb}", verbs: []string{"restart", "update", "enable", "disable"}, run: (*target).service, machine: true},
-		"package":   {title: "Package {name} of {application}: {verb}", verbs: []string{"install", "update"}, run: (*target).installPackage, machine: true},
-		"upgrade":   {title: "Upgrade the agent", run: (*target).upgrade, machine: true},
-		"power":     {title: "Power: {verb}", verbs: []string{"start", "stop", "off", "reboot", "pause", "resume"}, run: (*target).power, machine: true, noAgent: true, driver: true},
-		"provision": {title: "Provision", run: (*target).provision, noAgent: true, driver: true},
-		"pause":     {title: "Pause for {for}", run: (*target).pause, noAgent: true},
-		"resume":    {title: "End the pause", run: (*target).resume, noAgent: true},
-		"delete":    {title: "Delete the host", run: (*target).deleteHost, noAgent: true},
-		"destroy":   plain("Destroy the machine", orchestrate.Destroy),
-		"forget":    plain("Forget the machine", orchestrate.DeleteInstance),
-		"lock":      lock("Lock the machine", true),
-		"unlock":    lock("Unlock the machine", false),
-	}
-}
-
-// kindOf returns the kind of a rollout's action, or the zero value.
-func kindOf(ro *model.RolloutRow) kind {
-	if ro.Action == nil {
-		return kind{}
-	}
-	return kinds()[ro.Action.Action]
-}
 
 // skip is the error of an action that has nothing to do on a host.
 type skip string
@@ -105,6 +44,21 @@ type target struct {
 	world World
 	host  *model.HostRow
 	undo  *model.HostAction
+
+	alone  bool // the request is for this host, not for a selection
+	result any  // see Do
+}
+
+// Do carries an action out on one host, at once. Unlike a rollout it skips nothing: what is impossible is an error. It returns the
+// *model.Change, *model.WaiverRow or *model.QuestionRow of the action, or nil. The Change is nil if there was nothing to do.
+func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, error) {
+	def, err := ActionNamed(a.Action)
+	if err != nil {
+		return nil, err
+	}
+	t := &target{HostAction: a, tx: tx, world: w, host: h, alone: true}
+	err = def.run(t)
+	return t.result, err
 }
 
 // carryOut does the action of a rollout on a host, and returns the action that undoes it. After an error nothing is written.
@@ -124,15 +78,23 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 			return nil, skip("it was edited again")
 		}
 	}
-	k := kinds()[t.Action]
-	if k.machine && !hasMachine(tx, hostID) {
+	def := actionsByName()[t.Action]
+	if def.machine && !hasMachine(tx, hostID) {
 		return nil, errNoMachine
 	}
 	if t.Application != "" && t.Action != "install" && !t.has(t.Application) {
 		return nil, skip("the application is not installed")
 	}
+	if def.skip != nil {
+		if why := def.skip(t); why != "" {
+			return nil, skip(why)
+		}
+	}
 	err = tx.Atomic(func() error {
-		if err := k.run(t); err != nil {
+		switch err := def.run(t); {
+		case def.absent != "" && model.CodeOf(err) == model.NotFound:
+			return skip(def.absent)
+		case err != nil:
 			return err
 		}
 		return orchestrate.CatchUp(tx, hostID) // a large change was left to a deferred plan
@@ -271,98 +233,135 @@ func (t *target) update(field string, value any) error {
 	return err
 }
 
-// queued turns the result of a write without a change into a skip.
-func queued(c *model.Change, err error) error {
-	if err == nil && c == nil {
+// onHost returns the effect of an action without arguments.
+func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) error {
+	return func(t *target) error { return f(t.tx, t.host.OrgID, t.host.ID) }
+}
+
+// queued records the change of an action. Without one, a selected host is skipped.
+func (t *target) queued(c *model.Change, err error) error {
+	if t.result = c; err == nil && c == nil && !t.alone {
 		return skip("there is nothing to do")
 	}
 	return err
 }
 
 func (t *target) reapply() error {
-	if t.Resource == "" {
-		return queued(orchestrate.Rebuild(t.tx, t.host.OrgID, t.host.ID))
+	switch {
+	case t.Resource == "":
+		return t.queued(orchestrate.Rebuild(t.tx, t.host.OrgID, t.host.ID))
+	case t.Name != "": // ComodIT's route names a file, which must exist
+		return t.queued(orchestrate.ApplyFile(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name))
 	}
 	origin, err := orchestrate.ParseResource(t.Resource)
 	if err != nil {
 		return err
 	}
-	return queued(orchestrate.ApplyResources(t.tx, t.host, []model.Origin{origin}))
+	return t.queued(orchestrate.ApplyResources(t.tx, t.host, []model.Origin{origin}))
 }
 
-func (t *target) fix() error { return queued(orchestrate.FixDrift(t.tx, t.host, t.Resource)) }
-
-func (t *target) waive() error {
-	_, err := drift.Waive(t.tx, t.host, t.HostAction)
-	return skipNotFound(err, "the resource has not drifted")
-}
-
-func (t *target) revoke() error {
-	_, err := drift.Revoke(t.tx, t.host, t.Resource)
-	return skipNotFound(err, "the resource has no waiver")
-}
-
-func (t *target) ask() error {
-	_, err := drift.Ask(t.tx, t.host, t.HostAction)
-	return skipNotFound(err, "the resource has not drifted")
-}
-
-func skipNotFound(err error, why skip) error {
-	if model.CodeOf(err) == model.NotFound {
-		return why
+// reapplyDrift leaves waived resources alone, unless the request names one resource of one host. That ends its waiver.
+func (t *target) reapplyDrift() error {
+	if !t.alone || t.Resource == "" {
+		return t.queued(orchestrate.FixDrift(t.tx, t.host, t.Resource))
 	}
+	found, err := drift.Find(t.tx, t.host, t.Resource)
+	if err != nil {
+		return err
+	}
+	res := agents.ResourceOf(t.tx, found)
+	id := agents.OriginOf(t.tx, &res).ID()
+	if err := agents.RecordAnswer(t.tx, found, model.AnswerReapply); err != nil {
+		return err
+	}
+	change, err := orchestrate.FixDrift(t.tx, t.host, id)
+	if err == nil && change == nil {
+		return model.Errorf(model.NotFound, "host %q has no drift of %.200q", t.host.Name, id)
+	}
+	return t.queued(change, err)
+}
+
+func (t *target) waive() (err error) {
+	t.result, err = drift.Waive(t.tx, t.host, t.HostAction)
+	return err
+}
+
+func (t *target) revoke() (err error) {
+	t.result, err = drift.Revoke(t.tx, t.host, t.Resource)
+	return err
+}
+
+func (t *target) ask() (err error) {
+	t.result, err = drift.Ask(t.tx, t.host, t.HostAction)
 	return err
 }
 
 func (t *target) handler() error {
-	return queued(orchestrate.RunHandler(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Handler))
+	return t.queued(orchestrate.RunHandler(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Handler))
 }
 
 func (t *target) service() error {
-	return queued(orchestrate.RunServiceAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb))
+	return t.queued(orchestrate.RunServiceAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb))
 }
 
 func (t *target) installPackage() error {
-	return queued(orchestrate.RunPackageAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb, t.Release))
+	return t.queued(orchestrate.RunPackageAction(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name, t.Verb, t.Release))
 }
 
 func (t *target) upgrade() error {
+	if t.world.AgentBinary == nil {
+		code := model.Conflict
+		if t.alone {
+			code = model.Unimplemented
+		}
+		return model.Errorf(code, "this server has no binaries of the agent")
+	}
 	trial, err := time.ParseDuration(cmp.Or(t.For, "2m"))
 	if err != nil || trial < time.Second || trial > time.Hour {
-		return model.Errorf(model.Invalid, "for is %.40q: give the length of the new agent's trial, from 1s to 1h", t.For)
+		return model.Errorf(model.Invalid, "the trial of the new agent is %.40q: give a time from 1s to 1h", t.For)
 	}
-	if t.world.AgentBinary == nil {
-		return model.Errorf(model.Conflict, "this server has no binaries of the agent")
-	}
-	return queued(orchestrate.UpgradeAgent(t.tx, t.host.OrgID, t.host.ID, trial, t.world.AgentBinary))
+	return t.queued(orchestrate.UpgradeAgent(t.tx, t.host.OrgID, t.host.ID, trial, t.world.AgentBinary))
 }
 
 func (t *target) power() error {
+	return orchestrate.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
+}
+
+func (t *target) hasPower() string {
 	done := map[model.InstanceState][]string{
 		model.InstanceRunning: {"start", "resume"}, model.InstanceStopped: {"stop", "off"}, model.InstancePaused: {"pause"},
 	}
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
-		return skip("its machine is " + strings.ToLower(string(i.State)) + " already")
+		return "its machine is " + strings.ToLower(string(i.State)) + " already"
 	}
-	return orchestrate.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
+	return ""
 }
 
 func (t *target) provision() error {
-	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
-		return skip("it has a machine already")
-	}
 	return orchestrate.Provision(t.tx, t.host.OrgID, t.host.ID, t.world.Driver)
+}
+
+func (t *target) provisioned() string {
+	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
+		return "it has a machine already"
+	}
+	return ""
+}
+
+func (t *target) noMachine() string {
+	if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
+		return string(errNoMachine)
+	}
+	return ""
 }
 
 func (t *target) pause() error {
 	return orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
 }
 
-func (t *target) resume() error {
+func (t *target) notPaused() string {
 	if t.host.Pause == nil {
-		return skip("it is not paused")
+		return "it is not paused"
 	}
-	return orchestrate.ResumeHost(t.tx, t.host.OrgID, t.host.ID)
+	return ""
 }
-
-func (t *target) deleteHost() error { return orchestrate.DeleteHost(t.tx, t.host.OrgID, t.host.ID) }

@@ -56,7 +56,7 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		s.ExpectJSON(describeHost(s, "h01"), c.undone, ownPort)
 	}
 	s.Report("h01", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
-	fix := s.Act(waves{}, `"action": "fix", "resource": "applications/web/files/site.conf"`)
+	fix := s.Act(waves{}, `"action": "reapply-drift", "resource": "applications/web/files/site.conf"`)
 	s.Expect(fix, "running", counts{Pending: 1, Skipped: 1})
 	s.Act(waves{}, `"action": "resume"`)
 	s.Expect(fix, "succeeded", counts{Succeeded: 1, Skipped: 1})
@@ -117,15 +117,15 @@ func TestInvalidActionsAreRefusedBeforeTheyBegin(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	for fields, want := range map[string]string{
-		`"action": "revert"`:                                          "give one of",
-		`"action": "install"`:                                         "application is missing",
-		`"action": "set", "key": "port"`:                              "value is missing",
-		`"action": "remove", "application": "wbe"`:                    "does not exist",
-		`"action": "handler", "application": "web", "handler": "x"`:   "has no handler",
-		`"action": "power", "verb": "destroy"`:                        "verb is",
-		`"action": "pause", "for": "-1h"`:                             "length of the pause",
-		`"action": "label", "labels": {"a b": "c"}`:                   "is invalid",
-		`"action": "fix", "resource": "applications/web/files/other"`: "has no resource",
+		`"action": "revert"`:                                                    "give one of",
+		`"action": "install"`:                                                   "application is missing",
+		`"action": "set", "key": "port"`:                                        "value is missing",
+		`"action": "remove", "application": "wbe"`:                              "does not exist",
+		`"action": "handler", "application": "web", "handler": "x"`:             "has no handler",
+		`"action": "power", "verb": "destroy"`:                                  "verb is",
+		`"action": "pause", "for": "-1h"`:                                       "length of the pause",
+		`"action": "label", "labels": {"a b": "c"}`:                             "is invalid",
+		`"action": "reapply-drift", "resource": "applications/web/files/other"`: "has no resource",
 	} {
 		s.Refused(model.Invalid, want, func(tx *state.Tx) error {
 			_, _, err := s.Start(tx, waves{}, fields)

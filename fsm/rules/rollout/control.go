@@ -23,11 +23,11 @@ type status struct {
 	*model.RolloutRow
 	rows     []*model.RolloutHostRow
 	planning bool
-	kind     kind
+	action   Action
 }
 
 func load(r state.Reader, ro *model.RolloutRow) status {
-	return status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), kind: kindOf(ro)}
+	return status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), action: actionOf(ro)}
 }
 
 // planning reports whether hosts are still being added to a rollout.
@@ -88,6 +88,15 @@ func (s status) state() model.RolloutState {
 	return model.RolloutSucceeded
 }
 
+// StateOf returns the state of a rollout on all its hosts. It is "" if the rollout does not exist.
+func StateOf(r state.Reader, orgID, id string) model.RolloutState {
+	ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(orgID, id))
+	if !ok {
+		return ""
+	}
+	return load(r, ro).state()
+}
+
 // verbs returns what can be done with the rollout now.
 func (s status) verbs(r state.Reader) []string {
 	now, verbs := s.state(), []string{}
@@ -101,7 +110,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbResume, now.Open() && !cancelling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !cancelling)
 	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling)
-	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.kind.reversible))
+	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.action.reversible))
 	return verbs
 }
 

@@ -45,7 +45,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 			row.Changes = append(row.Changes, c.OrderNum)
 		}
 	}
-	if len(row.Changes) == 0 && !kindOf(ro).driver {
+	if len(row.Changes) == 0 && !actionOf(ro).driver {
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 	}
 	return state.Put(tx, row)

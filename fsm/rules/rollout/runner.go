@@ -175,7 +175,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 			return err
 		}
 	}
-	if !kindOf(ro).reversible && reflect.DeepEqual(old, ro) { // a revert must conflict with each further host that it would miss
+	if !actionOf(ro).reversible && reflect.DeepEqual(old, ro) { // a revert must conflict with each further host that it would miss
 		return nil
 	}
 	return state.Put(tx, ro)

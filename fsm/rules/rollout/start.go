@@ -3,6 +3,9 @@
 package rollout
 
 import (
+	"cmp"
+	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -38,18 +41,31 @@ func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts 
 	return ro, found, err
 }
 
-func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves) (found model.Plan, err error) {
-	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
-		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
+// Check returns the error that Start would return for the action itself, and writes nothing. Error: Invalid.
+func (w World) Check(tx *state.Tx, orgID string, a *model.HostAction, hosts []*model.HostRow) error {
+	if err := validate(tx, orgID, a); err != nil {
+		return err
 	}
+	return w.try(tx, &model.RolloutRow{OrgID: orgID, Action: a}, idsOf(hosts), "")
+}
+
+func idsOf(hosts []*model.HostRow) []string {
 	ids := make([]string, len(hosts))
 	for i, h := range hosts {
 		ids[i] = h.ID
 	}
+	return ids
+}
+
+func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves) (found model.Plan, err error) {
+	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
+		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
+	}
+	ids := idsOf(hosts)
 	if err := w.try(tx, ro, ids, waves.Canary); err != nil {
 		return found, err
 	}
-	k := kindOf(ro)
+	k := actionOf(ro)
 	orchestrate.SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1 && (!k.noAgent || k.driver))
 	ro.Active, ro.Unlisted = true, len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
@@ -128,38 +144,79 @@ func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup
 	return groups
 }
 
-// describe returns the title of an action. It contains no value of a setting. Error: Invalid (the action is unknown or lacks a field).
+// ParseAction returns the action with a name and arguments. Error: Invalid.
+func ParseAction(name string, arguments map[string]json.RawMessage) (model.HostAction, error) {
+	def, err := ActionNamed(name)
+	if err == nil {
+		err = def.checkNames(arguments)
+	}
+	if err != nil {
+		return model.HostAction{}, err
+	}
+	a, err := model.Merge(model.HostAction{Action: name}, model.ToJSON(maps.Collect(maps.All(arguments))))
+	if err == nil {
+		_, err = describe(&a)
+	}
+	return a, err
+}
+
+// checkNames returns Invalid if the action would ignore an argument.
+func (a Action) checkNames(arguments map[string]json.RawMessage) error {
+	var names []string
+	for _, arg := range a.Arguments {
+		names = append(names, arg.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(arguments)) {
+		if !slices.Contains(names, name) {
+			return model.Errorf(model.Invalid, "the action %s has no argument %.40q: it takes %s", a.Name, name, cmp.Or(strings.Join(names, ", "), "none"))
+		}
+	}
+	return nil
+}
+
+// describe returns the title of an action. It contains no value of a setting. Error: Invalid (the action or its arguments).
 func describe(a *model.HostAction) (string, error) {
-	k, ok := kinds()[a.Action]
-	if !ok {
-		return "", model.Errorf(model.Invalid, "action is %.40q: give one of %s", a.Action, strings.Join(slices.Sorted(maps.Keys(kinds())), ", "))
+	def, err := ActionNamed(a.Action)
+	if err != nil {
+		return "", err
 	}
-	if k.verbs != nil && !slices.Contains(k.verbs, a.Verb) {
-		return "", model.Errorf(model.Invalid, "verb is %.40q: give one of %s", a.Verb, strings.Join(k.verbs, ", "))
+	var given map[string]json.RawMessage
+	if err := json.Unmarshal(model.ToJSON(a), &given); err != nil {
+		return "", fmt.Errorf("read the arguments of action %s: %w", a.Action, err)
 	}
-	var labels, pairs []string
-	for _, key := range slices.Sorted(maps.Keys(a.Labels)) {
-		if value := a.Labels[key]; value != nil {
-			labels = append(labels, key+"="+*value)
-		} else {
-			labels = append(labels, key+"-")
+	delete(given, "action")
+	if err := def.checkNames(given); err != nil {
+		return "", err
+	}
+	pairs := []string{"{labels}", describeLabels(a.Labels)}
+	for _, arg := range def.Arguments {
+		var value string
+		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
+		switch {
+		case arg.Values != nil && !slices.Contains(arg.Values, value):
+			return "", model.Errorf(model.Invalid, "%s is %.40q: give one of %s", arg.Name, value, strings.Join(arg.Values, ", "))
+		case arg.Required && given[arg.Name] == nil:
+			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
 		}
+		pairs = append(pairs, "{"+arg.Name+"}", value)
 	}
-	for _, field := range [][2]string{
-		{"application", a.Application}, {"key", a.Key}, {"environment", a.Environment}, {"labels", strings.Join(labels, ",")},
-		{"handler", a.Handler}, {"name", a.Name}, {"verb", a.Verb}, {"for", a.For}, {"reason", a.Reason},
-	} {
-		placeholder := "{" + field[0] + "}"
-		if field[1] == "" && strings.Contains(k.title, placeholder) {
-			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", field[0], a.Action)
-		}
-		pairs = append(pairs, placeholder, field[1])
-	}
-	title := strings.NewReplacer(pairs...).Replace(k.title)
+	title := strings.NewReplacer(pairs...).Replace(def.title)
 	if a.Resource != "" {
 		title += ": " + a.Resource
 	}
 	return model.PlainText(title), nil
+}
+
+func describeLabels(labels map[string]*string) string {
+	var changes []string
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if value := labels[key]; value != nil {
+			changes = append(changes, key+"="+*value)
+		} else {
+			changes = append(changes, key+"-")
+		}
+	}
+	return strings.Join(changes, ",")
 }
 
 // validate checks what does not depend on a host. Error: Invalid.
@@ -167,8 +224,6 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	switch {
 	case len(model.ToJSON(a)) > maxActionBytes:
 		return model.Errorf(model.Invalid, "the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
-	case a.Action == "set" && len(a.Value) == 0:
-		return model.Errorf(model.Invalid, "value is missing: the action set needs it")
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Link != "" }):
 		return model.Errorf(model.Invalid, "settings: links cannot be set on a selection: set them on the environment or a host group")
 	}

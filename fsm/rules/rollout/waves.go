@@ -195,7 +195,7 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*mod
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || s.kind.noAgent || !hasMachine(r, h.ID) {
+	if !ok || s.action.noAgent || !hasMachine(r, h.ID) {
 		return ""
 	}
 	if h.Pause != nil {

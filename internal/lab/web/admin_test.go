@@ -145,6 +145,30 @@ func TestJobShowsItsNextRunsAndKeepsTheEditOfAnotherUser(t *testing.T) {
 	inspect(p, "jobs")
 }
 
+func TestJobOnASelectionIsCreatedEditedAndRun(t *testing.T) {
+	s := lab.Organization(t, "Selections")
+	s.Do("POST", "{E}/hosts/", `{"name": "web1"}`)
+	p := s.Open("{O}/jobs")
+	p.Click("Add job")
+	p.Fill("Name", "tier")
+	p.Fill("Runs on", "The hosts of a selector")
+	p.Fill("Selector", "name:web*")
+	p.Fill("Action", "Set or remove labels")
+	p.Fill("Argument labels", `{"tier": "web"}`)
+	p.Fill("Batch", "1")
+	submit(p)
+
+	p.Click("Edit")
+	p.Fill("Max failures", "2")
+	submit(p)
+	s.WaitFor("{O}/jobs/tier", `"maxFailures":2`)
+	p.Click("Run now")
+	submit(p)
+	s.WaitFor("{E}/hosts/web1", `"tier":"web"`)
+	p.Visit("{O}/jobs")
+	p.See("Succeeded")
+}
+
 func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	s, nodes := lab.Site(t, site.Config{Nodes: 3, Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8"}})
 	s.CreateOrganization("acme")

@@ -17,6 +17,7 @@ import { confirmWrite } from "./write.js";
  * @property {string} noun on the screen; its plural is in the URL
  * @property {string} type on the command line; its plural is in the API
  * @property {string} [parent] the command above that of the type
+ * @property {string[]} [on] the events that change its documents, if they are not only its own
  * @property {string} purpose one sentence
  * @property {any} form fields, initial, note, toForm and toDocument, as for openForm and editDocument
  * @property {{label: string, word: string, text: string, onDone?: Function}} run its button, command and effect
@@ -54,7 +55,7 @@ function actionsOf(org, { noun, parent, type, form, run }, name) {
 
 function One({ org, kind, name }) {
   const path = orgPath(org, `${kind.type}s`, name);
-  const { data: doc, error } = useData(path);
+  const { data: doc, error } = useData(path, kind.on && { on: kind.on });
   const fact = (column) => [column.title, column.cell?.(doc) ?? [column.value(doc)].flat().join(", ")];
   const plural = `${kind.noun}s`;
   const crumbs = [{ label: sentence(plural), href: orgURL(org, plural) }];
@@ -78,7 +79,7 @@ function All({ org, kind }) {
   const example = command(parent, type, "create", "NAME", { f: `${noun}.yaml`, org });
   return html`
     <${kind.Header} org=${org} tab="${noun}s" command=${command(parent, type, "list", { org })}>${button(adding, "primary")}<//>
-    <${List} source=${useData(orgPath(org, `${type}s`, ""))} noun=${noun} columns=${columns}
+    <${List} source=${useData(orgPath(org, `${type}s`, ""), kind.on && { on: kind.on })} noun=${noun} columns=${columns}
       empty=${html`<${EmptyState} text=${kind.purpose} command=${example}>${button(adding)}<//>`} />
   `;
 }

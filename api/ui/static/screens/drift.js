@@ -69,7 +69,7 @@ function columnsOf(org, group) {
   };
   const reapply = (item) => {
     const preset = group === "resource" ? { resource: item.id } : {};
-    const open = () => openScreenDialog("host-action", { org, action: "fix", q: item.q, preset });
+    const open = () => openScreenDialog("host-action", { org, action: "reapply-drift", q: item.q, preset });
     const allowed = item.environments.every((env) => may("operate", org, env));
     return allowed && html`<button class="btn s" onClick=${open}>Reapply on ${count(item.hosts, "host")}</button>`;
   };

@@ -38,7 +38,7 @@ export function settingValue(text) {
  * request from their values. Fields are made of {values, applications, installed, environments, secret}.
  */
 const actions = {
-  fix: {
+  "reapply-drift": {
     verb: "Reapply",
     text: "Writes the expected state of drifted resources to the machine again.",
     fields: ({ values }) =>
@@ -216,7 +216,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const request = complete
     ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
-  const needsAgent = ["fix", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
+  const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);
   const field = ({ optional, options, ...props }) => html`
     <${Field} key=${props.name} ...${props} options=${options && [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options]} required=${!optional}

@@ -14,10 +14,10 @@ import { openScreenDialog } from "../parts/screen.js";
 import { Time } from "../parts/time.js";
 import { revokeWaiver } from "./drift-answers.js";
 
-const icons = { services: "changes", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
+const icons = { services: "rollouts", packages: "applications", users: "users", groups: "organization", repos: "distributions" };
 const unlisted = ["path", "name", "creationTime", "modificationTime", "content"];
 
-/** describe joins a resource that is not in sync with its compliance error, if it has one. */
+/** describe joins a resource that is not in sync with its drift, if it has any. */
 function describe(resource, errors) {
   const parts = parseResource(resource.id);
   const notApplied = resource.sync === "NOT_APPLIED";
@@ -86,7 +86,7 @@ function Reapply({ host, path, item, online, children }) {
 /** withCode shows the parts of a text between backquotes as code. */
 const withCode = (text) => text.split("`").map((part, i) => (i % 2 ? html`<span class="mono">${part}</span>` : part));
 
-/** Handling says what happens about a compliance error: its question or waiver, its mode, and its likely cause. */
+/** Handling says what happens about a drifted resource: its question or waiver, its mode, and its likely cause. */
 function Handling({ path, found }) {
   const { question, waiver, likelyCause, correction } = found;
   const { data } = useData(`${path}/enforcement?resources=true`);
@@ -172,7 +172,7 @@ export default function HostDrift(props) {
   const current = items.find((item) => item.key === param("resource")) ?? items[0];
   const drifted = items.filter((item) => item.found && !item.found.waiver).length;
   const all =
-    act && drifted > 1 && html`<button class="btn s" onClick=${() => act("fix")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
+    act && drifted > 1 && html`<button class="btn s" onClick=${() => act("reapply-drift")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
   const entry = (item) => html`
     <li key=${item.key} data-row tabindex="-1">
       <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>

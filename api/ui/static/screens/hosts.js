@@ -88,7 +88,7 @@ function Actions({ org, selection, answer }) {
     { label: "Delete hosts", run: open("delete"), danger: true },
   ];
   const buttons = html`
-    ${button("fix", "Reapply")}${button("handler", "Run handler")}${button("install", "Install application")}
+    ${button("reapply-drift", "Reapply")}${button("handler", "Run handler")}${button("install", "Install application")}
     ${button("set", "Change setting")}<${Menu} class="btn s" items=${more} />
   `;
   return html`

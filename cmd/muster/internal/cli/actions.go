@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
 // actionFunc completes the action of a command with a selector. The arguments are those for one host; that for HOST is empty.
@@ -19,59 +21,54 @@ type actionFunc func(s *session, a *model.HostAction) error
 
 // selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it has none.
 func (c command) selectionAction() (name string, complete actionFunc) {
-	verb := c.route[strings.LastIndexByte(c.route, '.')+1:]
-	set := func(f func(s *session, a *model.HostAction)) actionFunc {
-		return func(s *session, a *model.HostAction) error { f(s, a); return nil }
-	}
-	resource := set(func(s *session, a *model.HostAction) {
-		a.Application, a.Name, a.Verb, a.Release = s.args[1], s.args[2], verb, s.text("release")
-	})
-	switch c.route {
-	case "host.applications.create":
-		return "install", contextAction
-	case "host.applications.update":
-		return "configure", contextAction
-	case "host.applications.delete":
-		return "remove", set(func(s *session, a *model.HostAction) { a.Application, a.Purge = s.args[1], s.on("purge") })
-	case "host.applications.handler.run":
-		return "handler", set(func(s *session, a *model.HostAction) { a.Application, a.Handler = s.args[1], s.args[2] })
-	case "host.applications.files.update":
-		return "reapply", func(s *session, a *model.HostAction) (err error) {
-			a.Resource, err = reappliedFile(s)
-			return err
+	for _, action := range hostActionDefinitions() {
+		for _, route := range action.Routes {
+			if route.Name != c.route || route.Shared && c.name() != action.Name {
+				continue
+			}
+			return action.Name, func(s *session, a *model.HostAction) error {
+				a.Verb = route.Verb
+				return readArguments(s, a)
+			}
 		}
-	case "host.applications.services.restart", "host.applications.services.update", "host.applications.services.enable", "host.applications.services.disable":
-		return "service", resource
-	case "host.applications.packages.install", "host.applications.packages.update":
-		return "package", resource
-	case "host.drift.reapply":
-		return "fix", set(func(s *session, a *model.HostAction) { a.Resource = strings.Join(s.args, "") })
-	case "host.drift.waive", "host.drift.revoke", "host.drift.ask":
-		return verb, answerAction
-	case "host.machine.upgrade_agent":
-		return "upgrade", set(func(s *session, a *model.HostAction) { a.For = s.text("trial") })
-	case "host.instance.start", "host.instance.stop", "host.instance.off", "host.machine.reboot", "host.instance.pause", "host.instance.resume":
-		return "power", set(func(_ *session, a *model.HostAction) { a.Verb = verb })
-	case "host.instance.set":
-		return "provision", nil
-	case "host.instance.delete":
-		return "destroy", nil
-	case "host.instance.forget", "host.instance.lock", "host.instance.unlock", "hosts.delete", "hosts.resume":
-		return verb, nil
-	case "hosts.pause":
-		return verb, set(func(s *session, a *model.HostAction) { a.For, a.Reason = s.text("for"), s.text("reason") })
-	case "settings.delete":
-		return "unset", set(func(s *session, a *model.HostAction) { a.Key, a.Application = s.args[0], s.text("application") })
-	}
-	switch c.route + " " + c.name() {
-	case "settings.bulk set":
-		return "set", settingAction
-	case "hosts.update label":
-		return "label", labelAction
-	case "hosts.update move":
-		return "move", set(func(s *session, a *model.HostAction) { a.Environment = s.args[1] })
 	}
 	return "", nil
+}
+
+// hostActionDefinitions is read for each command, so it is computed once.
+var hostActionDefinitions = sync.OnceValue(rollout.Actions)
+
+// readArguments sets the arguments of an action from the command line.
+func readArguments(s *session, a *model.HostAction) (err error) {
+	switch a.Action {
+	case "install", "configure":
+		return contextAction(s, a)
+	case "set":
+		return settingAction(s, a)
+	case "label":
+		return labelAction(s, a)
+	case "waive", "revoke", "ask":
+		return answerAction(s, a)
+	case "remove":
+		a.Application, a.Purge = s.args[1], s.on("purge")
+	case "unset":
+		a.Key, a.Application = s.args[0], s.text("application")
+	case "move":
+		a.Environment = s.args[1]
+	case "handler":
+		a.Application, a.Handler = s.args[1], s.args[2]
+	case "service", "package":
+		a.Application, a.Name, a.Release = s.args[1], s.args[2], s.text("release")
+	case "reapply":
+		a.Resource, err = reappliedFile(s)
+	case "reapply-drift":
+		a.Resource = strings.Join(s.args, "")
+	case "upgrade":
+		a.For = s.text("trial")
+	case "pause":
+		a.For, a.Reason = s.text("for"), s.text("reason")
+	}
+	return err
 }
 
 func contextAction(s *session, a *model.HostAction) error {

@@ -91,6 +91,9 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)
+	lines["actions.list"] = "job actions"
+	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
+	lines["hosts.show"] += " -o json"
 	nounLines(lines, "orchestrations.handlers", "orchestration handler --orchestration o", all)
 	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
 	nounLines(lines, "applications.gits", "application git --application a", all)

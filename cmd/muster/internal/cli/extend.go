@@ -96,8 +96,9 @@ func (n noun) extend(c *command) {
 			command{use: "test " + name, short: "Send a test message to a channel, and enable one that was disabled", route: "notifications.run",
 				long: "The leader sends it within seconds; muster notification deliveries shows the result."})
 	case "job":
-		c.sub = append(c.sub, command{use: "run " + name, short: "Run a job now", route: "jobs.run",
-			flags: func(f *pflag.FlagSet) { f.Bool("wait", false, "wait until its changes are processed") }})
+		update := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "update" })
+		c.sub[create].flags, c.sub[update].flags = plain(jobFlags), plain(jobFlags)
+		c.sub = append(c.sub, jobCommands()...)
 	case "machine":
 		c.use = "operation"
 		c.sub = append(c.sub, command{use: "delete " + name, short: "Stop trying to destroy a machine; it may continue to exist", route: "machines.delete"},

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
 func machineColumns() []model.Column {
@@ -94,12 +95,15 @@ func powerCommands() (all []command) {
 	return all
 }
 
-// powerRoute returns the route that changes the power of a machine. ComodIT has all but that for reboot.
+// powerRoute returns the route of a verb of the action power, or "".
 func powerRoute(verb string) string {
-	if verb == "reboot" {
-		return "host.machine.reboot"
+	power, _ := rollout.ActionNamed("power") // it exists
+	for _, route := range power.Routes {
+		if route.Verb == verb {
+			return route.Name
+		}
 	}
-	return "host.instance." + verb
+	return ""
 }
 
 // pairs parses the values of a flag with the format KEY=VALUE.

@@ -189,7 +189,10 @@ func (n noun) document(s *session) (map[string]any, error) {
 			doc[f.Field] = s.text(f.Name)
 		}
 	}
-	return doc, nil
+	if n.Name == "job" {
+		err = s.addJobSelection(doc)
+	}
+	return doc, err
 }
 
 // readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty.

@@ -118,7 +118,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"host pause --for 2h":      `"pause","for":"2h0m0s"`,
 		"host delete --yes":        `"delete"`,
 		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
-		"drift reapply":            `"fix"`,
+		"drift reapply":            `"reapply-drift"`,
 	} {
 		if out := sh.ask(line + " -q h* --batch 2"); len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)

@@ -27,7 +27,6 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/drift"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
-	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -121,8 +120,11 @@ func (d *duties) reportHostStates(ctx context.Context, lead *cluster.Lead) error
 
 // runRollouts takes writes to their hosts in waves, and ends maintenance windows.
 func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
-	world := rollout.World{Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
-	return rollout.Runner{Store: lead, World: world, Log: d.log.With("part", "rollouts")}.Run(ctx)
+	return rollout.Runner{Store: lead, World: d.actionWorld(), Log: d.log.With("part", "rollouts")}.Run(ctx)
+}
+
+func (d *duties) actionWorld() rollout.World {
+	return rollout.World{Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
 }
 
 // deleteMarked deletes organizations and environments that are marked as being deleted.
@@ -256,7 +258,7 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 func (d *duties) runJobs(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return schedule.Run(ctx, schedule.Config{
 		Store: leaderStore{lead, n}, Log: d.log.With("part", "jobs", "term", lead.Term),
-		World: jobs.World{Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, May: api.MayOperate},
+		World: api.JobWorld(d.actionWorld(), &d.fleet),
 	})
 }
 

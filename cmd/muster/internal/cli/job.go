@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+)
+
+// jobCommands returns the subcommands of job besides those of every type.
+func jobCommands() []command {
+	return []command{
+		{use: "run JOB", short: "Run a job now", route: "jobs.run", waits: waitsForAll, request: runJobRequest,
+			long: "Run a job now, with your rights. --batch, --max-failures and --canary replace those of the job for this run."},
+		{use: "actions", short: "List the actions of jobs with -q, and their arguments", route: "actions.list", send: listActions},
+	}
+}
+
+// runJobRequest leaves --wait to the server only for a job on one host. A rollout may take longer than a request.
+func runJobRequest(s *session, op *client.Op) error {
+	if !s.on("wait") {
+		return nil
+	}
+	var job model.Job
+	err := s.cl.Call(s.ctx, client.Op{Name: "jobs.show", Params: op.Params}, &job)
+	if job.Query != "" {
+		op.Query.Del("wait")
+		s.namedRollout = true
+	}
+	return err
+}
+
+func listActions(s *session, op client.Op) error {
+	actions, err := client.List[model.ActionDefinition](s.ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+	if s.whole() {
+		return s.printValue(actions)
+	}
+	var rows []map[string]string
+	for _, action := range actions {
+		var arguments []string
+		for _, a := range action.Arguments {
+			word := a.Name
+			if a.Values != nil {
+				word += "=" + strings.Join(a.Values, "|")
+			}
+			if !a.Required {
+				word = "[" + word + "]"
+			}
+			arguments = append(arguments, word)
+		}
+		rows = append(rows, map[string]string{"name": action.Name, "help": action.Help, "arguments": strings.Join(arguments, " ")})
+	}
+	return s.printList(documentsOf(rows), columns("ACTION", "name", "DESCRIPTION", "help", "ARGUMENTS", "arguments"))
+}
+
+// jobFlags adds the flags of job create and job update for a job on a selection.
+func jobFlags(f *pflag.FlagSet) {
+	queryFlag(f)
+	waveFlags(f)
+	f.StringArray("arg", nil, "argument of the action, as NAME=VALUE; may be repeated, and replaces all earlier ones")
+}
+
+// addJobSelection sets the fields of a job that jobFlags stand for.
+func (s *session) addJobSelection(doc map[string]any) (err error) {
+	given := s.cmd.Flags().Changed
+	for flag, field := range map[string]string{"batch": "batch", "canary": "canary", "query": "q"} {
+		if given(flag) {
+			doc[field] = s.text(flag)
+		}
+	}
+	if s.text("query") != "" {
+		doc["q"] = s.selector(s.text("query"))
+	}
+	if given("max-failures") {
+		n, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+		doc["maxFailures"] = cmp.Or(n, 1)            // 0 tolerates none, too
+	}
+	if given("arg") {
+		doc["arguments"], err = jobArguments(s.list("arg"))
+	}
+	return err
+}
+
+// jobArguments parses the values of --arg. The server refuses those that the action does not have.
+func jobArguments(given []string) (map[string]any, error) {
+	var known []model.ActionArgument
+	for _, action := range rollout.Definitions() {
+		known = append(known, action.Arguments...)
+	}
+	arguments := map[string]any{}
+	for _, pair := range given {
+		if pair == "" { // it removes all arguments
+			continue
+		}
+		name, value, ok := strings.Cut(pair, "=")
+		if _, twice := arguments[name]; !ok || twice {
+			return nil, usagef("give each --arg once, as NAME=VALUE: see muster job actions")
+		}
+		arguments[name] = value
+		typed := slices.ContainsFunc(known, func(a model.ActionArgument) bool { return a.Name == name && a.Type != model.ArgumentString })
+		if typed && json.Valid([]byte(value)) {
+			arguments[name] = json.RawMessage(value)
+		}
+	}
+	return arguments, nil
+}

@@ -1,0 +1,99 @@
+package jobs
+
+import (
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Target returns the host in a job's input, or nil if it does not exist.
+func Target(r state.Reader, j *model.JobRow) *model.HostRow {
+	t, err := model.ParseJobInput(j.Document.Input)
+	if err != nil {
+		return nil
+	}
+	e, err := lookup.ByName[model.EnvironmentRow](r, j.OrgID, t.Environment)
+	if err != nil {
+		return nil
+	}
+	h, err := lookup.HostByName(r, j.OrgID, e.ID, t.Host)
+	if err != nil {
+		return nil
+	}
+	return h
+}
+
+// comoditAction returns the action and the verb that ComodIT's name stands for. Error: Conflict.
+func comoditAction(name string) (action rollout.Action, verb string, err error) {
+	var known []string
+	for _, a := range rollout.Actions() {
+		for _, route := range a.Routes {
+			switch string(route.Job) {
+			case "":
+			case name:
+				return a, route.Verb, nil
+			default:
+				known = append(known, string(route.Job))
+			}
+		}
+	}
+	return action, "", model.Errorf(model.Conflict, "this server does not know the action %q: use one of %s", name, strings.Join(known, ", "))
+}
+
+// runOnInput does a ComodIT job's action at once. It returns the rollout of its changes, or nil. A host that the actor may not change is
+// reported like one that does not exist.
+func (w World) runOnInput(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, error) {
+	t, err := model.ParseJobInput(j.Document.Input)
+	if err != nil {
+		return nil, err
+	}
+	if own := lookup.OrganizationName(tx, j.OrgID); t.Organization != own {
+		return nil, model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q", t.Organization, own)
+	}
+	action, verb, err := comoditAction(j.Document.Action)
+	if err != nil {
+		return nil, err
+	}
+	h := Target(tx, j)
+	if h == nil || !w.May(tx, actor, h, action.Right) {
+		return nil, model.Errorf(model.NotFound, "there is no host %s/%s that %s may change", t.Environment, t.Host, actor.Name)
+	}
+	switch model.JobAction(j.Document.Action) {
+	case model.JobRunHandler:
+		if t.Handler == "" {
+			err = model.Errorf(model.Conflict, "input names no handler: let it end in /applications/APP/handlers/NAME")
+		}
+	case model.JobDeleteHost:
+		if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
+			err = orchestrate.Destroy(tx, j.OrgID, h.ID)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if _, err := w.Actions.Do(tx, h, model.HostAction{Action: action.Name, Verb: verb, Application: t.Application, Handler: t.Handler}); err != nil {
+		return nil, err
+	}
+	ro := orchestrate.NewRollout(tx, j.OrgID)
+	ro.Cause = model.Cause{EnvID: h.EnvID(), HostID: h.ID}
+	if begun, err := orchestrate.BeginRollout(tx, ro, waves); !begun || err != nil {
+		return nil, err
+	}
+	return ro, nil
+}
+
+// Busy reports whether a host has open changes, or a driver works on its machine.
+func Busy(r state.Reader, hostID string) bool {
+	i, ok := state.Get[model.InstanceRow](r, hostID)
+	if !ok {
+		return false
+	}
+	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
+		return true
+	}
+	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0
+}

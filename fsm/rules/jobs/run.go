@@ -1,0 +1,128 @@
+package jobs
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// World is what a job needs besides the state.
+type World struct {
+	Actions rollout.World
+	// May reports whether an actor has a right at a host.
+	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
+	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the action on one).
+	Select func(tx *state.Tx, req Request) (Selection, error)
+}
+
+// Due returns the ids of the jobs that are due, and the time of the first later run, or zero.
+func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
+	for _, j := range state.List[model.JobRow](r, model.ScheduledJobs) {
+		switch {
+		case !lookup.OrganizationThere(r, j.OrgID): // it is being imported
+		case !j.Next.After(now):
+			due = append(due, j.ID)
+		case next.IsZero() || j.Next.Before(next):
+			next = j.Next
+		}
+	}
+	return due, next
+}
+
+// RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if the job is not due.
+// Missed runs are not repeated. After an error, call FailDue in another transaction.
+func RunDue(tx *state.Tx, id string, w World) error {
+	j, ok := state.Edit[model.JobRow](tx, id)
+	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) || !lookup.OrganizationThere(tx, j.OrgID) {
+		return nil
+	}
+	tx.SetActor("job " + j.Name)
+	if _, _, err := w.run(tx, j, j.Actor, model.Waves{}); err != nil {
+		return err
+	}
+	return reschedule(tx, j, "")
+}
+
+// FailDue records why a job that is due could not run, and schedules its next run.
+func FailDue(tx *state.Tx, id string, cause error) error {
+	j, ok := state.Edit[model.JobRow](tx, id)
+	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) {
+		return nil
+	}
+	failure := "the server could not do it; its log says why"
+	if model.CodeOf(cause) != model.Internal {
+		failure = model.PlainText(cause.Error())
+	}
+	return reschedule(tx, j, failure)
+}
+
+// reschedule records a scheduled run. A job without a cron expression is disabled.
+func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
+	if err := record(tx, j, failure); err != nil {
+		return err
+	}
+	if j.Document.Cron == "" {
+		j.Document.Enabled = json.RawMessage("false")
+	}
+	j.Next = j.NextRun(tx.Now())
+	return state.Put(tx, j)
+}
+
+// Run runs a job now with the rights of actor, whatever its schedule. The fields of waves that are set replace the job's. It returns the
+// rollout, or nil, and in a dry run what rollout.World.Start found. Errors: NotFound (the job), Forbidden, Conflict, Invalid.
+func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w World) (*model.RolloutRow, model.Plan, error) {
+	j, ok := state.Edit[model.JobRow](tx, id)
+	if !ok {
+		return nil, model.Plan{}, model.Errorf(model.NotFound, "there is no such job")
+	}
+	ro, found, err := w.run(tx, j, actor, waves)
+	if model.CodeOf(err) == model.NotFound { // the published client would report that the job does not exist
+		err = model.Errorf(model.Conflict, "job %q: %s", j.Name, err)
+	}
+	if err != nil {
+		return nil, found, err
+	}
+	if j.Document.Cron == "" && !j.Next.IsZero() && !j.Next.After(tx.Now()) {
+		j.Next = time.Time{}
+	}
+	return ro, found, cmp.Or(record(tx, j, ""), state.Put(tx, j))
+}
+
+// run does the action of a job, and notes its rollout in j.
+func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (ro *model.RolloutRow, found model.Plan, err error) {
+	if j.Document.Query != "" {
+		ro, found, err = w.runOnSelection(tx, j, actor, waves)
+	} else {
+		ro, err = w.runOnInput(tx, j, actor, waves)
+	}
+	j.Rollout, j.Skipped = "", ro == nil && j.Document.Query != ""
+	if ro != nil {
+		j.Rollout = ro.ID
+	}
+	return ro, found, err
+}
+
+// record notes a run in j and in the logs. A failure is also sent to the notification channels.
+func record(tx *state.Tx, j *model.JobRow, failure string) error {
+	j.LastRun, j.Error, j.Runs = tx.Now(), failure, j.Runs+1
+	what := fmt.Sprintf("job %s: %s %s", j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
+	if failure == "" {
+		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))
+	}
+	what += " failed: " + failure
+	if err := notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what); err != nil {
+		return err
+	}
+	if err := notify.Log(tx, model.NotificationLogOf(j.OrgID), "", "", what); err != nil {
+		return err
+	}
+	return notify.Organization(tx, model.NoticeError, j.OrgID, "job "+j.Name, what)
+}

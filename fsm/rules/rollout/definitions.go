@@ -1,0 +1,263 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Action is the one definition of an action on a host. Rollouts, jobs, the routes for one host and the commands with -q follow from it.
+type Action struct {
+	model.ActionDefinition
+	Routes []Route
+
+	title  string                 // of its rollout, with arguments in braces
+	run    func(t *target) error  // its effect
+	skip   func(t *target) string // returns why a selected host needs nothing, or ""
+	absent string                 // why a selected host is skipped if run returns NotFound
+
+	machine    bool // selected hosts without an enrolled machine are skipped
+	noAgent    bool // it does not wait for the agent, nor for the end of a pause
+	driver     bool // it ends when the driver has done its work
+	reversible bool // run sets the undo
+}
+
+// Route is a route of the API that does an action on one host.
+type Route struct {
+	Name   string
+	Verb   string          // the argument verb
+	Job    model.JobAction // ComodIT's name for it in jobs, or ""
+	Body   bool            // the arguments are in the body, not in the URL
+	Edit   bool            // it edits a document, and has an endpoint of its own
+	Shared bool            // it makes other edits, too
+}
+
+// Actions returns all actions.
+func Actions() []Action {
+	all := slices.Concat(editActions(), agentActions(), driftActions(), hostActions(), machineActions())
+	for i := range all {
+		all[i].addVerb()
+	}
+	return all
+}
+
+// addVerb adds the argument verb to an action whose routes have verbs.
+func (a *Action) addVerb() {
+	verb := required("verb", "what to do")
+	for _, r := range a.Routes {
+		if r.Verb != "" {
+			verb.Values = append(verb.Values, r.Verb)
+		}
+	}
+	if verb.Values != nil {
+		a.Arguments = append(a.Arguments, verb)
+	}
+}
+
+// Definitions returns what users need to know of each action.
+func Definitions() (all []model.ActionDefinition) {
+	for _, a := range Actions() {
+		all = append(all, a.ActionDefinition)
+	}
+	return all
+}
+
+// actionsByName is read for each host of a rollout, so it is computed once.
+var actionsByName = sync.OnceValue(func() map[string]Action {
+	all := map[string]Action{}
+	for _, a := range Actions() {
+		all[a.Name] = a
+	}
+	return all
+})
+
+// ActionNamed returns the action with a name. Error: Invalid.
+func ActionNamed(name string) (Action, error) {
+	a, ok := actionsByName()[name]
+	if !ok {
+		return a, model.Errorf(model.Invalid, "action is %.40q: give one of %s", name, strings.Join(slices.Sorted(maps.Keys(actionsByName())), ", "))
+	}
+	return a, nil
+}
+
+// actionOf returns the action of a rollout, or the zero value.
+func actionOf(ro *model.RolloutRow) Action {
+	if ro.Action == nil {
+		return Action{}
+	}
+	return actionsByName()[ro.Action.Action]
+}
+
+// operate defines an action that needs the right to change the host.
+func operate(name, help string, arguments ...model.ActionArgument) model.ActionDefinition {
+	return model.ActionDefinition{Name: name, Help: help, Right: model.RightOperate, Arguments: arguments}
+}
+
+func required(name, help string) model.ActionArgument {
+	return model.ActionArgument{Name: name, Help: help, Type: model.ArgumentString, Required: true}
+}
+
+func optional(name, help string) model.ActionArgument {
+	return model.ActionArgument{Name: name, Help: help, Type: model.ArgumentString}
+}
+
+func typed(t model.ArgumentType, a model.ActionArgument) model.ActionArgument {
+	a.Type = t
+	return a
+}
+
+// Help of arguments that several actions have.
+const (
+	applicationHelp = "name of the application"
+	resourceHelp    = "applications/APPLICATION/COLLECTION/NAME"
+	servicesHelp    = `like [{"name": "nginx", "enabled": true}]`
+	ownerHelp       = "the application that has the setting, instead of the host"
+)
+
+// editActions returns the actions that edit the description of a host.
+func editActions() []Action {
+	application, key := required("application", applicationHelp), required("key", "key of the setting")
+	services := typed(model.ArgumentJSON, optional("services", servicesHelp))
+	return []Action{{
+		ActionDefinition: operate("install", "Install an application", application,
+			typed(model.ArgumentJSON, optional("settings", `like [{"key": "port", "value": 80}]`)), services),
+		Routes: []Route{{Name: "host.applications.create", Edit: true}},
+		title:  "Install {application}", run: (*target).install, reversible: true,
+	}, {
+		ActionDefinition: operate("remove", "Uninstall an application", application,
+			typed(model.ArgumentBoolean, optional("purge", "also remove what was there before the application"))),
+		Routes: []Route{{Name: "host.applications.delete", Edit: true}},
+		title:  "Remove {application}", run: (*target).remove, reversible: true,
+	}, {
+		ActionDefinition: operate("configure", "Enable or disable the services of an application", application, services),
+		Routes:           []Route{{Name: "host.applications.update", Edit: true}},
+		title:            "Configure the services of {application}", run: (*target).configure, reversible: true,
+	}, {
+		ActionDefinition: operate("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")), optional("application", ownerHelp)),
+		Routes:           []Route{{Name: "settings.bulk", Edit: true, Shared: true}},
+		title:            "Set {key}", run: (*target).set, reversible: true,
+	}, {
+		ActionDefinition: operate("unset", "Delete a setting", key, optional("application", ownerHelp)),
+		Routes:           []Route{{Name: "settings.delete", Edit: true}},
+		title:            "Delete setting {key}", run: (*target).set, reversible: true,
+	}, {
+		ActionDefinition: operate("move", "Move the host to another environment", required("environment", "name of the environment")),
+		Routes:           []Route{{Name: "hosts.update", Edit: true, Shared: true}},
+		title:            "Move to {environment}", run: (*target).move, reversible: true,
+	}, {
+		ActionDefinition: operate("label", "Set or remove labels", typed(model.ArgumentJSON, required("labels", `like {"tier": "web", "old": null}`))),
+		Routes:           []Route{{Name: "hosts.update", Edit: true, Shared: true}},
+		title:            "Label {labels}", run: (*target).label, reversible: true, noAgent: true,
+	}}
+}
+
+// agentActions returns the actions that queue a change for the agent.
+func agentActions() []Action {
+	const services, packages = "host.applications.services.", "host.applications.packages."
+	application := required("application", applicationHelp)
+	return []Action{{
+		ActionDefinition: operate("reapply", "Apply the whole description again, or one resource", optional("resource", resourceHelp)),
+		Routes:           []Route{{Name: "host.compliance.rebuild", Job: model.JobRebuildHost}, {Name: "host.applications.files.update"}},
+		title:            "Reapply", run: (*target).reapply, machine: true,
+	}, {
+		ActionDefinition: operate("handler", "Run a handler", application, required("handler", "name of the handler")),
+		Routes:           []Route{{Name: "host.applications.handler.run", Job: model.JobRunHandler}},
+		title:            "Run handler {handler} of {application}", run: (*target).handler, machine: true,
+	}, {
+		ActionDefinition: operate("service", "Restart, update, enable or disable a service", application, required("name", "name of the service")),
+		Routes: []Route{
+			{Name: services + "restart", Verb: "restart"}, {Name: services + "update", Verb: "update"},
+			{Name: services + "enable", Verb: "enable"}, {Name: services + "disable", Verb: "disable"},
+		},
+		title: "Service {name} of {application}: {verb}", run: (*target).service, machine: true,
+	}, {
+		ActionDefinition: operate("package", "Install or update a package", application, required("name", "name of the package"), optional("release", "its version")),
+		Routes:           []Route{{Name: packages + "install", Verb: "install"}, {Name: packages + "update", Verb: "update"}},
+		title:            "Package {name} of {application}: {verb}", run: (*target).installPackage, machine: true,
+	}, {
+		ActionDefinition: operate("upgrade", "Upgrade the agent", optional("for", "length of the new agent's trial, from 1s to 1h; 2m by default")),
+		Routes:           []Route{{Name: "host.machine.upgrade_agent"}},
+		title:            "Upgrade the agent", run: (*target).upgrade, machine: true,
+	}}
+}
+
+// driftActions returns the answers to drift.
+func driftActions() []Action {
+	const notDrifted = "the resource has not drifted"
+	resource := required("resource", resourceHelp)
+	return []Action{{
+		ActionDefinition: operate("reapply-drift", "Reapply what has drifted", optional("resource", resourceHelp)),
+		Routes:           []Route{{Name: "host.drift.reapply"}, {Name: "host.drift.resource.reapply"}},
+		title:            "Reapply what has drifted", run: (*target).reapplyDrift, machine: true,
+	}, {
+		ActionDefinition: operate("waive", "Waive the drift of a resource", resource, required("reason", "why this drift is acceptable"),
+			optional("for", "length of the waiver, like 7d"), optional("until", "its last day, instead of a length"),
+			typed(model.ArgumentBoolean, optional("any", "also cover later changes of the resource"))),
+		Routes: []Route{{Name: "host.drift.waive", Body: true}},
+		title:  "Waive drift ({reason})", run: (*target).waive, absent: notDrifted, machine: true, noAgent: true,
+	}, {
+		ActionDefinition: operate("revoke", "Revoke a waiver", resource),
+		Routes:           []Route{{Name: "host.drift.revoke", Body: true}},
+		title:            "Revoke the waiver", run: (*target).revoke, absent: "the resource has no waiver", machine: true, noAgent: true,
+	}, {
+		ActionDefinition: operate("ask", "Ask about the drift of a resource", resource, optional("to", "who should answer"),
+			optional("message", "the question"), optional("remind", "time between reminders")),
+		Routes: []Route{{Name: "host.drift.ask", Body: true}},
+		title:  "Ask about drift", run: (*target).ask, absent: notDrifted, machine: true, noAgent: true,
+	}}
+}
+
+// hostActions returns the actions that pause and delete hosts.
+func hostActions() []Action {
+	return []Action{{
+		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"), optional("reason", "what others read while their changes wait")),
+		Routes:           []Route{{Name: "hosts.pause", Body: true}},
+		title:            "Pause for {for}", run: (*target).pause, noAgent: true,
+	}, {
+		ActionDefinition: operate("resume", "End the maintenance window"),
+		Routes:           []Route{{Name: "hosts.resume"}},
+		title:            "End the pause", run: onHost(orchestrate.ResumeHost), skip: (*target).notPaused, noAgent: true,
+	}, {
+		ActionDefinition: operate("delete", "Delete the host"),
+		Routes:           []Route{{Name: "hosts.delete", Job: model.JobDeleteHost, Edit: true}},
+		title:            "Delete the host", run: onHost(orchestrate.DeleteHost), noAgent: true,
+	}}
+}
+
+// machineActions returns the actions on the machine of a host.
+func machineActions() []Action {
+	const comodit = "host.instance."
+	plain := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {
+		return Action{ActionDefinition: operate(name, title), Routes: []Route{route}, title: title, run: onHost(f), skip: (*target).noMachine, noAgent: true}
+	}
+	lock := func(locked bool) func(tx *state.Tx, orgID, hostID string) error {
+		return func(tx *state.Tx, orgID, hostID string) error {
+			return orchestrate.LockInstance(tx, orgID, hostID, locked)
+		}
+	}
+	return []Action{
+		{
+			ActionDefinition: operate("provision", "Create a machine for the host"),
+			Routes:           []Route{{Name: comodit + "set", Job: model.JobProvisionHost}},
+			title:            "Provision", run: (*target).provision, skip: (*target).provisioned, noAgent: true, driver: true,
+		},
+		{
+			ActionDefinition: operate("power", "Change the power of the machine"),
+			Routes: []Route{
+				{Name: comodit + "start", Verb: "start", Job: model.JobStartHost}, {Name: comodit + "stop", Verb: "stop", Job: model.JobStopHost},
+				{Name: comodit + "off", Verb: "off", Job: model.JobOffHost}, {Name: "host.machine.reboot", Verb: "reboot"},
+				{Name: comodit + "pause", Verb: "pause", Job: model.JobPauseHost}, {Name: comodit + "resume", Verb: "resume", Job: model.JobResumeHost},
+			},
+			title: "Power: {verb}", run: (*target).power, skip: (*target).hasPower, machine: true, noAgent: true, driver: true,
+		},
+		plain("destroy", "Destroy the machine", Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy),
+		plain("forget", "Forget the machine", Route{Name: comodit + "forget"}, orchestrate.DeleteInstance),
+		plain("lock", "Lock the machine", Route{Name: comodit + "lock"}, lock(true)),
+		plain("unlock", "Unlock the machine", Route{Name: comodit + "unlock"}, lock(false)),
+	}
+}
