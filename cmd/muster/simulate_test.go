@@ -142,7 +142,7 @@ func (m *machineTest) commands(info devInfo) {
 	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "instance would be created: 1\n") {
 		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
-	if out := do("host", "show", "h2"); !strings.Contains(out, "DEFINED") {
+	if out := do("host", "show", "h2"); !strings.Contains(out, "not-provisioned") {
 		m.t.Errorf("host show after a dry run prints %s", out)
 	}
 	do("machine", "provision", "h2", "--wait")

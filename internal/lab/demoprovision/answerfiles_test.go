@@ -91,7 +91,7 @@ func (r *rig) install(f answerFile) {
 	download()
 	r.inContainer("dpkg --purge muster-agent; rm -rf /etc/muster-agent; sh /commands || :")
 	r.sh("mv away dist")
-	r.sh("muster host timeline "+host+"; muster host show "+host, "reports: started", "reports: failed", "ERROR")
+	r.sh("muster host timeline "+host+"; muster host show -o wide "+host, "reports: started", "reports: failed", "ERROR")
 	if f.flavor != "ubuntu" { // its log is the journal, which may lag
 		r.sh("muster machine console "+host, "the node has no package")
 	}
@@ -106,7 +106,7 @@ func (r *rig) install(f answerFile) {
 		systemctl is-enabled muster-agent
 		systemctl start muster-agent
 		! grep -rl muster-enrol-1 /var/log`)
-	r.until("muster host show "+host, "READY")
+	r.until("muster host show -o wide "+host, "READY")
 	if f.flavor != "cloud-init" { // there the package starts the agent, which may enrol before the report
 		r.sh("muster host timeline "+host, "reports: done")
 	}

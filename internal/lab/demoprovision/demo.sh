@@ -44,7 +44,7 @@ run muster host create web1 --platform lab --distribution debian --install welco
 
 run muster machine provision web1 --wait || { muster host show web1; exit 1; }
 run muster host list
-expect READY
+expect in-sync
 run muster machine fetch web1 /etc/motd
 expect 'Welcome to web1 in Dev'
 printf '\n$ muster machine console web1 | tail -n 5\n%s\n' "$(muster machine console web1 | tail -n 5)"

@@ -44,7 +44,7 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	r.until("curl -f http://127.0.0.1:8000/readyz; ls muster-data/admin-password")
 	r.sh("mkdir .ssh; echo ssh-ed25519 AAAA me >.ssh/id.pub")
 	commands := strings.Replace(strings.Join(blocks[2:5], "\n"), " --test", " --test --setting libvirt.type=qemu", 1)
-	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+"\nmuster host show web1; muster machine fetch web1 /root/.ssh/authorized_keys", "reports: started", "READY", "AAAA me"))
+	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys", "reports: started", "READY", "AAAA me"))
 }
 
 // The mirror has only the installer's kernel and initial RAM disk.

@@ -43,7 +43,7 @@ END`)
 
 	const host = " acme Dev web1"
 	r.sh("./comodit hosts provision"+host+"; ./comodit hosts show"+host, "PROVISIONING")
-	r.until("muster host show web1", "READY") // starting Python all the time would slow the machine down
+	r.until("muster host show web1 -o wide", "READY") // starting Python all the time would slow the machine down
 	r.sh("./comodit hosts show"+host, "READY")
 	r.sh("./comodit hosts instance properties"+host, "ip.eth0", "192.168.122.")
 	r.sh("./comodit hosts vnc"+host, "viewer of ", ":59")

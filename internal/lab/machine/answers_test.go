@@ -48,7 +48,7 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	r.muster("drift", "answer", host, "conf", "reapply", "--wait")
 	r.expect("stat -c %a /etc/shop.conf", "644")
 	r.contains(r.muster("drift", "questions", "--all"), "reapply")
-	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 	r.muster("drift", "waive", host, "current", "--for", "1s", "--reason", "the trial ends")
 	r.waitSh(`test "$(readlink /srv/current)" = 2`)
 	r.waitMuster([]string{"host", "timeline", host, "-o", "json"}, "the waiver has expired")

@@ -172,6 +172,6 @@ func TestDayInAMinute(t *testing.T) {
 	if got := r.driftHistory(); !maps.Equal(got, want) {
 		t.Errorf("the history of the host is\n%q, want\n%q", got, want)
 	}
-	r.waitMuster([]string{"host", "show", host}, "READY", "IN_SYNC")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 	t.Logf("%d acts with %d deviations, %d of them without a connection", dayActs, deviations, offline)
 }

@@ -9,7 +9,7 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 	r.offerDebs(configuredDeb("1"))
 	r.install(daemonApplication, "conf", "described")
 	const corrections = `journalctl -o cat -u muster-agent | sed -n 's/.*a correction ended.*"collection":"\([a-z]*\).*/\1/p' | xargs`
-	show := []string{"host", "show", host}
+	show := []string{"host", "show", host, "-o", "wide"}
 	r.muster("drift", "mode", "enforce", "-E", "")
 	r.muster("drift", "mode", "--application", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
 	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"), "77")

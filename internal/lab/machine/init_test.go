@@ -62,7 +62,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		r.waitUnguarded()
 		r.muster("host", "uninstall", m.name, "broken", "--wait")
 		r.checkBootJobs(m.init, m.name)
-		r.waitMuster([]string{"host", "show", m.name}, "READY")
+		r.waitMuster([]string{"host", "show", m.name, "-o", "wide"}, "READY")
 		r.muster("host", "uninstall", m.name, "app", "--wait")
 		r.paste(piped+"--uninstall", 0, "removed")
 		r.expect("find /etc /usr/bin /var -iname '*muster*' -o -name 'S*sleeper' -o -name sleeper", "")

@@ -87,7 +87,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	// A user with sudo pastes the line. sudo logs its arguments.
 	r.sh("useradd bob; echo 'bob ALL=NOPASSWD: ALL' > /etc/sudoers.d/bob")
 	r.paste("runuser -u bob sh <<'END'\n"+line+"\nEND", 0, "enrolled as host web1")
-	r.waitMuster([]string{"host", "show", host}, "READY", "base", "role=web")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "base", "role=web")
 	r.expect("echo $(cat /home/ann/f /tmp/limits; stat -c %a /usr/bin/tool; findmnt -no SOURCE /mnt)", "helloNoNewPrivs: 0 Seccomp: 2 4755 tool")
 	r.expect("journalctl | grep -rls muster-enrol-1 - /etc /tmp /var/log /var/lib/muster-agent || :", "")
 	r.write("/etc/muster-agent/agent.yaml", "bus:\n- amqps://old\n# mine\nlog-level: info")
@@ -109,7 +109,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.write("/root/token", line+"\n")
 	r.paste("script -qec '"+piped+"' /dev/null < /root/token", 0, "Enrolment token", "enrolled as host web2")
 	r.contains(r.sh("rpm -q muster-agent"), "1.1.0")
-	r.waitMuster([]string{"host", "show", "web2"}, "READY", "base", "role=web")
+	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY", "base", "role=web")
 	r.paste(piped+"--uninstall", 0, "removed")
 	r.expect(leftovers, "")
 }
@@ -164,7 +164,7 @@ systemctl start muster-agent`)
 	// Without purge the machine stays the same host.
 	r.sh("rm /etc/muster-agent/token; apt-get -qy remove muster-agent; ! pgrep muster-agent")
 	r.sh("apt-get -qy install /root/new/muster-agent*.deb")
-	r.waitSh(login + "muster host show web1 | grep READY; " + connected)
+	r.waitSh(login + "muster host show web1 -o wide | grep READY; " + connected)
 
 	// A node without its peers and an agent without a bus start, and feed their watchdogs.
 	r.write("/etc/muster/server.yaml", "{data: /var/lib/muster/new, advertise: 127.0.0.1, bootstrap-expect: 3, join: '127.0.0.1:8001,127.0.0.1:1,127.0.0.1:2', token-file: /etc/machine-id}")

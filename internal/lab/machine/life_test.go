@@ -30,7 +30,7 @@ func (r *rig) startService(name string) {
 	r.t.Helper()
 	r.sh("systemctl restart muster-agent")
 	r.waitMuster([]string{"machine", "show", name, "-o", "json"}, "agentVersion")
-	r.waitMuster([]string{"host", "show", name}, "READY")
+	r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
 }
 
 func (r *rig) manyUseToken() string {
@@ -117,7 +117,7 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
 	r.waitMuster([]string{"change", "show", "7", "--host", host, "-o", "json"}, "does not have this binary")
 	r.muster("machine", "upgrade-agent", host, "--wait")
-	r.contains(r.muster("host", "show", host), "READY")
+	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY")
 }
 
 func TestReinstalledMachineKeepsItsHost(t *testing.T) {
@@ -170,7 +170,7 @@ func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
 	r.sh("systemctl stop muster-agent; umount /etc/machine-id")
 	r.write(agentToken, r.manyUseToken())
 	r.startService("web2")
-	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 	original.MustRun(t, "test", "-e", "/etc/f")
 	r.sh("test ! -e /etc/f")
 }

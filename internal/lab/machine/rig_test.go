@@ -54,7 +54,7 @@ func start(t *testing.T, serverArgs ...string) *rig {
 	token, err := r.site.EnrolToken(t.Context(), 1)
 	r.must(err)
 	r.startAgent(token)
-	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 	return r
 }
 

@@ -41,7 +41,7 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
 	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
 	r.contains(r.sh("cat /etc/addresses"), moved)
-	r.contains(r.muster("host", "show", host), "ERROR", why, "not applied: content changed")
+	r.contains(r.muster("host", "show", host, "-o", "wide"), "ERROR", why, "not applied: content changed")
 	r.contains(r.muster("host", "timeline", host), why)
 	r.contains(r.sh("muster-agent status"), why)
 	r.waitSh("journalctl -u muster-agent | grep -q '" + why + "'")
@@ -113,7 +113,7 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 	r.muster("host", "install", host, app)
 	r.waitSh("test -e /asked")
 	r.sh("systemctl kill -s KILL --kill-whom=main muster-agent; touch /healthy")
-	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
 	r.muster("host", "reapply", host, "--wait") // it changes nothing, so nothing is checked

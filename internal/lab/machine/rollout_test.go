@@ -18,7 +18,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	token, err := r.site.EnrolToken(t.Context(), 1)
 	r.must(err)
 	r.startAgent(token)
-	r.waitMuster([]string{"host", "show", "web2"}, "READY")
+	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY")
 	r.muster("host", "install", "web2", "shop", "--wait")
 	const observe = "cat /etc/shop.sh; systemctl show shop -p ActiveState -p InvocationID"
 	untouched := r.sh(observe)
@@ -33,8 +33,8 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.muster("rollout", "revert", regexp.MustCompile(`[0-9a-f]{12}`).FindString(out), "--wait")
 	canary.expect("systemctl is-active shop", "active")
 	r.expect(observe, untouched)
-	r.waitMuster([]string{"host", "show", host}, "READY", "IN_SYNC")
-	r.waitMuster([]string{"host", "show", "web2"}, "READY", "IN_SYNC")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
+	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY", "IN_SYNC")
 
 	canary.sh("chmod 600 /etc/shop.sh")
 	r.waitDrift(1)

@@ -70,7 +70,7 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 		t.Errorf("the repair wrote %v, want %v", written, drifted)
 	}
 	h.expect("cat /srv/runs", strings.Join(names, "\n"))
-	h.waitMuster([]string{"host", "show", host}, "READY", "IN_SYNC")
+	h.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 	h.checkLongHistory()
 	t.Logf("the agent was killed %d times", h.kills)
 }

@@ -11,7 +11,7 @@ func TestWhatCannotBeCheckedIsReported(t *testing.T) {
 		"directories":[{"name":"d","path":"/srv/g/d"}]}`)
 	r.sh("cd /srv/g; rm a; mkdir a; userdel gone; rm -r s; touch s; rmdir d; touch d")
 	r.contains(r.waitDrift(4), "gone", "directory")
-	r.contains(r.muster("host", "show", host), "ERROR")
+	r.contains(r.muster("host", "show", host, "-o", "wide"), "ERROR")
 
 	r.sh("cd /srv/g; rmdir a; useradd gone; rm s d")
 	r.muster("host", "reapply", host, "--wait")
@@ -54,6 +54,6 @@ func TestAgentWithFullStateDirectorySaysSo(t *testing.T) {
 	r.contains(r.muster("host", "show", host, "-o", "json"), "ERROR", "make room in its state directory")
 
 	r.sh("rm /var/lib/muster-agent/filler")
-	r.waitMuster([]string{"host", "show", host}, "READY")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
 	r.expect("cat /srv/a", "text")
 }

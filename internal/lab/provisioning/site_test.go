@@ -124,7 +124,7 @@ func (s *siteRig) provisionAndHideToken() {
 	}), "--setting image=debian.img")
 	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enrol")
 	s.t.Log(timeline)
-	s.until("muster host show web1; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
+	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.waitForCleanUp()
 	visible := timeline + s.virsh("dumpxml web1") + s.sh(`ps axww; cat n1/log `+s.Pool+`/../../../log/libvirt/*/*
 		for what in "host show" "machine show" "host timeline" "machine console"; do muster $what web1 -o json; done`)
@@ -243,7 +243,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		s.must(s.site.Nodes[leader].Start())
 		s.must(s.site.WaitReady(t.Context(), leader))
 	}
-	s.until("muster host show web1", "READY")
+	s.until("muster host show web1 -o wide", "READY")
 	s.untilInside("web1", "cat /etc/motd", "this is web1")
 	s.waitForCleanUp()
 	t.Log(s.sh("muster host timeline web1", "check", "enrol"))

@@ -21,8 +21,9 @@ func fleetHostCommands() []command {
 	return []command{
 		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts,
 			long: "List the hosts that a selector matches in the whole organization, the most urgent first: see muster help selectors.\n" +
-				"Without a selector, list those of the current environment with their full documents, or all if there is none.",
-			example: "  muster host list 'app:web env:prod -state:ready'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10",
+				"Without a selector, list those of the current environment, or all if there is none. -o json and -o yaml then print\n" +
+				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.",
+			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
 				f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
@@ -65,7 +66,7 @@ func documentsOf[T any](values []T) []json.RawMessage {
 func listHosts(s *session) error {
 	query, given := s.givenSelector(), s.cmd.Flags().Changed
 	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
-		if !given("sort") && !given("limit") {
+		if s.whole() && !given("sort") && !given("limit") {
 			return command{route: "hosts.list", list: true, columns: typeOfParam("host").Command.Columns}.call(s)
 		}
 		query = model.Term("env", env)

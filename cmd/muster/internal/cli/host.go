@@ -1,14 +1,18 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -87,7 +91,13 @@ func showHost(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
-	cols := typeOfParam("host").Command.Columns
+	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
+	if !s.whole() && s.form != "name" {
+		var err error
+		if whole, err = s.withStatus(op, whole); err != nil {
+			return err
+		}
+	}
 	if field(parse(whole), "drift") != "" {
 		cols = append(cols, columns("DRIFT MODE", "drift")...)
 	}
@@ -125,6 +135,19 @@ func showHost(s *session, op client.Op) error {
 		s.note("  to see more: muster drift list %s", host.Arguments())
 	}
 	return nil
+}
+
+// withStatus adds the status from the list of hosts to the document of a host.
+func (s *session) withStatus(op client.Op, doc json.RawMessage) (json.RawMessage, error) {
+	query := url.Values{"q": {model.Term("id", field(parse(doc), "uuid"))}}
+	var list spec.HostList
+	if err := s.cl.Call(s.ctx, client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": op.Params["org"]}, Query: query}, &list); err != nil {
+		return nil, err
+	}
+	if len(list.Items) == 0 { // it was deleted since
+		return doc, nil
+	}
+	return slices.Concat([]byte(`{"status":`), model.ToJSON(list.Items[0].Status), []byte(","), bytes.TrimSpace(doc)[1:]), nil
 }
 
 func releaseFlag(f *pflag.FlagSet) { f.String("release", "", "version of the package") }

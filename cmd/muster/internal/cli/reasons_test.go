@@ -44,6 +44,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 	sh := answering(t, map[string]string{
 		"/hosts/web 1": `{"name": "web 1", "environment": "e", "organization": "o", "state": "ERROR", "reason": "change 7 failed (Install nginx)", "failedChanges": [7]}`,
 		"/changes/7":   `{"orderNum": 7, "tasks": [{"orderNum": 0, "status": "OK"}, {"orderNum": 1, "description": "Install package nginx", "status": "ERROR", "error": "no such package"}]}`,
+		"/o/hosts":     `{"items": [{"status": "failed"}]}`,
 		"/hosts/drift": `{"name": "drift", "environment": "e", "organization": "o", "state": "ERROR", "reason": "a resource has drifted"}`,
 	})
 	for host, want := range map[string][]string{
@@ -61,6 +62,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 
 func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 	sh := answering(t, map[string]string{
+		"/o/hosts": `{"items": [{"status": "failed"}]}`,
 		"/hosts/h": `{"name": "h", "environment": "e", "organization": "o", "state": "ERROR", "failedChanges": [7]}`,
 		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
 			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,

@@ -21,7 +21,7 @@ func extendSetting(n noun, c *command) {
 		f.String("application", "", "application on the host, for the settings of its context")
 		f.String("platform", "", "platform; with --host, the platform of the host, for any value")
 		f.String("distribution", "", "distribution; with --host, the distribution of the host, for any value")
-		f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then NOT_APPLIED")
+		f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then not-applied")
 	}
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
