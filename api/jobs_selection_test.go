@@ -39,35 +39,12 @@ func (w *waveSite) expectJob(parts ...string) {
 	}
 }
 
-func TestScheduledJobRunsInWavesAndHasTheResultOfItsRollout(t *testing.T) {
-	t.Parallel()
-	w := newWaveSite(t, 5)
-	w.write("POST", acmeJobs, `{"name": "j", "cron": "* * * * *", "q": "name:h*", "batch": "2", "canary": "h04", `+restartNginx+`}`)
-	w.runDueJobs()
-	w.expectJob(`"lastResult":"running"`)
-	w.Settle()
-	w.ExpectWaves(1, 2, 2)
-	w.expectJob(`"lastResult":"succeeded"`)
-	w.play([]exchange{{"GET", inAcme + "/rollouts/", "", 200, `"actor":"job j"`}})
-
-	w.Failing = []string{"h04"}
-	w.runDueJobs()
-	w.Settle()
-	w.ExpectWaves(1)
-	w.expectJob(`"lastResult":"stopped"`, "muster rollout show")
-
-	w.runDueJobs() // it must not pass the failed canary
-	w.Settle()
-	w.ExpectWaves()
-	w.expectJob(`"lastResult":"failed"`, "is still stopped")
-}
-
 func TestJobStopsAtItsLimitOfFailures(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 4)
 	w.Failing = []string{"h00", "h01"}
-	w.write("POST", acmeJobs, `{"name": "j", "q": "name:h*", "batch": "1", "maxFailures": 2, `+restartNginx+`}`)
-	w.expect(w.write("PUT", acmeJobs+"j/_run", ""), "stopped", model.RolloutCounts{Failed: 2, Pending: 2})
+	w.write("POST", acmeJobs, `{"name": "j", "q": "name:h*", "batch": "1", "maxFailures": 2, "canary": "h03", `+restartNginx+`}`)
+	w.expect(w.write("PUT", acmeJobs+"j/_run", ""), "stopped", model.RolloutCounts{Succeeded: 1, Failed: 2, Pending: 1})
 }
 
 func TestJobRunWithWaitFailsWithItsRollout(t *testing.T) {
@@ -97,15 +74,6 @@ func TestJobRunWithWaitFailsWithItsRollout(t *testing.T) {
 	}
 }
 
-func TestComoditJobHasTheResultOfItsRollout(t *testing.T) {
-	t.Parallel()
-	w := newWaveSite(t, 1)
-	w.Failing = w.Names
-	w.write("POST", acmeJobs, `{"name": "j", "action": "REBUILD_HOST", "input": "organizations/acme/environments/Dev/hosts/h00"}`)
-	w.expect(w.write("PUT", acmeJobs+"j//_run", ""), "failed", model.RolloutCounts{Failed: 1})
-	w.expectJob(`"lastResult":"failed"`)
-}
-
 func TestJobRunsEveryAction(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1, withMachines)
@@ -127,15 +95,6 @@ func TestJobRunsEveryAction(t *testing.T) {
 		w.play([]exchange{{"GET", inAcme + "/actions/", "", 200, `"name":"` + action.Name + `"`}})
 		w.play([]exchange{{"GET", w.write("PUT", acmeJobs+action.Name+"/_run", ""), "", 200, `"query":"name:h*"`}})
 	}
-}
-
-func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
-	t.Parallel()
-	w := newWaveSite(t, 1)
-	w.write("POST", acmeJobs, `{"name": "j", "cron": "* * * * *", "q": "state:drifted", `+restartNginx+`}`)
-	w.runDueJobs()
-	w.write("PUT", inAcme+"/applications/web/", `{"name": "site"}`)
-	w.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
 }
 
 func TestBadJobsAreRefusedAtCreation(t *testing.T) {

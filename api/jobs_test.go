@@ -29,42 +29,6 @@ func coreJobCases() []exchange {
 	}
 }
 
-func TestJobsRefuse(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, withMachines).seed()
-	jobs := inAcme + "/jobs/"
-	body := func(input, action string) string {
-		return `{"name": "j", "input": "` + input + `", "action": "` + action + `", "cron": "* * * * *"}`
-	}
-	s.play([]exchange{
-		{"POST", jobs, `{"name": "j"}`, 400, "action is missing"},
-		{"POST", jobs, body("organizations/other/environments/Dev/hosts/web1", "DELETE_HOST"), 400, "within its own organization"},
-		{"POST", jobs, `{"name": "j", "action": "X", "cron": "61 * * * *"}`, 400, "minute"},
-		{"POST", jobs, body("organizations/acme/environments/Dev/hosts/web1", "DANCE"), 201, `"nextRun":"`},
-		{"POST", jobs, body("organizations/acme/environments/Dev/hosts/web1", "DANCE"), 409, "j"},
-		{"PUT", jobs + "j//_run", "", 409, "does not know the action"},
-		{"PUT", jobs + "j", `{"action": "RUN_HANDLER"}`, 200, ""},
-		{"PUT", jobs + "j/_run", "", 409, "names no handler"},
-		{"PUT", jobs + "j", `{"input": "organizations/acme/environments/Dev/hosts/none"}`, 200, ""},
-		{"PUT", jobs + "j/_run", "", 409, "there is no host Dev/none"},
-		// A new date in the past is refused, as the job would run at once. An unchanged date is accepted, and so is one with a
-		// crontab, or of an inactive job.
-		{"POST", jobs, `{"name": "late", "action": "X", "date": "2018-04-04T15:37:30.612+0200"}`, 400, "date is 2018-04-04T15:37:30.612+0200, which is past"},
-		{"POST", jobs, `{"name": "late", "action": "X", "enabled": false, "date": "2018-04-04T15:37:30.612+0200"}`, 201, ""},
-		{"PUT", jobs + "late", `{"description": "d"}`, 200, ""},
-		{"PUT", jobs + "late", `{"enabled": true}`, 400, "which is past"},
-		{"PUT", jobs + "late", `{"enabled": true, "cron": "* * * * *"}`, 200, ""},
-		{"PUT", jobs + "late", `{"cron": ""}`, 400, "which is past"},
-		{"DELETE", jobs + "late", "", 204, ""},
-		// A job refers to objects by their new names after a rename.
-		{"PUT", jobs + "j", `{"action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 200, ""},
-		{"PUT", inAcme + "/environments/Dev/", `{"name": "Test"}`, 200, ""},
-		{"PUT", inAcme + "/", `{"name": "corp"}`, 200, ""},
-		{"GET", "/organizations/corp/jobs/j", "", 200, `"input":"organizations/corp/environments/Test/hosts/web1"`},
-		{"PUT", "/organizations/corp/jobs/j//_run", "", 409, "not made by a platform"},
-	})
-}
-
 // A user who may not change a host cannot do it with a job, either.
 func TestJobsDoNotExtendRights(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,178 @@
+package jobs_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	inHosts      = "organizations/Demo/environments/Default/hosts/"
+	restartNginx = `"action": "service", "arguments": {"application": "web", "name": "nginx", "verb": "restart"}`
+)
+
+// site runs the jobs of an actor with all rights. Its helpers act on the job j.
+type site struct{ *rulestest.Site }
+
+func newSite(t *testing.T, hosts int) site { return site{rulestest.NewSite(t, hosts)} }
+
+func (s site) world() jobs.World {
+	return jobs.World{
+		May: func(state.Reader, model.JobActor, *model.HostRow, model.Right) bool { return true },
+		Select: func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) {
+			found, err := new(fleet.Index).Get(tx, req.OrgID).Select(req.Q, fleet.FullAccess())
+			if err != nil {
+				return jobs.Selection{}, err
+			}
+			selected := jobs.Selection{CanaryID: s.IDs[req.Canary]}
+			for _, h := range found.Hosts {
+				selected.Hosts = append(selected.Hosts, h.Row)
+			}
+			return selected, nil
+		},
+	}
+}
+
+// create returns the write of a new job, given by the fields of its JSON document.
+func (s site) create(fields string) rulestest.Write {
+	return func(tx *state.Tx) error {
+		doc, err := model.Decode[model.Job]([]byte(`{"name": "j", ` + fields + `}`))
+		if err != nil {
+			return err
+		}
+		j, err := jobs.Create(tx, s.Org, doc, model.JobActor{Name: "ann"})
+		if err != nil {
+			return err
+		}
+		return jobs.Check(tx, j, s.world())
+	}
+}
+
+func (s site) update(patch string) rulestest.Write {
+	return func(tx *state.Tx) error {
+		return rulestest.Err(jobs.Update(tx, s.Org, "j", []byte(patch), model.JobActor{Name: "ann"}))
+	}
+}
+
+func (s site) job() *model.JobRow {
+	s.T.Helper()
+	j, err := jobs.ByName(s.DB.Local(), s.Org, "j")
+	s.Must(err)
+	return j
+}
+
+func (s site) run(tx *state.Tx) error {
+	_, _, err := jobs.Run(tx, s.job().ID, model.JobActor{Name: "ann"}, model.Waves{}, s.world())
+	return err
+}
+
+// runDue advances the clock by a minute, and runs the jobs as the leader would.
+func (s site) runDue() {
+	s.T.Helper()
+	s.Advance(time.Minute)
+	due, _ := jobs.Due(s.DB.Local(), s.DB.Now())
+	for _, id := range due {
+		if err := s.Try(func(tx *state.Tx) error { return jobs.RunDue(tx, id, s.world()) }); err != nil {
+			s.Do(func(tx *state.Tx) error { return jobs.FailDue(tx, id, err) })
+		}
+	}
+}
+
+func (s site) expectJob(parts ...string) {
+	s.T.Helper()
+	s.ExpectJSON(jobs.Doc(s.DB.Local(), s.job()), parts...)
+}
+
+func TestJobsRefuse(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	const dance = `"action": "DANCE", "cron": "* * * * *", "input": "` + inHosts + `h00"`
+	s.Refused(model.Invalid, "action is missing", s.create(`"description": "d"`))
+	s.Refused(model.Invalid, "within its own organization", s.create(strings.Replace(dance, "Demo", "other", 1)))
+	s.Refused(model.Invalid, "minute", s.create(`"action": "X", "cron": "61 * * * *"`))
+	s.Do(s.create(dance))
+	s.expectJob(`"nextRun":"`)
+	s.Refused(model.Conflict, `"j"`, s.create(dance))
+	s.Refused(model.Conflict, "does not know the action", s.run)
+	s.Do(s.update(`{"action": "RUN_HANDLER"}`))
+	s.Refused(model.Conflict, "names no handler", s.run)
+	s.Do(s.update(`{"input": "` + inHosts + `none"}`))
+	s.Refused(model.Conflict, "there is no host Default/none", s.run)
+}
+
+func TestPastDateIsRefusedOnlyIfTheJobWouldRunAtOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	const late = `"action": "X", "date": "2018-04-04T15:37:30.612+0200"`
+	s.Refused(model.Invalid, "date is 2018-04-04T15:37:30.612+0200, which is past", s.create(late))
+	s.Do(s.create(`"enabled": false, ` + late))
+	s.Do(s.update(`{"description": "d"}`))
+	s.Refused(model.Invalid, "which is past", s.update(`{"enabled": true}`))
+	s.Do(s.update(`{"enabled": true, "cron": "* * * * *"}`))
+	s.Refused(model.Invalid, "which is past", s.update(`{"cron": ""}`))
+}
+
+func TestJobsFollowRenamedEnvironmentsAndOrganizations(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.Do(s.create(`"action": "STOP_HOST", "input": "` + inHosts + `h00"`))
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateEnvironment(tx, s.Org, s.Env, []byte(`{"name": "Test"}`)))
+	})
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateOrganization(tx, s.Org, []byte(`{"name": "corp"}`)))
+	})
+	s.expectJob(`"input":"organizations/corp/environments/Test/hosts/h00"`)
+	s.Refused(model.Conflict, "not made by a platform", s.run)
+}
+
+func TestScheduledJobRunsInWavesAndHasTheResultOfItsRollout(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 5)
+	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", "batch": "2", "canary": "h04", ` + restartNginx))
+	s.runDue()
+	s.expectJob(`"lastResult":"running"`)
+	s.Settle()
+	s.ExpectWaves(1, 2, 2)
+	s.expectJob(`"lastResult":"succeeded"`)
+	s.ExpectJSON(s.Viewer().Describe(s.Rollout(s.job().Rollout)), `"actor":"job j"`)
+
+	s.Failing = []string{"h04"}
+	s.runDue()
+	s.Settle()
+	s.ExpectWaves(1)
+	s.expectJob(`"lastResult":"stopped"`, "muster rollout show")
+
+	s.runDue() // it must not pass the failed canary
+	s.Settle()
+	s.ExpectWaves()
+	s.expectJob(`"lastResult":"failed"`, "is still stopped")
+}
+
+func TestComoditJobHasTheResultOfItsRollout(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.Failing = s.Names
+	s.Do(s.create(`"action": "REBUILD_HOST", "input": "` + inHosts + `h00"`))
+	s.Do(s.run)
+	s.Expect(s.job().Rollout, "failed", model.RolloutCounts{Failed: 1})
+	s.expectJob(`"lastResult":"failed"`)
+}
+
+func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.Do(s.create(`"cron": "* * * * *", "q": "state:drifted", ` + restartNginx))
+	s.runDue()
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID, []byte(`{"name": "site"}`), orchestrate.Trigger{}))
+	})
+	s.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
+}
