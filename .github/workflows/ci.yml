@@ -18,7 +18,16 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    # Lab tests need root on Debian. Their guests need privileges, and directories that are not on an overlay file system.
+    container:
+      image: debian:12
+      options: --privileged --cgroupns=host --init
+      volumes: ["/tmp:/tmp"]
+    env:
+      XDG_CACHE_HOME: /tmp/cache
     steps:
+      - run: apt-get -q update && apt-get install -y -q --no-install-recommends ca-certificates git make gcc libc6-dev
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
@@ -26,8 +35,7 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
-      # Lab tests need root. With CI=true, their packages are installed without a question.
-      - run: sudo env PATH="$PATH" CI=true .ci/run
+      - run: .ci/run
 
   # Not in .ci/run, since it needs the internet.
   vulnerabilities:
