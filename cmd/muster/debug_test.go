@@ -124,7 +124,7 @@ func testDebugDamaged(t *testing.T, data string) {
 	if _, errs, code := muster(t, "cluster", "debug", "state", data); code != exitFailed || !strings.Contains(errs, "was read up to entry") {
 		t.Errorf("the state of a damaged log: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data folder") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data directory") {
 		t.Errorf("of another folder: status %d, %s", code, errs)
 	}
 }

@@ -52,7 +52,7 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 	pw := second.passwordFile()
 	second.do(pw, "organization", "create", "acme")
 	_, errs, code := muster(t, second.as(pw, "cluster", "join", first.cluster, "--token-file", token)...)
-	if code != exitConflict || !strings.Contains(errs, "holds 1 organization") || !strings.Contains(errs, "empty its data folder") {
+	if code != exitConflict || !strings.Contains(errs, "holds 1 organization") || !strings.Contains(errs, "empty its data directory") {
 		t.Errorf("status %d, %s", code, errs)
 	}
 	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
@@ -177,7 +177,7 @@ func TestRemovedNodeJoinsAgainOnceTheNamedFolderIsDeleted(t *testing.T) {
 	first.do(pw, "cluster", "remove", "n2")
 	for _, what := range []string{"removed", "started again"} {
 		code := second.wait()
-		_, rest, named := strings.Cut(second.stderr.String(), "delete its folder ")
+		_, rest, named := strings.Cut(second.stderr.String(), "delete its directory ")
 		folder := strings.Fields(rest + " -")[0]
 		if code != exitFailed || !named || folder != filepath.Join(second.data, "cluster") {
 			t.Fatalf("%s: status %d, %s", what, code, second.stderr.String())

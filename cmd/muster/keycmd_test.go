@@ -79,7 +79,7 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 	if got, err := os.ReadFile(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err != nil || !bytes.Equal(got, ring.Text()) {
 		t.Errorf("the keys there: %v", err)
 	}
-	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file", pass); code != exitUsage || !strings.Contains(errs, "not the data folder") {
+	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file", pass); code != exitUsage || !strings.Contains(errs, "not the data directory") {
 		t.Errorf("into no data folder: status %d, %s", code, errs)
 	}
 }

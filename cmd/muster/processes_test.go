@@ -174,7 +174,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 		t.Errorf("without a leader: livez %d, leaderz %d", all[2].probe("/livez"), all[2].probe("/leaderz"))
 	}
 	_ = all[2].end(syscall.SIGKILL)
-	if _, errs, code := clusterHealth(t, all); code != exitUnreachable || !strings.Contains(errs, "no node answers") {
+	if _, errs, code := clusterHealth(t, all); code != exitUnreachable || !strings.Contains(errs, "no node responds") {
 		t.Errorf("with all dead: status %d, %s", code, errs)
 	}
 }

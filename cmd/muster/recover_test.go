@@ -122,7 +122,7 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	for _, p := range all[1:] {
 		select {
 		case err := <-p.ended:
-			if said := p.log.String(); err == nil || !strings.Contains(said, "was removed from its cluster") || !strings.Contains(said, "delete its folder") {
+			if said := p.log.String(); err == nil || !strings.Contains(said, "was removed from its cluster") || !strings.Contains(said, "delete its directory") {
 				t.Errorf("%s ended with %v:\n%s", p.name, err, said)
 			}
 		case <-time.After(waitTimeout):

@@ -159,7 +159,7 @@ func testLeave(t *testing.T, n, stays *node, pw string) {
 		t.Errorf("the members are %+v", st.Members)
 	}
 	n.start()
-	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") || !strings.Contains(n.stderr.String(), "delete its folder") {
+	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") || !strings.Contains(n.stderr.String(), "delete its directory") {
 		t.Errorf("the folder of a node that left: status %d", code)
 	}
 }

@@ -62,7 +62,7 @@ export function fromForm(key, form, schema, existing) {
 export function settingArguments(setting, schema, existing) {
   if (setting.link || setting.property || setting.schema) return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
   const isText = typeof setting.value === "string";
-  if (hasSecrets(schema)) return ["set", setting.key, "-", { text: isText, json: !isText }];
-  if (isText && /^[^-]/.test(setting.value)) return ["set", setting.key, setting.value, { text: true }];
+  if (hasSecrets(schema)) return ["set", setting.key, "-", { string: isText, json: !isText }];
+  if (isText && /^[^-]/.test(setting.value)) return ["set", setting.key, setting.value, { string: true }];
   return ["set", setting.key, JSON.stringify(setting.value ?? null), { json: true }];
 }

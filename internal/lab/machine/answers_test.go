@@ -45,7 +45,7 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	r.contains(r.muster("drift", "list"), "admin asks ops: Keep it?", "waived by admin until", "a trial")
 	r.contains(r.muster("drift", "list", host), "Keep it?", "a trial", "its drift mode is enforce")
 
-	r.muster("drift", "answer", host, "conf", "reapply", "--wait")
+	r.muster("drift", "reapply", host, "conf", "--wait")
 	r.expect("stat -c %a /etc/shop.conf", "644")
 	r.contains(r.muster("drift", "questions", "--all"), "reapply")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")

@@ -42,10 +42,6 @@ func answerCommands() []command {
 				f.StringP("message", "m", "", "the question")
 				f.String("remind", "1d", "time between reminders, from 1m to 30d")
 			}},
-		{use: "answer HOST RESOURCE ANSWER", short: "Answer a question with reapply, adopt or waive", route: "host.drift.adopt", extra: 2,
-			long:    "Answer a question. This is the same as muster drift reapply, adopt or waive, and takes their flags." + resourceHelp,
-			example: "  muster drift answer web1 /etc/motd reapply --wait\n  muster drift answer web1 /etc/motd waive --for 7d --reason 'until the release'",
-			waits:   waitsForAll, run: answerQuestion, flags: func(f *pflag.FlagSet) { adoptFlags(f); waiveFlags(f) }},
 		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.drift.revoke", extra: 1,
 			example: "  muster drift revoke web1 /etc/motd", request: answerRequest, send: printAnswered(waiverColumns(), "revoked the waiver for")},
 		{use: "waivers [HOST]", short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
@@ -197,27 +193,11 @@ func reapplyDrift(s *session) error {
 		return usagef("RESOURCE is empty: name one, or leave it out for all")
 	}
 	c := command{route: "host.drift.reapply", extra: len(s.args) - 1, waits: waitsForHost}
-	if s.cmd.Name() == "answer" { // it waits for the rollout
-		c.waits = waitsItself
-	}
 	c.request = func(s *session, op *client.Op) error {
 		op.Query.Set("resource", strings.Join(s.args[1:], ""))
 		return nil
 	}
 	return c.call(s)
-}
-
-func answerQuestion(s *session) error {
-	for _, c := range closingAnswers() {
-		if c.name() != s.args[2] {
-			continue
-		}
-		if s.args = s.args[:2]; c.run != nil {
-			return c.run(s)
-		}
-		return c.call(s)
-	}
-	return usagef("%q is no answer: give reapply, adopt or waive", s.args[2])
 }
 
 // adoptDrift prints the proposal of an adoption, accepts one, or does both.

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// serverFlag adds the flag for several nodes, of which the first that answers is used.
+// serverFlag adds the flag for several nodes, of which the first that responds is used.
 func serverFlag(f *pflag.FlagSet) {
 	f.StringSlice("server", nil, "nodes to ask, in this order: host:port or an API root ($MUSTER_SERVERS)")
 }
@@ -50,7 +50,7 @@ func clusterCommand() command {
 	return command{use: "cluster", short: "The cluster of orchestrator nodes", flags: serverFlag,
 		long: `The cluster of orchestrator nodes.
 
-Each command calls one node: that in --api, or the first in --server that answers. List all nodes in
+Each command calls one node: that in --api, or the first in --server that responds. List all nodes in
 --server (or $MUSTER_SERVERS, separated by commas), so that commands work while a node is down.`,
 		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n  muster cluster token create --uses 2 > token\n" +
 			"  muster cluster join 10.0.0.1:8001 --token-file token --api http://10.0.0.2:8000/api\n  muster cluster transfer-leadership n2",
@@ -58,7 +58,7 @@ Each command calls one node: that in --api, or the first in --server that answer
 			{use: "status", short: "Show members, leader and health", access: offline, run: clusterStatus,
 				long: `Show members, leader and health, as reported by the first node that knows a leader.
 
-The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1 without a leader, and 69 if no node answers.`},
+The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1 without a leader, and 69 if no node responds.`},
 			token,
 			{use: "join ADDRESS", short: "Make the node, which must be empty, a member of the cluster at ADDRESS", route: "cluster.join", extra: 1, send: reports("joined the cluster at %s"),
 				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
@@ -70,7 +70,7 @@ The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1
 					op.Body = spec.JoinRequest{Address: s.args[0], Token: token}
 					return err
 				}},
-			{use: "remove NAME", short: "Remove another member from the cluster, even a failed one; it can join again with an empty data folder", route: "cluster.remove", send: reports("removed %s"), flags: forceFlag, request: force},
+			{use: "remove NAME", short: "Remove another member from the cluster, even a failed one; it can join again with an empty data directory", route: "cluster.remove", send: reports("removed %s"), flags: forceFlag, request: force},
 			{use: "leave", short: "Make the node leave its cluster", route: "cluster.leave", send: reports("left the cluster"), flags: forceFlag, request: force},
 			{use: "transfer-leadership [NAME]", short: "Make another voter the leader: NAME, or any", route: "cluster.transfer", extra: 1, send: reports("transferred the leadership"),
 				request: func(s *session, op *client.Op) error {
@@ -140,7 +140,7 @@ func clusterStatus(s *session) error {
 				return err
 			}
 		}
-		return &statusError{status: exitUnreachable, err: fmt.Errorf("no node answers: %w", errors.Join(errs...))}
+		return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
 	}
 	if err := s.printStatus(best, st); err != nil {
 		return err
@@ -152,7 +152,7 @@ func clusterStatus(s *session) error {
 func health(st spec.ClusterStatus) error {
 	if st.Leader == "" {
 		if slices.ContainsFunc(st.Members, func(m spec.ClusterMember) bool { return m.Voter && !m.Healthy && m.State == "unreachable" }) {
-			return errors.New("the cluster has no leader: start the members that do not answer; if all have new addresses, start each with --join and the address of another")
+			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, start each with --join and the address of another")
 		}
 		return errors.New("the cluster has no leader")
 	}

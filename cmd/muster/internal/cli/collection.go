@@ -17,7 +17,7 @@ of their own in the application. All others, and plugins, are entries of its lis
       name: current
       attributes: {path: /srv/shop/current, target: "releases/${release}"}
 
-Entries are applied in this order. Texts in attributes are templates, unless the entry has "verbatim: true".`
+Entries are applied in this order. Strings in attributes are templates, unless the entry has "verbatim: true".`
 
 func collectionCommand() command {
 	return command{use: "collection", short: "Kinds of resources, and their attributes", long: collectionHelp,

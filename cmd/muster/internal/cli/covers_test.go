@@ -227,7 +227,7 @@ func siteLines(lines map[string]string, file string) {
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
 		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
 		"host.drift.reapply": "drift reapply h -E e",
-		"audit.export":       "log audit export", "rollouts.pending.list": "rollout backlog", "webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"audit.export":       "log audit export", "rollouts.pending.list": "rollout pending", "webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
 		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit", "site.audit.export": "log audit export",
 	} {

@@ -22,7 +22,7 @@ import (
 
 func debugCommand() command {
 	return command{use: "debug", short: "The data directory of a stopped node: its log and its state", without: []string{"server"},
-		long: `Read the data folder of a stopped node, or a copy of one, without changing it. Secrets are not shown. For encrypted values,
+		long: `Read the data directory of a stopped node, or a copy of one, without changing it. Secrets are not shown. For encrypted values,
 the organization and the key are shown.`,
 		example: "  muster cluster debug log /var/lib/muster --from 1200\n  muster cluster debug state /var/lib/muster host",
 		sub: []command{
@@ -48,7 +48,7 @@ func openFolder(data string) (*cluster.Folder, error) {
 		dir = data
 	}
 	if _, err := os.Stat(filepath.Join(dir, "raft")); err != nil {
-		return nil, usageError(fmt.Errorf("%s is not the data folder of a node: %w", data, err))
+		return nil, usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
 	}
 	return cluster.OpenFolder(dir, orchestrate.Tables())
 }

@@ -125,7 +125,7 @@ func documentCommand() command {
 			example: "  muster inventory document versions web1 packages",
 			columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "BYTES", "size")}),
 		forDocument("host.inventory.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "Compare a document between two times or two hosts", send: diffDocuments,
-			long:    "Without flags, it shows the last change, or how the other host differs now. Lists and texts are compared by their lines, in any order.",
+			long:    "Without flags, it shows the last change, or how the other host differs now. Lists and strings are compared by their lines, in any order.",
 			example: "  muster inventory document diff web1 packages --from 7d\n  muster inventory document diff web1 packages Staging/web2",
 			flags: func(f *pflag.FlagSet) {
 				whenFlag(f, "from", "the first document")

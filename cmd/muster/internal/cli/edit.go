@@ -40,7 +40,7 @@ func (n noun) edit(s *session) error {
 	}
 	dir, err := os.MkdirTemp("", "muster-edit-") // readable only by its owner, since a document may have secrets
 	if err != nil {
-		return fmt.Errorf("create a folder for the text: %w", err)
+		return fmt.Errorf("create a directory for the text: %w", err)
 	}
 	path := filepath.Join(dir, "document.yaml")
 	var refused error

@@ -10,7 +10,7 @@ import (
 )
 
 func enrolTokenCreate() command {
-	return command{use: "create", short: "Create one, and print the line that installs and enrols a machine with it", route: "enroltokens.create", send: printInstallLine,
+	return command{use: "create", short: "Create a token, and print the line that installs and enrols a machine with it", route: "enroltokens.create", send: printInstallLine,
 		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, checks its SHA-256 and runs it.\n" +
 			"Each machine becomes a host of the environment, named after its host name, with the labels and applications given here.\n" +
 			"The line contains the token, which is a secret and is printed only now.",

@@ -87,7 +87,7 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, command{use: "reset " + name, short: "Make a new token", route: "applicationkeys.reset", columns: cols})
 	case "webhook":
 		c.sub = append(c.sub, deliveries(n, "List what was sent to a webhook, with its responses, newest first"),
-			command{use: "run " + name, short: "Call a webhook now, and show its answer's status and properties", route: "webhooks.run", columns: columns("STATUS", "returnCode", "PROPERTIES", "properties"),
+			command{use: "run " + name, short: "Call a webhook now, and show the status and properties of its response", route: "webhooks.run", columns: columns("STATUS", "returnCode", "PROPERTIES", "properties"),
 				long: "Calls the webhook's address with its method, body, headers and parameters, signed like a delivery of events, from the node\n" +
 					"that is called. After a timeout, 429, 502, 503 or 504 it tries again up to twice. Each attempt is listed as a delivery.",
 				example: "  muster notification webhook run chat -O acme\n  muster notification webhook run deploy -O acme -o jsonpath='{.properties[0].value}'"})

@@ -19,8 +19,8 @@ func treeCommand() command {
 Files that match templates are rendered. All others are written as they are.`,
 		example: "  muster application tree upload site ./public --application web --wait\n  muster application tree download site site.tar.gz --application web",
 		sub: []command{
-			{use: "upload TREE PATH", short: "Replace a tree's content by a folder, or a tar, tar.gz or zip archive (- reads standard input)",
-				long: `Replace the content of a tree by a folder, or by a tar, tar.gz or zip archive (- reads standard input).
+			{use: "upload TREE PATH", short: "Replace a tree's content by a directory, or a tar, tar.gz or zip archive (- reads standard input)",
+				long: `Replace the content of a tree by a directory, or by a tar, tar.gz or zip archive (- reads standard input).
 
 Hosts get the files that changed, and lose those that left the tree. Modes and empty directories are kept, and .git is
 left out. Links and devices are refused.`,

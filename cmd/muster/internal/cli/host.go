@@ -37,7 +37,7 @@ func attach(field string) func(s *session, op *client.Op) error {
 // hostCommands returns the commands that only hosts have.
 func hostCommands() []command {
 	return []command{
-		{use: "clone HOST", short: "Copy one; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
+		{use: "clone HOST", short: "Copy a host; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
 		{use: "install HOST APPLICATION", short: "Install an application on a host", route: "host.applications.create", extra: 1, waits: waitsForHost, request: attach("application"),
 			example: "  muster host install web1 web --wait\n  muster host install web -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait",
 			flags:   fileFlag("document of the context (settings, services) in JSON or YAML")},

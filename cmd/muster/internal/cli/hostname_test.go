@@ -23,19 +23,38 @@ func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 	}
 }
 
+func TestInventoryRunTakesHostAsArgument(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.ok("environment create Prod")
+	sh.ok("host create Prod/web1")
+	for _, line := range []string{"Prod/web1 ps", "web1 -c ps -E Prod", "ps -q env:Prod", "-c ps -n web1 -E Prod"} {
+		if out := sh.ok("inventory run " + line + " --dry-run -o jsonpath=[*].environment"); out != "Prod\n" {
+			t.Errorf("inventory run %s would ask %q", line, out)
+		}
+	}
+}
+
 func TestLikelyMistakesGetAProposal(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("environment create Prod")
 	for line, want := range map[string]string{
-		"host show web1 -E Prod":           "did you mean Dev/web1?",
-		"host show Dev/web1 -E Prod":       "leave out --environment",
-		"host install web* web -E Dev":     "give -q 'web*'",
-		"inventory package list openssl<3": "--older-than",
-		"inventory package list opensl":    "no host has reported",
-		"change list --since yesterday":    "muster rollout list",
-		"host pause Dev/web1 --for 2d":     "paused host",
-		"host pause Dev/web1 --for 2x":     "30m, 2h or 7d",
+		"host show web1 -E Prod":             "did you mean Dev/web1?",
+		"host show Dev/web1 -E Prod":         "leave out --environment",
+		"host install web* web -E Dev":       "give -q 'web*'",
+		"inventory package list openssl<3":   "--older-than",
+		"inventory package list opensl":      "no host has reported",
+		"change list --since yesterday":      "muster rollout list",
+		"host pause Dev/web1 --for 2d":       "paused host",
+		"host pause Dev/web1 --for 2x":       "30m, 2h or 7d",
+		"host reapply Dev/web1 web":          "which file of web?",
+		"drift list --diff":                  "give HOST",
+		"drift list Dev/web1 --by host":      "give -q name:web1",
+		"drift list Dev/web1 -q app:web":     "give HOST or -q, not both",
+		"drift waivers Prod/web1":            `no host "web1"`,
+		"inventory run Dev/web1 ps -n all":   "which hosts?",
+		"inventory run Dev/web1 ps -c facts": "name one command",
 	} {
 		if _, errs, _ := sh.run(line); !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %q, want %q", line, errs, want)

@@ -79,7 +79,7 @@ func parsePart(s string) (pathPart, error) {
 	if strings.HasPrefix(s, `"`) {
 		text, err := strconv.Unquote(s)
 		if err != nil {
-			return pathPart{}, usagef("-o jsonpath: %s is not a text in quotes", s)
+			return pathPart{}, usagef("-o jsonpath: %s is not a string in quotes", s)
 		}
 		return pathPart{text: text}, nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
-func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data folder of the node") }
+func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data directory of the node") }
 
 func clusterKeyCommand() command {
 	return command{use: "key", short: "The key for the cluster's secrets, on disk and in snapshots",
@@ -26,10 +26,10 @@ passphrase separately from both.`,
 		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n  muster cluster key rotate\n" +
 			"  muster cluster snapshot verify muster.snapshot --key-file /media/safe/muster.keys",
 		sub: []command{
-			{use: "export FILE", short: "Copy the cluster's keys out of the data folder of a node, encrypted with a passphrase", access: offline, run: exportKeys,
-				long: `Copy the cluster's keys, earlier ones included, out of the data folder of a node, which may run, and encrypt them with a
+			{use: "export FILE", short: "Copy the cluster's keys out of the data directory of a node, encrypted with a passphrase", access: offline, run: exportKeys,
+				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which may run, and encrypt them with a
 passphrase of at least 12 characters. It is asked for on a terminal; elsewhere give --passphrase-file or --passphrase-fd. The command
-needs the right to read that folder, and no server. The file is created with mode 0600 and must not exist yet. It is a file of age
+needs the right to read that directory, and no server. The file is created with mode 0600 and must not exist yet. It is a file of age
 (age -d opens it, too), armored, so that it can be printed on paper.
 
 With --clear the keys are not encrypted: then the file and a snapshot reveal all secrets.`,
@@ -40,8 +40,8 @@ With --clear the keys are not encrypted: then the file and a snapshot reveal all
 					f.Bool("clear", false, "do not encrypt the file")
 					passphraseFlags(f, "that encrypts the file")
 				}},
-			{use: "import FILE", short: "Put exported keys of the cluster into the data folder of a stopped node", access: offline, run: importKeys,
-				long: `Put the keys of a file that muster cluster key export wrote into the data folder of a stopped node, beside those that it has.
+			{use: "import FILE", short: "Put exported keys of the cluster into the data directory of a stopped node", access: offline, run: importKeys,
+				long: `Put the keys of a file that muster cluster key export wrote into the data directory of a stopped node, beside those that it has.
 That is for a node whose keys are lost, when no other node has them: a running node gets them from the others by itself. A file
 of keys there that is damaged is kept beside the new one, under a name that ends in .damaged. The passphrase of an
 encrypted file is asked for on a terminal.`,
@@ -62,7 +62,7 @@ func exportKeys(s *session) error {
 	}
 	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterFolder(data)))
 	if err != nil {
-		return usageError(fmt.Errorf("%s has no keys of a cluster that can be read: give the data folder of a node with --data: %w", data, err))
+		return usageError(fmt.Errorf("%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
 	}
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {

@@ -253,7 +253,7 @@ folder use the organization in the folder.`,
 			}},
 			{use: "set [NAME]", short: "Set the organization and environment of a login, by default the current one", access: offline, run: setContext,
 				long: `Set the default organization and environment of commands. A new organization removes the environment, unless one is
-given, too. An empty text removes a default: --environment=.`,
+given, too. An empty string removes a default: --environment=.`,
 				flags: func(f *pflag.FlagSet) {
 					f.StringP("organization", "O", "", "organization of commands that name none")
 					f.StringP("environment", "E", "", "environment of commands that name none")

@@ -25,7 +25,7 @@ func auditFlags(f *pflag.FlagSet) {
 	f.String("kind", "", "only changes of this type of object: host, setting, application, ...")
 	f.String("action", "", "only this operation, or operations with this prefix: settings, settings.update")
 	f.String("object", "", "only actions on this path or below it: environments/Dev")
-	f.String("text", "", "only records with this text, ignoring case")
+	f.String("text", "", "only records that contain this string, ignoring case")
 	f.String("cursor", "", "continue after this cursor of a record")
 	f.Bool("secrets", false, "only actions that showed secrets in clear")
 }

@@ -46,7 +46,7 @@ func lifeCommands() []command {
 		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster machine destroy web1 -O acme -E Dev\n  muster machine operation list"},
 		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
 		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.machine.upgrade_agent", waits: waitsForHost,
-			long: "Queue a change that replaces the agent by the binary in the nodes' folder of agent packages. The agent gets it over\n" +
+			long: "Queue a change that replaces the agent by the binary in the nodes' directory of agent packages. The agent gets it over\n" +
 				"the bus and tries it first. If the new binary does not reach the bus, the old one continues, and the change fails\n" +
 				"with the reason. An agent that has this binary already is left alone.",
 			example: "  muster machine upgrade-agent web1 --wait -O acme -E Dev\n  muster machine show web1 -o yaml      # see agentVersion",

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"slices"
@@ -63,18 +64,19 @@ func (n noun) verbs() []command {
 	if n.Command.Waits {
 		waits = waitsForAll
 	}
+	one, many := n.words()
 	updateHelp := ""
 	if n.Files {
 		updateHelp = "Files, parameters and settings in the document only count when it is created. Afterwards use muster file,\n" +
 			"muster parameter and muster setting, or muster apply for a folder with everything."
 	}
 	all := []command{
-		{use: "list", short: "List them", list: true, columns: cols},
-		{use: "show " + name, short: "Show one", columns: cols},
-		{use: "create [" + name + "]", short: "Create " + article(n.Command.Noun) + " " + n.Command.Noun, extra: 1, run: n.write("create"), flags: n.flags, waits: waits},
-		{use: "update [" + name + "]", short: "Change the given fields; the others remain", long: updateHelp, run: n.write("update"), flags: n.flags, waits: waits},
-		{use: "delete " + name, short: "Delete one", waits: waits},
-		{use: "clone " + name + " NEW-NAME", short: "Copy one, with another name", extra: 1, columns: cols,
+		{use: "list", short: "List the " + many, list: true, columns: cols},
+		{use: "show " + name, short: "Show " + one, columns: cols},
+		{use: "create [" + name + "]", short: "Create " + one, extra: 1, run: n.write("create"), flags: n.flags, waits: waits},
+		{use: "update [" + name + "]", short: "Change the given fields of " + one, long: updateHelp, run: n.write("update"), flags: n.flags, waits: waits},
+		{use: "delete " + name, short: "Delete " + one, waits: waits},
+		{use: "clone " + name + " NEW-NAME", short: "Copy " + one + ", with another name", extra: 1, columns: cols,
 			request: func(s *session, op *client.Op) error { op.Query.Set("name", s.args[1]); return nil }},
 		{use: "lock " + name, short: "Refuse changes until it is unlocked"},
 		{use: "unlock " + name, short: "Allow changes again"},
@@ -88,7 +90,7 @@ func (n noun) verbs() []command {
 		kept = append(kept, c)
 	}
 	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Answer == routeNamed(n.Route+".update", "").Body {
-		kept = append(kept, command{use: "edit " + name, short: "Change one in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits})
+		kept = append(kept, command{use: "edit " + name, short: "Change " + one + " in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits})
 	}
 	if n.Picture {
 		kept = append(kept, n.picture())
@@ -96,11 +98,20 @@ func (n noun) verbs() []command {
 	return kept
 }
 
-func article(noun string) string {
-	if strings.ContainsAny(noun[:1], "aeio") {
-		return "an"
+// words returns what the help calls one object, with its article, and several.
+func (n noun) words() (one, many string) {
+	word := cmp.Or(map[string]string{
+		"enrol-token": "enrolment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
+		"notification": "channel", "selector": "saved selector",
+	}[n.Command.Noun], n.Command.Noun)
+	one, many = "a "+word, word+"s"
+	if strings.ContainsAny(word[:1], "aeio") {
+		one = "an " + word
 	}
-	return "a"
+	if stem, ok := strings.CutSuffix(word, "ry"); ok {
+		many = stem + "ries"
+	}
+	return one, many
 }
 
 // flags adds the flags of create and update.
@@ -224,7 +235,8 @@ func (s *session) readDocument() (map[string]any, error) {
 // picture returns the commands for an object's picture.
 func (n noun) picture() command {
 	level := func(*session) (string, error) { return n.Name, nil }
-	return command{use: "thumb", short: "The picture of one", sub: []command{
+	one, _ := n.words()
+	return command{use: "thumb", short: "The picture of " + one, sub: []command{
 		{use: "upload " + n.Command.Argument + " PATH", short: "Upload its picture (- reads standard input)", route: "thumb.set", level: level, extra: 1, send: upload},
 		{use: "download " + n.Command.Argument + " PATH", short: "Write its picture to a path (- writes standard output)", route: "thumb.show", level: level, extra: 1, send: download},
 	}}

@@ -212,7 +212,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"parameter list --application web -o name", "Greeting\n"},
 		{"setting create domain -f " + sh.file("domain.json", `{"value": "example.org"}`) + " -o name", "domain\n"},
 		{"setting set port 8080", ""},
-		{"setting set text 8080 --text -E Dev", ""},
+		{"setting set text 8080 --string -E Dev", ""},
 		{"setting list", "KEY     VALUE        LINK  PROPERTY\ndomain  example.org\nport    8080\n"},
 		{"setting show text -E Dev -o json", "{\n"},
 		{"group list -o name", ""},
@@ -234,7 +234,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		}
 	}
 	if got := sh.ok("setting show text -E Dev -o json"); !strings.Contains(got, `"value": "8080"`) {
-		t.Errorf("--text: %s", got)
+		t.Errorf("--string: %s", got)
 	}
 	if got := sh.ok("setting show port -o json"); !strings.Contains(got, `"value": 8080`) {
 		t.Errorf("a number: %s", got)

@@ -18,17 +18,17 @@ func clusterRecover() command {
 	return command{use: "recover", short: "After the permanent loss of a majority: continue with a single stopped node", access: offline, run: recoverNode,
 		long: `After the permanent loss of a majority: continue with a single stopped node.
 
-It changes the data folder of a stopped node, so that the node is the only member of its cluster. The node's data is kept. Data
+It changes the data directory of a stopped node, so that the node is the only member of its cluster. The node's data is kept. Data
 that only the lost nodes had is lost, including acknowledged writes if this node was behind. So choose the node with the
 highest index (muster cluster debug state DATA shows it). A new epoch begins.
 
 Then start the node, check it with muster cluster status, and let the others join again with a token and EMPTY
-data folders. Never start a lost node with its old folder: two such nodes could form a second cluster.`,
+data directories. Never start a lost node with its old directory: two such nodes could form a second cluster.`,
 		example: "  muster cluster recover --data /var/lib/muster --name n1 --cluster 10.0.0.1:8001\n" +
 			"  muster server --data /var/lib/muster --name n1 ...\n  muster cluster token create --uses 2 > token      # then on two others: muster server --join 10.0.0.1:8001 --token-file token",
 		flags: func(f *pflag.FlagSet) {
-			f.String("data", "/var/lib/muster", "data folder of the stopped node")
-			f.String("name", "", "name of the node (default: the name in the folder)")
+			f.String("data", "/var/lib/muster", "data directory of the stopped node")
+			f.String("name", "", "name of the node (default: the name in the directory)")
 			f.String("cluster", "", "address at which other nodes will reach it, like 10.0.0.1:8001 (default: its old one)")
 			f.Bool("yes", false, "do not ask")
 		}}
@@ -41,7 +41,7 @@ func recoverNode(s *session) error {
 		return err
 	}
 	if given := s.text("name"); given != "" && given != name {
-		return usagef("%s is the folder of the node %s, not of %s", data, name, given)
+		return usagef("%s is the directory of the node %s, not of %s", data, name, given)
 	}
 	if address != "" {
 		if err := cluster.CheckAddress(address); err != nil {
@@ -49,7 +49,7 @@ func recoverNode(s *session) error {
 		}
 	}
 	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. What only the other nodes have is lost, and none of them may ever be "+
-		"started on its old folder again.", name)); err != nil {
+		"started on its old directory again.", name)); err != nil {
 		return err
 	}
 	done, err := cluster.Recover(s.ctx, cluster.Config{
@@ -62,7 +62,7 @@ func recoverNode(s *session) error {
 		return s.printValue(done)
 	}
 	_, err = fmt.Fprintf(s.w, "%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
-		"Start it, then let the others join again with a token and empty data folders.\n",
+		"Start it, then let the others join again with a token and empty data directories.\n",
 		done.Node, done.Index, done.Time.Format(time.RFC3339), done.Epoch, strings.Join(done.Dropped, ", "))
 	return err
 }
@@ -75,7 +75,7 @@ func nodeIn(data string) (string, error) {
 	path := filepath.Join(clusterFolder(data), "node.json")
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "", usageError(fmt.Errorf("%s is not the data folder of a node: %w", data, err))
+		return "", usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
 	}
 	var r struct {
 		Node string `json:"node"`

@@ -66,7 +66,7 @@ func rolloutCommand() command {
 				flags: func(f *pflag.FlagSet) {
 					f.String("state", "", "only pending, running, succeeded, failed, cancelled or skipped")
 				}},
-			{use: "backlog", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
+			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
 				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
 			pause, retry, revert,
 			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),

@@ -26,11 +26,11 @@ func extendSetting(n noun, c *command) {
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
 		command{use: "set KEY VALUE", short: "Set the value of a setting, or create it", route: "settings.bulk", level: n.level, extra: 2, waits: waitsForAll, request: setSetting, send: sendSetting,
-			long: "Set the value of a setting, or create it. The value is text, unless it is valid JSON that templates print as you typed it:\n" +
-				"8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are text. If the schema requires text, the value is text.\n\n" +
-				"The value - is asked for, or read from standard input without its last line break. Give secrets and long texts like that.",
+			long: "Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates print as you typed it:\n" +
+				"8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a string, the value is one.\n\n" +
+				"The value - is asked for, or read from standard input without its last line break. Give secrets and long strings like that.",
 			flags: func(f *pflag.FlagSet) {
-				f.Bool("text", false, "use the value as text, even if it is valid JSON")
+				f.Bool("string", false, "use the value as a string, even if it is valid JSON")
 				f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
 			}},
 		command{use: "origin KEY", short: "Show the value for an application on a host, and where it comes from", route: "host.applications.origin-settings.show", columns: value},
@@ -68,9 +68,9 @@ func (s *session) typedValue() (value any, err error) {
 	}
 	value = ordered.ParseValue(s.args[1])
 	switch {
-	case s.on("text") && s.on("json"):
-		return nil, usagef("give --text or --json, not both")
-	case s.on("text"):
+	case s.on("string") && s.on("json"):
+		return nil, usagef("give --string or --json, not both")
+	case s.on("string"):
 		value = s.args[1]
 	case s.on("json"):
 		if value, err = ordered.Decode([]byte(s.args[1])); err != nil {
@@ -103,7 +103,7 @@ func settingBody(key string, value any) any {
 func sendSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)
 	err := s.cl.Call(s.ctx, op, nil)
-	if model.CodeOf(err) == model.Invalid && !s.on("text") && !s.on("json") {
+	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") {
 		op.Body = settingBody(s.args[0], s.args[1])
 		if again := s.cl.Call(s.ctx, op, nil); model.CodeOf(again) != model.Invalid {
 			err = again

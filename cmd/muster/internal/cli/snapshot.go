@@ -36,7 +36,7 @@ func snapshotCommand() command {
 A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
 are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately (muster cluster key export).
 Names and hashes of passwords are not encrypted, so protect a snapshot like a password. save and restore call the node in --api,
-or the first in --server that answers, and need an administrator of the site. inspect and verify read a file, or a folder in
+or the first in --server that responds, and need an administrator of the site. inspect and verify read a file, or a directory in
 DATA/cluster/raft/snapshots, and need no server.`,
 		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
@@ -170,7 +170,7 @@ func openSnapshot(path string) (f *os.File, isFolder bool, err error) {
 		f, err = os.Open(path)
 	}
 	if isFolder && errors.Is(err, fs.ErrNotExist) {
-		return nil, true, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the folders in DATA/cluster/raft/snapshots", filepath.Dir(path))
+		return nil, true, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the directories in DATA/cluster/raft/snapshots", filepath.Dir(path))
 	}
 	if err != nil {
 		return nil, false, usageError(fmt.Errorf("reading the snapshot: %w", err))

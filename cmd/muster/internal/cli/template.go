@@ -21,7 +21,7 @@ func delimiterFlags(f *pflag.FlagSet) {
 }
 
 func templateCommand() command {
-	return command{use: "template", short: "Try a template, without a server or for a host",
+	return command{use: "template", short: "Templates: try one, without a server or for a host",
 		example: "  muster template render --template nginx.conf --data settings.json\n  muster template preview web1 --template nginx.conf",
 		sub: []command{
 			{use: "render --template FILE --data FILE [--start S --end E]", short: "Render a template with the settings of a JSON file", access: offline, run: renderTemplate,

@@ -13,7 +13,7 @@ import (
 )
 
 func settingFlag(f *pflag.FlagSet) {
-	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a text and no secret; may be repeated")
+	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and no secret; may be repeated")
 }
 
 // addDriverAndSettings applies --driver and --setting to the document of a new platform or distribution.

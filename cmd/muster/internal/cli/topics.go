@@ -46,7 +46,7 @@ func helpTopics() []*cobra.Command {
    4   the wait took too long (--timeout); the work continues
    6   conflict: the name is taken, the object is in use or in the wrong state, or it changed meanwhile
   64   usage: the command line or a file is invalid
-  69   unreachable: no answer, or the cluster has no leader
+  69   unreachable: no response, or the cluster has no leader
   77   not allowed: wrong credentials, or no right
 
 Errors are one line on standard error. Standard output has only the result.`},
@@ -57,9 +57,9 @@ Errors are one line on standard error. Standard output has only the result.`},
   csv              the columns in full, with a heading; a cell that looks like a formula gets an apostrophe
   json, yaml       the documents of the server; create -f reads what show prints
   name             only the names, one in each line
-  jsonpath=WHAT    what a JSONPath (RFC 9535) selects: texts unchanged, other values as JSON
+  jsonpath=WHAT    what a JSONPath (RFC 9535) selects: strings unchanged, other values as JSON
 
-WHAT is one expression, which prints each value in a line, or a text with expressions in braces. Lists are printed as
+WHAT is one expression, which prints each value in a line, or a string with expressions in braces. Lists are printed as
 JSON arrays, so an expression for a list begins with [*]:`,
 			Example: `  muster host list -O acme -E Dev -o name
   muster host list -O acme -E Dev -o jsonpath='[*].name'
@@ -103,7 +103,7 @@ with its default organization and environment (muster context set):
   MUSTER_APPKEY_FILE     file with the token of an application key
   MUSTER_ORGANIZATION    default organization
   MUSTER_ENVIRONMENT     default environment
-  XDG_CONFIG_HOME        folder for the stored logins, muster/contexts.yaml (default: ~/.config)
+  XDG_CONFIG_HOME        directory for the stored logins, muster/contexts.yaml (default: ~/.config)
   VISUAL, EDITOR         editor for the command edit (default: vi)
 
 Secrets are never arguments: they are read from files, standard input or a terminal.`},

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const viewHelp = `A view is a CouchDB map function, optionally with a reduce function, in a folder like this:
+const viewHelp = `A view is a CouchDB map function, optionally with a reduce function, in a directory like this:
 
   _design/DESIGN/views/VIEW/map.js      function(doc) { emit(doc.facts.os, 1); }
   _design/DESIGN/views/VIEW/reduce.js   _count, _sum, _stats, or function(keys, values, rereduce) { ... }
@@ -28,7 +28,7 @@ A view is computed when it is queried, within 10 seconds.`
 func viewCommand() command {
 	const example = "  muster inventory view load ./_design\n  muster inventory view query reports/by_os --group"
 	return command{use: "view", alias: "views", short: "Reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "load DIR", short: "Load the design documents in a folder, and replace those of the same names", long: viewHelp,
+		{use: "load DIR", short: "Load the design documents in a directory, and replace those of the same names", long: viewHelp,
 			example: "  muster inventory view load ./_design", route: "inventory.designs.load", extra: 1, send: loadDesigns},
 		{use: "list", short: "List the views", route: "inventory.designs.list", send: listViews},
 		{use: "query DESIGN/VIEW", alias: "show", short: "Compute a view", run: queryView, flags: viewFlags,
@@ -39,7 +39,7 @@ func viewCommand() command {
 
 func viewFlags(f *pflag.FlagSet) {
 	queryFlag(f)
-	f.String("key", "", "only rows with this `KEY`: JSON, or a plain text")
+	f.String("key", "", "only rows with this `KEY`: JSON, or a plain string")
 	f.String("startkey", "", "only rows from this `KEY` on")
 	f.String("endkey", "", "only rows up to this `KEY`")
 	f.Bool("descending", false, "reverse the order; --startkey is then the greater key")
@@ -90,7 +90,7 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 
 func loadDesigns(s *session, op client.Op) (err error) {
 	if op.Body, err = readDesigns(s.args[0]); err != nil {
-		return usageError(fmt.Errorf("read the folder %s: %w", s.args[0], err))
+		return usageError(fmt.Errorf("read the directory %s: %w", s.args[0], err))
 	}
 	if err = listViews(s, op); err == nil && s.tabular() {
 		s.reported = true

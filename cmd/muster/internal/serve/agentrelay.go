@@ -81,7 +81,7 @@ func (a agentAPI) ask(ctx context.Context, hostID string, q wire.Question) (wire
 	}
 	var answer wire.Answer
 	if err := json.Unmarshal(out, &answer); err != nil {
-		return wire.Answer{}, fmt.Errorf("read the leader's answer: %w", err)
+		return wire.Answer{}, fmt.Errorf("read the leader's response: %w", err)
 	}
 	return answer, nil
 }

@@ -161,7 +161,7 @@ func (c clusterAPI) Leave(ctx context.Context, force bool) error {
 // markLeft records in the data folder that its node is no longer a member.
 func (c config) markLeft(log *slog.Logger) {
 	if err := atomicfile.Write(c.leftFile(), []byte(time.Now().UTC().Format(time.RFC3339)+"\n")); err != nil {
-		log.Warn("the folder could not be marked as one that left its cluster", "error", err)
+		log.Warn("the directory could not be marked as one that left its cluster", "error", err)
 	}
 }
 
@@ -197,7 +197,7 @@ const joinLimit = 20 * time.Second
 
 // checkPristine returns Conflict if joining another cluster would lose data.
 func checkPristine(r state.Reader, members []cluster.Member) error {
-	const how = "; only a server that holds nothing but its first start can join another cluster: empty its data folder, and start it with --join"
+	const how = "; only a server that holds nothing but its first start can join another cluster: empty its data directory, and start it with --join"
 	switch {
 	case len(members) > 1:
 		return model.Errorf(model.Conflict, "this server is a member of a cluster of %d nodes%s", len(members), how)

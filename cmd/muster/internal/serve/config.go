@@ -85,7 +85,7 @@ func defaultConfig(version string) config {
 func (c *config) define(s *settings) {
 	host, _ := os.Hostname()
 	s.StringVar(&c.Name, "name", strings.ToLower(host), "name of this node, unique in the cluster and kept for good")
-	s.StringVar(&c.Data, "data", "/var/lib/muster", "folder of this node's state, keys and snapshots")
+	s.StringVar(&c.Data, "data", "/var/lib/muster", "directory of this node's state, keys and snapshots")
 	s.address(&c.HTTP, "http", ":8000", "address of the REST API")
 	s.address(&c.Cluster, "cluster", ":8001", "address of the port between nodes (mutual TLS)")
 	s.address(&c.Gossip, "gossip", ":8002", "address of the gossip between nodes (TCP and UDP, encrypted)")
@@ -96,12 +96,12 @@ func (c *config) define(s *settings) {
 	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "wait for this many nodes, then form a new cluster (with --join and --token-file)")
 	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by commas); a member finds the others there if all have new addresses")
 	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed on a member; with --bootstrap-expect, the secret")
-	s.StringVar(&c.RaftStore, "raft-store", "", "storage of the Raft log: wal or boltdb (default: wal for a new data folder, else the one that it has)")
+	s.StringVar(&c.RaftStore, "raft-store", "", "storage of the Raft log: wal or boltdb (default: wal for a new data directory, else the one that it has)")
 	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10, "multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while processors are busy; higher ones are for slow networks; set the same on all nodes")
 	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0, "interval of snapshots of the cluster to this node's disk; 0 disables them")
 	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0, "how many snapshots to keep")
 	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0, "delete snapshots older than this, except the newest; 0 is no limit")
-	s.StringVar(&c.SnapshotDir, "snapshot-dir", "", "folder of the snapshots, which contain secrets (default: snapshots in the data folder)")
+	s.StringVar(&c.SnapshotDir, "snapshot-dir", "", "directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day, "how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its end must join again (24h to 43800h)")
 	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day, "how long a gossip key is used before it is replaced (1h to 8760h)")
 	s.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error")
@@ -171,7 +171,7 @@ func (c *config) checkNode() error {
 		wrong("--name %q: give 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends", c.Name)
 	}
 	if c.Data == "" {
-		wrong("--data is empty: name the folder of this node's state")
+		wrong("--data is empty: name the directory of this node's state")
 	}
 	if c.Pprof != "" && (!isAddress(c.Pprof) || !isLoopback(c.Pprof)) {
 		wrong("--pprof %q: give an address of the loopback, like 127.0.0.1:6060, as profiles are served without a login", c.Pprof)

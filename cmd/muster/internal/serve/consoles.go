@@ -57,7 +57,7 @@ func (c consoleAPI) Output(ctx context.Context, hostID, after string) (text, cur
 	}
 	var out spec.ConsoleOutput
 	if err := json.Unmarshal(answer, &out); err != nil {
-		return "", "", fmt.Errorf("read the leader's answer: %w", err)
+		return "", "", fmt.Errorf("read the leader's response: %w", err)
 	}
 	return out.Text, out.Cursor, nil
 }

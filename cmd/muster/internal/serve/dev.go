@@ -68,7 +68,7 @@ Ctrl-C stops it.
 
 Platforms may use this machine's libvirt. With --simulate, platforms of any class are simulated unless they have
 a setting that says where they are, like libvirt.connectUrl. Their machines are agents in this
-process with the real protocol, each on a folder below DIR/machines. Files are written there; packages, their
+process with the real protocol, each on a directory below DIR/machines. Files are written there; packages, their
 repositories, services, users and groups are only written down, and no program is run. Packages whose name begins with
 no-such- fail.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -88,11 +88,11 @@ no-such- fail.`,
 			return d.run(cmd.Context(), nodes, httpAddr)
 		},
 	}
-	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: agents in this process, each on a scratch folder below --data")
+	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: agents in this process, each on a scratch directory below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
-	cmd.Flags().StringVar(&data, "data", "muster-dev", "folder of its state")
+	cmd.Flags().StringVar(&data, "data", "muster-dev", "directory of its state")
 	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
 	cmd.Flags().StringVar(&level, "log-level", "warn", "debug, info, warn or error")
 	return cmd
@@ -218,7 +218,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	var ports []int
 	if b, err := os.ReadFile(file); err == nil {
 		if err := json.Unmarshal(b, &ports); err != nil {
-			return nil, fmt.Errorf("%s is damaged; remove the folder to start from scratch: %w", file, err)
+			return nil, fmt.Errorf("%s is damaged; remove the directory to start from scratch: %w", file, err)
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -411,7 +411,7 @@ func (d *dev) printInstructions(i devInfo) {
 	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n", i.Web)
 	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
 		i.API, i.Admin.Username, quoted(i.Admin.PasswordFile), i.Organization, i.Environment)
-	fmt.Fprintf(d.out, "\nStart an agent (without root on a scratch folder; leave --root out to manage this machine):\n"+
+	fmt.Fprintf(d.out, "\nStart an agent (without root on a scratch directory; leave --root out to manage this machine):\n"+
 		"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --name web1\n\nCtrl-C stops it.\n", quoted(agentProgram()), i.Bus, quoted(i.EnrolToken))
 }
 

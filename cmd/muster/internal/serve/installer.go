@@ -16,7 +16,7 @@ import (
 
 const (
 	agentPackagesDir  = "/usr/share/muster/agent"
-	agentPackagesHelp = "`folder` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent"
+	agentPackagesHelp = "`directory` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent"
 )
 
 func (c *config) checkPublicBus() error {

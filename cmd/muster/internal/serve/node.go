@@ -65,7 +65,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		}
 	}()
 	if err := os.MkdirAll(cfg.Data, 0o700); err != nil {
-		return nil, fmt.Errorf("the data folder cannot be made; choose another with --data: %w", err)
+		return nil, fmt.Errorf("the data directory cannot be made; choose another with --data: %w", err)
 	}
 	if err := cfg.prepareDataDir(); err != nil {
 		return nil, err
@@ -231,7 +231,7 @@ func (c config) leftFile() string { return filepath.Join(c.clusterDir(), "left")
 // the previous state.
 func (c config) prepareDataDir() error {
 	if b, err := os.ReadFile(c.leftFile()); err == nil {
-		return fmt.Errorf("this node left its cluster at %s, or was removed then: delete its folder %s to join again or to start from scratch, or choose another with --data",
+		return fmt.Errorf("this node left its cluster at %s, or was removed then: delete its directory %s to join again or to start from scratch, or choose another with --data",
 			strings.TrimSpace(string(b)), c.clusterDir())
 	}
 	if _, err := os.Stat(c.preJoinDir()); err != nil {

@@ -38,7 +38,7 @@ func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 		Short: "Run one orchestrator node",
 		Long: `Run one orchestrator node: the REST API, its share of the replicated state, and a hub for agents.
 
-On an empty data folder it makes a cluster of one, with its own certificate authority and a first
+On an empty data directory it makes a cluster of one, with its own certificate authority and a first
 administrator, whose password it writes to DATA/admin-password. Further nodes join it:
 
   muster cluster token create --uses 2 > join-token                   # on the first node
@@ -109,7 +109,7 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 		log.Info("stopping")
 	case err = <-m.done:
 		if errors.Is(err, errLeft) {
-			log.Info("left the cluster; the data folder can be deleted", "data", cfg.Data)
+			log.Info("left the cluster; the data directory can be deleted", "data", cfg.Data)
 			err = nil
 		}
 	}

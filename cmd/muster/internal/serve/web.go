@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/ui"
 )
 
-const uiDirHelp = "serve the web interface from this `folder`, like api/ui/static, to work on it without building"
+const uiDirHelp = "serve the web interface from this `directory`, like api/ui/static, to work on it without building"
 
 // withWeb serves the web interface at all paths that rest does not use. Programs that forgot /api still get the API's error.
 func withWeb(rest http.Handler, dir string) http.Handler {
