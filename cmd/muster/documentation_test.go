@@ -77,6 +77,7 @@ func validateApplication(text string) error {
 // musterCommands returns the commands of a shell script that begin with muster, without redirections. It leaves out here documents.
 func musterCommands(script string) (out []string) {
 	script = regexp.MustCompile(`(?s)<<'END'.*?\nEND\n`).ReplaceAllString(script, "\n")
+	script = strings.ReplaceAll(script, "\\\n", "")
 	command := regexp.MustCompile(`(?m)(?:^|[|;(&] ?|until |do )(?:bin/)?(muster (?:'[^']*'|"[^"]*"|[^'"#|;&<>)\n])*)`)
 	for _, m := range command.FindAllStringSubmatch(script, -1) {
 		line, _, _ := strings.Cut(m[1], " ...")

@@ -27,6 +27,7 @@ func mentionedCommands(name, text string) (all [][]string) {
 	if strings.HasSuffix(name, ".go") {
 		text = goStrings(text)
 	}
+	text = strings.NewReplacer("-g muster", "", "-u muster", "").Replace(text) // the group and the user
 	for _, m := range regexp.MustCompile("(?m)(?:^|\\\\n|bin/|[ \t`\"'(>])muster((?: [a-z][a-z-]*)+)").FindAllStringSubmatch(text, -1) {
 		all = append(all, strings.Fields(m[1]))
 	}
