@@ -86,8 +86,11 @@ func TestDemo(t *testing.T) {
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
-	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") || strings.Count(out.String(), " s\n    ") != 8 {
+	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") || strings.Count(out.String(), " ... ") != 8 {
 		t.Errorf("the summary is missing:\n%s", &out)
+	}
+	if !strings.Contains(out.String(), "\n    -- bob\n    +- eve\n") || !strings.HasSuffix(out.String(), nextSteps) {
+		t.Errorf("the diff or what to try next is missing:\n%s", &out)
 	}
 	waitForExit(t, dir)
 }
@@ -130,7 +133,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 		{"the drift is not detected", 5, func(_ context.Context, d *demo) error {
 			d.agents[0].Kill()
 			return nil
-		}, []string{"waited", "for the compliance error"}, true},
+		}, []string{"waited", "for the drift"}, true},
 		{"a script ran too often", 7, func(_ context.Context, d *demo) error {
 			return os.WriteFile(filepath.Join(d.agents[1].Root, notePath), []byte("greeting is now: Mind the gap.\n"), 0o600)
 		}, []string{notePath + " on web2", "expected"}, false},

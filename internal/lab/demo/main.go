@@ -69,13 +69,23 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 	if stopErr := d.stop(); err == nil {
 		err = stopErr
 	}
+	if err == nil {
+		fmt.Fprint(d.out, nextSteps)
+	}
 	return err
 }
+
+const nextSteps = `
+What to try next:
+  make demo KEEP=1            the same, and leave it running for your own commands and the browser
+  bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
+  docs/tutorial/cluster.md    three nodes with TLS, and a real host
+`
 
 // step is a part of the demonstration.
 type step struct {
 	title string
-	do    func(ctx context.Context) (string, error) // returns a sentence that says what was checked
+	do    func(ctx context.Context) (string, error) // returns what was checked, and the output of commands
 }
 
 // runSteps runs the steps in order, and prints a line for each and a summary.
@@ -94,7 +104,7 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 			}
 			return fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
 		}
-		fmt.Fprintf(d.out, "%.1f s\n    %s\n", time.Since(at).Seconds(), checked)
+		fmt.Fprintf(d.out, "%.1f s\n    %s\n", time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
 	}
 	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n", len(steps), time.Since(began).Seconds())
 	return nil
@@ -129,6 +139,12 @@ func (d *demo) restartNodes(ctx context.Context) error {
 	return nil
 }
 
+// login returns the environment variables with which the command line reaches the first node.
+func (d *demo) login() []string {
+	return []string{"MUSTER_API=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
+		"MUSTER_ORGANIZATION=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env}
+}
+
 // printAccess prints how to use and how to stop what is still running.
 func (d *demo) printAccess() {
 	fmt.Fprintf(d.out, "\nAll processes are still running. State, logs and scratch roots are in %s\n", d.dir)
@@ -145,7 +161,13 @@ func (d *demo) printAccess() {
 	for _, n := range d.site.Nodes {
 		pids = append(pids, strconv.Itoa(n.Pid()))
 	}
-	fmt.Fprintf(d.out, "Log in with:\n  export MUSTER_API=%s MUSTER_USER=admin MUSTER_PASSWORD_FILE=%s MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n  %s host list\n",
-		d.site.Nodes[0].API(), d.site.AdminPasswordFile(), d.site.Org, d.site.Env, filepath.Join(d.bin, "muster"))
+	fmt.Fprintf(d.out, `
+What to try next:
+  export %s
+  %[2]s host list
+  echo hello >> %[3]s
+  %[2]s drift list web1 --diff
+  %[2]s web
+`, strings.Join(d.login(), " "), filepath.Join(d.bin, "muster"), filepath.Join(d.agents[0].Root, motdPath))
 	fmt.Fprintf(d.out, "Stop it with:\n  kill %s\n", strings.Join(pids, " "))
 }

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -46,8 +48,8 @@ func (d *demo) steps() []step {
 		{"an organization, an environment, an application with a FreeMarker template", d.createApplication},
 		{"two agents enrol, each on a scratch root", d.startAgents},
 		{"the application is installed on both hosts", d.install},
-		{"a managed file is changed by hand: a compliance error appears", d.drift},
-		{"the live action repairs it", d.repair},
+		{"a managed file is changed by hand: Muster reports the drift", d.drift},
+		{"one command puts the file back", d.repair},
 		{"a setting is changed: its handler runs", d.handler},
 		{"the leader is killed: the next change still arrives", d.killLeader},
 	}
@@ -125,7 +127,7 @@ func (d *demo) startAgents(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	return "web1 and web2 are READY; the token pinned the cluster's CA and the organization's key", nil
+	return "web1 and web2 are connected; the token pinned the cluster's CA and the organization's key", nil
 }
 
 // waitState waits until a host has a state. It fails at once if the agent has exited.
@@ -245,12 +247,12 @@ func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.C
 
 func (d *demo) drift(ctx context.Context) (string, error) {
 	a := d.agents[0]
-	if err := os.WriteFile(filepath.Join(a.Root, motdPath), []byte("changed by hand\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(a.Root, motdPath), []byte(strings.Replace(wantMotd(a, "Have a good day."), "bob", "eve", 1)), 0o600); err != nil {
 		return "", err
 	}
 	at := time.Now()
 	var found model.ComplianceError
-	err := poll.Wait(ctx, "the compliance error", d.waitTimeout, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(ctx, "the drift", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		if err != nil || len(es) == 0 {
 			return false, err
@@ -263,33 +265,40 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 	}
 	took := time.Since(at)
 	if found.Application != app || found.Name != "motd" {
-		return "", fmt.Errorf("the compliance error is of %s/%s", found.Application, found.Name)
-	}
-	expected, _ := json.Marshal(found.ExpectedState)
-	observed, _ := json.Marshal(found.CurrentState)
-	if len(expected) < 3 || len(observed) < 3 || string(expected) == string(observed) {
-		return "", fmt.Errorf("the compliance error has expected %s, observed %s", expected, observed)
+		return "", fmt.Errorf("the drift is that of %s/%s", found.Application, found.Name)
 	}
 	if err := d.waitState(ctx, a, model.HostError); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("seen after %.2f s: expected %s, observed %s", took.Seconds(), expected, observed), nil
+	hosts, err := d.muster(ctx, "host list", "drifted")
+	if err != nil {
+		return "", err
+	}
+	diff, err := d.muster(ctx, "drift list "+a.Host+" --diff", "+- eve")
+	return fmt.Sprintf("reported after %.2f s, without a scan\n%s%s", took.Seconds(), hosts, diff), err
+}
+
+// muster runs a command of the command line, and returns it with its output, which must contain want.
+func (d *demo) muster(ctx context.Context, arguments, want string) (string, error) {
+	cmd := exec.CommandContext(ctx, filepath.Join(d.bin, "muster"), strings.Fields(arguments)...)
+	cmd.Env = append(d.login(), "HOME="+d.dir) // the user's own contexts have no effect
+	out, err := cmd.CombinedOutput()
+	if err == nil && !strings.Contains(string(out), want) {
+		err = fmt.Errorf("expected %q in its output", want)
+	}
+	if err != nil {
+		return "", fmt.Errorf("muster %s: %w\n%s", arguments, err, out)
+	}
+	return "\n$ muster " + arguments + "\n" + string(out), nil
 }
 
 func (d *demo) repair(ctx context.Context) (string, error) {
 	a := d.agents[0]
-	before, err := d.lastChanges(ctx, 2)
+	shown, err := d.muster(ctx, "drift reapply "+a.Host+" "+motdPath+" --wait", "")
 	if err != nil {
 		return "", err
 	}
-	op := client.Op{Name: "host.applications.files.update", Params: d.site.Params("host", a.Host, "app", app, "file", "motd")}
-	if err := d.call(ctx, 2, op, nil); err != nil {
-		return "", err
-	}
-	if err := d.waitForChanges(ctx, 0, a, before[0]); err != nil {
-		return "", err
-	}
-	err = poll.Wait(ctx, "the compliance error to disappear", d.waitTimeout, func(ctx context.Context) (bool, error) {
+	err = poll.Wait(ctx, "the drift to disappear", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		return err == nil && len(es) == 0, err
 	})
@@ -299,7 +308,7 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 	if err := errors.Join(onDisk(a, motdPath, wantMotd(a, "Have a good day.")), d.waitState(ctx, a, model.HostReady)); err != nil {
 		return "", err
 	}
-	return "the file is as described again, the error is gone, the host is READY", nil
+	return "the file is as described again, and the drift is gone\n" + shown, nil
 }
 
 func (d *demo) handler(ctx context.Context) (string, error) {
