@@ -44,14 +44,14 @@ func SessionsOf(userID string) string { return "user/" + userID }
 // Session is the document of a session. Only the answer to its creation contains Token.
 type Session struct {
 	UUID        string `json:"uuid"`
-	Kind        string `json:"kind"`
+	Kind        string `json:"kind" enum:"browser,client"` // the kind of program that opened it
 	Description string `json:"description"`
-	Address     string `json:"address"`
+	Address     string `json:"address"` // of the client that opened it
 	Created     string `json:"created"`
 	Expires     string `json:"expires"`
 	LastUsed    string `json:"lastUsed,omitempty"` // accurate to about an hour
 	Current     bool   `json:"current,omitempty"`  // the session of this request
-	Token       string `json:"token,omitempty"`
+	Token       string `json:"token,omitempty"`    // only in the response to its creation
 }
 
 // LoginKey signs what sessions send.
@@ -182,8 +182,8 @@ func (i *IdentityRow) Parent() (table, key string) { return "user", i.UserID }
 // Identity is the document of a user's login at an OpenID provider.
 type Identity struct {
 	UUID    string `json:"uuid"`
-	Issuer  string `json:"issuer"`
-	Subject string `json:"subject"`
+	Issuer  string `json:"issuer"`  // URL of the OpenID provider
+	Subject string `json:"subject"` // id of the user at the provider
 	Created string `json:"created"`
 }
 
@@ -240,12 +240,12 @@ type Invitation struct {
 	Organization string `json:"organization"`
 	Environment  string `json:"environment,omitempty"`
 	Host         string `json:"host,omitempty"`
-	Group        string `json:"group"`
+	Group        string `json:"group"` // name of the group
 	Username     string `json:"username"`
-	By           string `json:"by"`
+	By           string `json:"by"` // who invited the user
 	Created      string `json:"created"`
 	// Accepted is whether the user has accepted it and waits for a confirmation. Fullname and Email are only set then.
 	Accepted bool   `json:"accepted"`
-	Fullname string `json:"fullname,omitempty"`
-	Email    string `json:"email,omitempty"`
+	Fullname string `json:"fullname,omitempty"` // the person's name
+	Email    string `json:"email,omitempty"`    // mail address of the user
 }

@@ -7,22 +7,22 @@ import (
 
 // HostAction is what is done to each host of a selection. Which fields it needs depends on Action.
 type HostAction struct {
-	Action      string             `json:"action"`
+	Action      string             `json:"action"` // name of the action
 	Application string             `json:"application,omitempty"`
 	Settings    []Setting          `json:"settings,omitempty"`
-	Services    []ServiceSwitch    `json:"services,omitempty"`
-	Purge       bool               `json:"purge,omitempty"`
+	Services    []ServiceSwitch    `json:"services,omitempty"` // which services of the application are enabled
+	Purge       bool               `json:"purge,omitempty"`    // uninstalling also removes what it keeps by default
 	Resource    string             `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
-	Handler     string             `json:"handler,omitempty"`
-	Key         string             `json:"key,omitempty"`
-	Value       json.RawMessage    `json:"value,omitempty"`
-	Name        string             `json:"name,omitempty"` // of a service or package
-	Verb        string             `json:"verb,omitempty"`
-	Release     string             `json:"release,omitempty"`
+	Handler     string             `json:"handler,omitempty"`  // name of the handler to run
+	Key         string             `json:"key,omitempty"`      // of a setting
+	Value       json.RawMessage    `json:"value,omitempty"`    // of that setting
+	Name        string             `json:"name,omitempty"`     // of a service or package
+	Verb        string             `json:"verb,omitempty"`     // what to do with the service, package or machine
+	Release     string             `json:"release,omitempty"`  // version of the package
 	Environment string             `json:"environment,omitempty"`
-	Labels      map[string]*string `json:"labels,omitempty"` // null removes one
-	For         string             `json:"for,omitempty"`    // length of a pause, of a waiver, or of the trial of a new agent
-	Reason      string             `json:"reason,omitempty"`
+	Labels      map[string]*string `json:"labels,omitempty"`  // null removes one
+	For         string             `json:"for,omitempty"`     // length of a pause, of a waiver, or of the trial of a new agent
+	Reason      string             `json:"reason,omitempty"`  // for a pause or a waiver
 	Until       string             `json:"until,omitempty"`   // end of a waiver: a date or a time
 	Any         bool               `json:"any,omitempty"`     // the waiver covers every deviation
 	To          string             `json:"to,omitempty"`      // who should answer a question
@@ -33,9 +33,9 @@ type HostAction struct {
 // ActionDefinition describes an action on a host.
 type ActionDefinition struct {
 	Name      string           `json:"name"`
-	Help      string           `json:"help"`
-	Right     Right            `json:"right"` // that the caller needs at each host
-	Arguments []ActionArgument `json:"arguments,omitempty"`
+	Help      string           `json:"help"`                // what the action does
+	Right     Right            `json:"right"`               // that the caller needs at each host
+	Arguments []ActionArgument `json:"arguments,omitempty"` // the fields that it reads
 }
 
 // Right is what a caller must be allowed to do.
@@ -47,10 +47,10 @@ const RightOperate Right = "operate"
 // ActionArgument describes a field of HostAction that an action reads.
 type ActionArgument struct {
 	Name     string       `json:"name"`
-	Help     string       `json:"help"`
+	Help     string       `json:"help"` // what the argument means
 	Type     ArgumentType `json:"type"`
-	Required bool         `json:"required,omitempty"`
-	Values   []string     `json:"values,omitempty"` // all that are allowed, if they are few
+	Required bool         `json:"required,omitempty"` // it must be given
+	Values   []string     `json:"values,omitempty"`   // all that are allowed, if they are few
 }
 
 // ArgumentType is the type of an action's argument.
@@ -66,17 +66,17 @@ const (
 // ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that match.
 type ActionRequest struct {
 	HostAction
-	Q      string   `json:"q,omitempty"`
-	Hosts  []string `json:"hosts,omitempty"` // ENVIRONMENT/HOST or id
-	Yes    bool     `json:"yes,omitempty"`   // confirms a selector with bare words
-	DryRun bool     `json:"dry_run,omitempty"`
+	Q      string   `json:"q,omitempty"`       // selector of the hosts
+	Hosts  []string `json:"hosts,omitempty"`   // ENVIRONMENT/HOST or id
+	Yes    bool     `json:"yes,omitempty"`     // confirms a selector with bare words
+	DryRun bool     `json:"dry_run,omitempty"` // return the plan, and change nothing
 }
 
 // Pause is a maintenance window of a host: its changes wait.
 type Pause struct {
-	Until  time.Time `json:"until"`
-	Reason string    `json:"reason,omitempty"`
-	By     string    `json:"by,omitempty"`
+	Until  time.Time `json:"until"`            // when it ends
+	Reason string    `json:"reason,omitempty"` // why the host is paused
+	By     string    `json:"by,omitempty"`     // who paused it
 }
 
 // String describes the pause for people.

@@ -15,11 +15,11 @@ type Subject struct {
 
 // Waiver accepts the drift of a resource for a time.
 type Waiver struct {
-	Until  time.Time `json:"until"`
-	Reason string    `json:"reason"`
+	Until  time.Time `json:"until"`         // when it ends
+	Reason string    `json:"reason"`        // why the drift is accepted
 	Any    bool      `json:"any,omitempty"` // it covers every deviation, not only the one at its creation
-	By     string    `json:"by"`
-	Since  time.Time `json:"since"`
+	By     string    `json:"by"`            // who granted it
+	Since  time.Time `json:"since"`         // when it was granted
 }
 
 // String describes the waiver for people.
@@ -46,12 +46,12 @@ const (
 type Question struct {
 	To         string    `json:"to,omitempty"` // who should answer
 	Message    string    `json:"message,omitempty"`
-	By         string    `json:"by"`
-	Since      time.Time `json:"since"`
-	Reminders  int       `json:"reminders"`        // how many were sent
-	Answer     string    `json:"answer,omitempty"` // reapply, adopt, waive or none; absent while it is open
-	AnsweredBy string    `json:"answeredBy,omitempty"`
-	Closed     time.Time `json:"closed,omitzero"`
+	By         string    `json:"by"`                                               // who asked
+	Since      time.Time `json:"since"`                                            // when it was asked
+	Reminders  int       `json:"reminders"`                                        // how many were sent
+	Answer     string    `json:"answer,omitempty" enum:"reapply,adopt,waive,none"` // reapply, adopt, waive or none; absent while it is open
+	AnsweredBy string    `json:"answeredBy,omitempty"`                             // who answered
+	Closed     time.Time `json:"closed,omitzero"`                                  // when it was closed
 }
 
 // String describes the question for people.
@@ -132,6 +132,6 @@ type Adoption struct {
 
 // AdoptRequest asks for the proposal of an adoption, or accepts it.
 type AdoptRequest struct {
-	Resource string `json:"resource"`
+	Resource string `json:"resource"`           // the drifted resource
 	Proposal string `json:"proposal,omitempty"` // from the dry run; required without dry_run
 }

@@ -48,8 +48,8 @@ type PlatformContext struct {
 	Platform     string    `json:"platform"`
 	Settings     []Setting `json:"settings"`
 	Organization string    `json:"organization"`
-	Environment  string    `json:"environment"`
-	Host         string    `json:"host"`
+	Environment  string    `json:"environment" readonly:"true"`
+	Host         string    `json:"host" readonly:"true"`
 }
 
 // DistributionContext is the document of a host's distribution (contract section 3.3).
@@ -59,8 +59,8 @@ type DistributionContext struct {
 	Distribution string    `json:"distribution"`
 	Settings     []Setting `json:"settings"`
 	Organization string    `json:"organization"`
-	Environment  string    `json:"environment"`
-	Host         string    `json:"host"`
+	Environment  string    `json:"environment" readonly:"true"`
+	Host         string    `json:"host" readonly:"true"`
 }
 
 // FileLinkRow is a one-time URL of a rendered file. Using it deletes it.

@@ -1,6 +1,9 @@
 package model
 
-import "strconv"
+import (
+	"slices"
+	"strconv"
+)
 
 // Table names the table of changes.
 func (*Change) Table() string { return "change" }
@@ -65,7 +68,7 @@ func (c *ChangeCounter) Parent() (table, key string) { return "host", c.HostID }
 type ChangeView struct {
 	UUID         string     `json:"uuid"`
 	OrderNum     int        `json:"orderNum"`
-	Key          string     `json:"key"`
+	Key          string     `json:"key"` // identifies it in the response that queued it
 	Description  string     `json:"description"`
 	Organization string     `json:"organization"`
 	Environment  string     `json:"environment"`
@@ -75,15 +78,25 @@ type ChangeView struct {
 	Ended        string     `json:"ended,omitempty"`
 	Rollout      string     `json:"rollout,omitempty"` // id of its rollout
 	Actor        string     `json:"actor,omitempty"`
-	Cause        string     `json:"cause,omitempty"`   // the message of the audit record of the request that caused it
-	Request      string     `json:"request,omitempty"` // id of this request, as in the audit record
-	From         Cause      `json:"-"`                 // from which Cause and Request are set for callers who may see them
-	Done         bool       `json:"done"`
+	Cause        string     `json:"cause,omitempty"`     // the message of the audit record of the request that caused it
+	Request      string     `json:"request,omitempty"`   // id of this request, as in the audit record
+	From         Cause      `json:"-"`                   // from which Cause and Request are set for callers who may see them
+	Done         bool       `json:"done"`                // all its tasks have ended
 	Waiting      string     `json:"waiting,omitempty"`   // while it is open: why it is not done yet
 	Cancelled    bool       `json:"cancelled,omitempty"` // while it is open: it ends as soon as the agent knows
 	Warnings     []string   `json:"warnings,omitempty"`  // about resources that other applications describe differently
-	Tasks        []TaskView `json:"tasks"`
-	Abridged     bool       `json:"abridged,omitempty"` // in a long list: Tasks has only the first failed and the first pending task
+	Tasks        []TaskView `json:"tasks"`               // in the order in which they run
+	Abridged     bool       `json:"abridged,omitempty"`  // in a long list: Tasks has only the first failed and the first pending task
+}
+
+// Pending reports whether a task is not done yet.
+func (c ChangeView) Pending() bool {
+	return slices.ContainsFunc(c.Tasks, func(t TaskView) bool { return t.Status == TaskPending })
+}
+
+// Failed reports whether a task failed.
+func (c ChangeView) Failed() bool {
+	return slices.ContainsFunc(c.Tasks, func(t TaskView) bool { return t.Status == TaskError })
 }
 
 // TaskView is the document of a task (contract section 3.3).
@@ -91,10 +104,10 @@ type TaskView struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
 	Status      TaskStatus `json:"status"`
-	Error       string     `json:"error"` // "" unless Status is ERROR
-	Interrupted bool       `json:"interrupted,omitempty"`
-	Changed     bool       `json:"changed,omitempty"`
-	Output      string     `json:"output,omitempty"`
+	Error       string     `json:"error"`                 // "" unless Status is ERROR
+	Interrupted bool       `json:"interrupted,omitempty"` // it was cut off, and its effect is unknown
+	Changed     bool       `json:"changed,omitempty"`     // it changed the machine
+	Output      string     `json:"output,omitempty"`      // what its program printed
 	Started     string     `json:"started,omitempty"`
 	Ended       string     `json:"ended,omitempty"`
 	Diff        string     `json:"diff,omitempty"`    // on request: from the file that an earlier change wrote

@@ -14,10 +14,10 @@ type ComplianceError struct {
 	Name          string          `json:"name"`
 	Resource      string          `json:"resource,omitempty"` // applications/APPLICATION/COLLECTION/NAME
 	Waiver        *Waiver         `json:"waiver,omitempty"`
-	Question      *Question       `json:"question,omitempty"` // while it is open
-	CurrentState  json.RawMessage `json:"currentState"`       // an object, never null
-	ExpectedState json.RawMessage `json:"expectedState"`      // an object, never null
-	Since         string          `json:"since,omitempty"`
+	Question      *Question       `json:"question,omitempty"`    // while it is open
+	CurrentState  json.RawMessage `json:"currentState"`          // an object, never null
+	ExpectedState json.RawMessage `json:"expectedState"`         // an object, never null
+	Since         string          `json:"since,omitempty"`       // when the drift began
 	Sync          Sync            `json:"sync,omitempty"`        // DRIFTED, CANNOT_BE_CHECKED or WAIVED
 	Message       string          `json:"message,omitempty"`     // the resource and its differences in one sentence
 	Differences   []string        `json:"differences,omitempty"` // in words: "mode 0600 instead of 0644"
@@ -116,10 +116,10 @@ func ResourceType(word string) string {
 // MonitoringAlert is the document of contract section 3.3.
 type MonitoringAlert struct {
 	Timestamp     string `json:"timestamp"`
-	Collection    string `json:"collection"`
-	Property      string `json:"property"`
-	Output        string `json:"output"`
-	Threshold     string `json:"threshold"`
-	Level         string `json:"level"`
-	CompareMethod string `json:"compare_method"`
+	Collection    string `json:"collection"`     // of the sensor
+	Property      string `json:"property"`       // name of the sensor
+	Output        string `json:"output"`         // the measured value
+	Threshold     string `json:"threshold"`      // the limit that it crossed
+	Level         string `json:"level"`          // severity
+	CompareMethod string `json:"compare_method"` // how value and limit are compared
 }

@@ -100,10 +100,10 @@ type UpcomingChange struct {
 
 // RolloutProgress is the progress of a rollout on the hosts that the caller may read.
 type RolloutProgress struct {
-	Processed int              `json:"processed"`
-	Failed    int              `json:"failed"`  // of the processed
-	Pending   int              `json:"pending"` // a deferred plan counts as one
-	Failures  []RolloutFailure `json:"failures"`
+	Processed int              `json:"processed"`         // hosts that are done
+	Failed    int              `json:"failed"`            // of the processed
+	Pending   int              `json:"pending"`           // a deferred plan counts as one
+	Failures  []RolloutFailure `json:"failures"`          // the changes that failed
 	Waiting   []RolloutWait    `json:"waiting,omitempty"` // the first of the pending hosts
 	Errors    []RolloutError   `json:"errors,omitempty"`  // the most frequent first
 	Rollout
@@ -114,7 +114,7 @@ type RolloutWait struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	OrderNum    int    `json:"orderNum"`
-	Waiting     string `json:"waiting"`
+	Waiting     string `json:"waiting"` // why the change is not done yet
 }
 
 // RolloutFailure is a failed change with its first failed task.

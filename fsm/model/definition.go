@@ -9,14 +9,14 @@ import (
 // Pair is a header or parameter of a webhook.
 type Pair struct {
 	Name   string `json:"name"`
-	Value  string `json:"value"`
-	Secret bool   `json:"secret"`
+	Value  string `json:"value"`  // its value
+	Secret bool   `json:"secret"` // the value is masked for callers who may not see secrets
 }
 
 // JSONProperty extracts a value from a webhook's response.
 type JSONProperty struct {
 	Name     string `json:"name"`
-	JSONPath string `json:"jsonPath"`
+	JSONPath string `json:"jsonPath"` // where the value is in the response
 }
 
 // Webhook is the document of contract section 3.7.
@@ -26,18 +26,18 @@ type Webhook struct {
 	Name                 string         `json:"name"`
 	Description          string         `json:"description"`
 	Organization         string         `json:"organization"`
-	Method               string         `json:"method"`
-	Protocol             string         `json:"protocol"`
-	ServerName           string         `json:"serverName"`
-	Port                 *int           `json:"port"`
-	Path                 string         `json:"path"`
-	AuthenticationMethod string         `json:"authenticationMethod"`
-	Username             string         `json:"username"`
-	Token                string         `json:"token"` // secret
-	Body                 string         `json:"body"`
-	Headers              []Pair         `json:"headers"`
-	Parameters           []Pair         `json:"parameters"`
-	Properties           []JSONProperty `json:"properties"`
+	Method               string         `json:"method" enum:"GET,POST,PUT"`                     // of the request
+	Protocol             string         `json:"protocol" enum:"HTTP,HTTPS"`                     // scheme of the URL
+	ServerName           string         `json:"serverName"`                                     // name or address of the server
+	Port                 *int           `json:"port"`                                           // null for that of the protocol
+	Path                 string         `json:"path"`                                           // of the URL
+	AuthenticationMethod string         `json:"authenticationMethod" enum:"BASIC_AUTH,NO_AUTH"` // how it logs in
+	Username             string         `json:"username"`                                       // for BASIC_AUTH
+	Token                string         `json:"token"`                                          // secret
+	Body                 string         `json:"body"`                                           // of the request
+	Headers              []Pair         `json:"headers"`                                        // of the request
+	Parameters           []Pair         `json:"parameters"`                                     // of the query
+	Properties           []JSONProperty `json:"properties"`                                     // values to read from the response
 	// Events are the kinds of events that the webhook gets: host.created, host.*, *. Not in the contract.
 	Events []string `json:"events,omitempty"`
 	// SigningSecret signs the events (Standard Webhooks): whsec_ and base64. The server generates it if it is
@@ -105,8 +105,8 @@ func (*WebhookRow) Table() string { return "webhook" }
 
 // NotifiableView says whether a channel gets notices of an action type.
 type NotifiableView struct {
-	ActionType  string `json:"actionType"`
-	Active      bool   `json:"active"`
+	ActionType  string `json:"actionType"` // kind of notice
+	Active      bool   `json:"active"`     // the channel gets these notices
 	Description string `json:"description"`
 }
 
@@ -117,9 +117,9 @@ type NotificationChannel struct {
 	Name            string           `json:"name"`
 	Description     string           `json:"description"`
 	Organization    string           `json:"organization"`
-	Channel         string           `json:"channel"`
-	Value           string           `json:"value"` // JSON as a text; secret
-	NotifiableViews []NotifiableView `json:"notifiableViews"`
+	Channel         string           `json:"channel"`          // kind of channel
+	Value           string           `json:"value"`            // JSON as a text; secret
+	NotifiableViews []NotifiableView `json:"notifiableViews"`  // which notices it gets
 	Paused          bool             `json:"paused,omitempty"` // it gets no notices; not in the contract
 }
 
@@ -162,9 +162,9 @@ type RpmModule struct {
 	UUID    string `json:"uuid,omitempty"`
 	Version int    `json:"version,omitempty"`
 	Name    string `json:"name"`
-	Stream  string `json:"stream"`
-	Profile string `json:"profile"`
-	Enabled bool   `json:"enabled"`
+	Stream  string `json:"stream"`  // of the module
+	Profile string `json:"profile"` // of the module
+	Enabled bool   `json:"enabled"` // the module is enabled
 }
 
 // Validate returns Invalid with one message per mistake.
@@ -196,12 +196,12 @@ type Git struct {
 	UUID                 string `json:"uuid,omitempty"`
 	Version              int    `json:"version,omitempty"`
 	Name                 string `json:"name"`
-	Endpoint             string `json:"endpoint"`
-	Branch               string `json:"branch"`
-	Username             string `json:"username"`
-	Token                string `json:"token"` // secret
-	KeyName              string `json:"keyName"`
-	AuthenticationMethod string `json:"authenticationMethod"`
+	Endpoint             string `json:"endpoint"`             // address of the repository
+	Branch               string `json:"branch"`               // to check out
+	Username             string `json:"username"`             // at the repository
+	Token                string `json:"token"`                // secret
+	KeyName              string `json:"keyName"`              // file with the SSH key
+	AuthenticationMethod string `json:"authenticationMethod"` // HTTPS or SSH
 }
 
 // Validate returns Invalid with one message per mistake.

@@ -8,7 +8,7 @@ import (
 // EffectiveDrift is a DriftRule with everything that it inherits.
 type EffectiveDrift struct {
 	DriftRule
-	From string `json:"from"` // level that states the mode: resource, application, host, environment, organization or default
+	From string `json:"from" enum:"resource,application,host,environment,organization,default"` // level that states the mode: resource, application, host, environment, organization or default
 }
 
 // DefaultDrift returns the rule that applies if no level states one.
@@ -29,11 +29,11 @@ func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 // Enforcement is the document that says which drift the agent of a host corrects.
 type Enforcement struct {
 	EffectiveDrift
-	Agent          string             `json:"agent"`                // connected, disconnected or none
-	Pause          *Pause             `json:"pause,omitempty"`      // the maintenance window
-	PauseConfirmed bool               `json:"pauseConfirmed"`       // the agent knows of the window
-	LocalPause     string             `json:"localPause,omitempty"` // describes a window that was begun on the machine
-	Resources      []EnforcedResource `json:"resources"`
+	Agent          string             `json:"agent" enum:"connected,disconnected,none"` // connected, disconnected or none
+	Pause          *Pause             `json:"pause,omitempty"`                          // the maintenance window
+	PauseConfirmed bool               `json:"pauseConfirmed"`                           // the agent knows of the window
+	LocalPause     string             `json:"localPause,omitempty"`                     // describes a window that was begun on the machine
+	Resources      []EnforcedResource `json:"resources"`                                // the mode of each resource
 }
 
 // EnforcedResource is the rule of one resource on a host.
@@ -45,9 +45,9 @@ type EnforcedResource struct {
 
 // Correction says why a resource has drifted although the agent enforces it.
 type Correction struct {
-	Attempts int    `json:"attempts"`
-	Error    string `json:"error,omitempty"` // of the last attempt
-	GaveUp   bool   `json:"gaveUp,omitempty"`
+	Attempts int    `json:"attempts"`         // how often the agent has tried
+	Error    string `json:"error,omitempty"`  // of the last attempt
+	GaveUp   bool   `json:"gaveUp,omitempty"` // the agent has stopped trying
 }
 
 // String describes the attempts for people.

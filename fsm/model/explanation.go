@@ -4,11 +4,11 @@ import "encoding/json"
 
 // Explanation explains the effective value of a setting.
 type Explanation struct {
-	Key    string          `json:"key"`
-	Value  json.RawMessage `json:"value,omitempty"` // absent if there is none, or if Hidden
-	From   string          `json:"from,omitempty"`  // path of the owner, or of the parameter for a default
-	Schema json.RawMessage `json:"schema,omitempty"`
-	Secret bool            `json:"secret"`
+	Key    string          `json:"key"`              // of the setting
+	Value  json.RawMessage `json:"value,omitempty"`  // absent if there is none, or if Hidden
+	From   string          `json:"from,omitempty"`   // path of the owner, or of the parameter for a default
+	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
+	Secret bool            `json:"secret"`           // the value is secret
 	Hidden bool            `json:"hidden,omitempty"` // the caller may not read the owner
 	// Candidates are all settings of the key that may apply, nearest first, and the parameter's default.
 	Candidates []Candidate `json:"candidates"`
@@ -16,18 +16,18 @@ type Explanation struct {
 	Way []string `json:"way"`
 	// Unused says, if that was asked, that nothing else in the organization names the key, and Similar is the most similar key.
 	Unused  bool   `json:"unused,omitempty"`
-	Similar string `json:"similar,omitempty"`
+	Similar string `json:"similar,omitempty"` // if it is unused: the most similar key
 }
 
 // Candidate is a setting or default that may apply.
 type Candidate struct {
-	From     string          `json:"from"`
-	Kind     string          `json:"kind"` // simple, link, property, default
-	Value    json.RawMessage `json:"value,omitempty"`
-	Link     string          `json:"link,omitempty"`
-	Property string          `json:"property,omitempty"`
-	Final    bool            `json:"final"`
-	Counts   bool            `json:"counts"`
-	Why      string          `json:"why,omitempty"` // why it does not apply
-	Hidden   bool            `json:"hidden,omitempty"`
+	From     string          `json:"from"`                                     // path of its owner, or of the parameter
+	Kind     string          `json:"kind" enum:"simple,link,property,default"` // simple, link, property, default
+	Value    json.RawMessage `json:"value,omitempty"`                          // any JSON
+	Link     string          `json:"link,omitempty"`                           // the setting that it refers to
+	Property string          `json:"property,omitempty"`                       // the property that it refers to
+	Final    bool            `json:"final"`                                    // nearer levels cannot override it
+	Counts   bool            `json:"counts"`                                   // it is the one that applies
+	Why      string          `json:"why,omitempty"`                            // why it does not apply
+	Hidden   bool            `json:"hidden,omitempty"`                         // the caller may not see its value
 }

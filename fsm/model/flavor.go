@@ -12,7 +12,7 @@ type Flavor struct {
 	Version     int         `json:"version"`
 	Name        string      `json:"name"`
 	Description string      `json:"description"`
-	Parameters  []Parameter `json:"parameters"`
+	Parameters  []Parameter `json:"parameters"` // that its distributions get
 }
 
 // The settings of flavors, in their order.

@@ -2,16 +2,16 @@ package model
 
 // Facet is the number of hosts with one value of a key.
 type Facet struct {
-	Value string `json:"value"`
-	Count int    `json:"count"`
-	Query string `json:"q"` // the term that selects them
+	Value string `json:"value"` // a value of the key
+	Count int    `json:"count"` // how many have this value
+	Query string `json:"q"`     // the term that selects them
 }
 
 // HostCount describes the hosts with one value of a key.
 type HostCount struct {
 	Facet
-	States       StatusCounts `json:"states"`
-	Environments []string     `json:"environments"`
+	States       StatusCounts `json:"states"`          // number of hosts with each status
+	Environments []string     `json:"environments"`    // names of the environments of these hosts
 	Hosts        []string     `json:"hosts"`           // the first names
 	Since        string       `json:"since,omitempty"` // the earliest of the hosts
 }
@@ -19,7 +19,7 @@ type HostCount struct {
 // HostCounts are the numbers of hosts at one time.
 type HostCounts struct {
 	Time   string       `json:"time"`
-	States StatusCounts `json:"states"`
+	States StatusCounts `json:"states"` // number of hosts with each status
 }
 
 // DriftList is a page of the compliance errors of many hosts, in groups.
@@ -27,13 +27,13 @@ type DriftList struct {
 	Count     int                `json:"count"`
 	Items     []DriftGroup       `json:"items"`
 	Cursor    string             `json:"cursor,omitempty"`
-	Total     int                `json:"total"` // groups on all pages
-	Hosts     int                `json:"hosts"` // that have errors
-	Errors    int                `json:"errors"`
+	Total     int                `json:"total"`               // groups on all pages
+	Hosts     int                `json:"hosts"`               // that have errors
+	Errors    int                `json:"errors"`              // drifted resources in all groups
 	All       int                `json:"all"`                 // hosts that the selector matches
 	LastDrift string             `json:"lastDrift,omitempty"` // without errors: when there last was one
-	Facets    map[string][]Facet `json:"facets"`
-	Warnings  []string           `json:"warnings,omitempty"`
+	Facets    map[string][]Facet `json:"facets"`              // how often each value of a key occurs
+	Warnings  []string           `json:"warnings,omitempty"`  // about the selector
 }
 
 // DriftGroup is the compliance errors of one resource, host or environment, or a single one.
@@ -41,26 +41,26 @@ type DriftGroup struct {
 	ID           string             `json:"id"`
 	Name         string             `json:"name"`
 	Application  string             `json:"application,omitempty"`
-	Type         string             `json:"type,omitempty"`
+	Type         string             `json:"type,omitempty"` // collection of the resource
 	Environment  string             `json:"environment,omitempty"`
 	Host         string             `json:"host,omitempty"`
 	Message      string             `json:"message"`
-	Hosts        int                `json:"hosts"`
-	Errors       int                `json:"errors"`
-	Environments []string           `json:"environments"`
-	Since        string             `json:"since"`
-	Query        string             `json:"q"`           // selects the hosts among those of the list
-	Differences  []*DriftDifference `json:"differences"` // the most frequent ones
+	Hosts        int                `json:"hosts"`        // number of hosts
+	Errors       int                `json:"errors"`       // number of drifted resources
+	Environments []string           `json:"environments"` // names of the environments of these hosts
+	Since        string             `json:"since"`        // when the drift began
+	Query        string             `json:"q"`            // selects the hosts among those of the list
+	Differences  []*DriftDifference `json:"differences"`  // the most frequent ones
 }
 
 // DriftDifference is a compliance error that is identical on some hosts.
 type DriftDifference struct {
-	Resource string     `json:"resource"`
+	Resource string     `json:"resource"` // id of the resource
 	Message  string     `json:"message"`
 	Sync     Sync       `json:"sync"`
 	Cause    string     `json:"likelyCause,omitempty"` // on the first host
-	Count    int        `json:"count"`
-	Hosts    []HostName `json:"hosts"` // the first ones
+	Count    int        `json:"count"`                 // number of hosts
+	Hosts    []HostName `json:"hosts"`                 // the first ones
 }
 
 // HostName names a host in its organization.
@@ -71,7 +71,7 @@ type HostName struct {
 
 // SearchResult is an object that a search found.
 type SearchResult struct {
-	Type   string `json:"type"`
+	Type   string `json:"type"` // name of the object's type
 	Name   string `json:"name"`
 	Path   string `json:"path"`             // below the root of the API
 	Detail string `json:"detail,omitempty"` // the name of its owner
@@ -79,6 +79,6 @@ type SearchResult struct {
 
 // Suggestion is a replacement for the last term of a selector.
 type Suggestion struct {
-	Value string `json:"value"`
+	Value string `json:"value"`           // the suggested word
 	Count int    `json:"count,omitempty"` // of hosts
 }

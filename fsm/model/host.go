@@ -24,15 +24,15 @@ type Host struct {
 	Environment  string    `json:"environment"`
 	Platform     *string   `json:"platform"`
 	Distribution *string   `json:"distribution"`
-	Labels       Labels    `json:"labels,omitempty"`
-	RuleLabels   Labels    `json:"ruleLabels,omitempty"` // labels that rules add
-	Applications []string  `json:"applications"`
+	Labels       Labels    `json:"labels,omitempty"`                     // for selectors
+	RuleLabels   Labels    `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
+	Applications []string  `json:"applications"`                         // names of its applications; an update ignores them
 	Settings     []Setting `json:"settings"`
-	State        HostState `json:"state,omitempty"`
-	Sync         Sync      `json:"sync,omitempty"`          // absent without a machine
-	Reason       string    `json:"reason,omitempty"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
-	Failed       []int     `json:"failedChanges,omitempty"` // changes with failures that nothing has resolved yet
-	Pause        *Pause    `json:"pause,omitempty"`
+	State        HostState `json:"state,omitempty" readonly:"true"`
+	Sync         Sync      `json:"sync,omitempty" readonly:"true"`          // absent without a machine
+	Reason       string    `json:"reason,omitempty" readonly:"true"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
+	Failed       []int     `json:"failedChanges,omitempty" readonly:"true"` // changes with failures that nothing has resolved yet
+	Pause        *Pause    `json:"pause,omitempty" readonly:"true"`
 	DriftRule
 }
 
@@ -70,7 +70,7 @@ func HostsOfOrganization(orgID string) string { return "org/" + orgID }
 // client sends null for services whose application does not state it.
 type ServiceSwitch struct {
 	Name    string `json:"name"`
-	Enabled *bool  `json:"enabled"`
+	Enabled *bool  `json:"enabled"` // overrides what the application says
 }
 
 // ApplicationContext is an application on a host: the document of contract section 3.3.
@@ -79,11 +79,11 @@ type ApplicationContext struct {
 	Version      int             `json:"version,omitempty"`
 	Application  string          `json:"application"`
 	Enabled      json.RawMessage `json:"enabled,omitempty"` // a text or boolean, stored as given
-	Services     []ServiceSwitch `json:"services"`
+	Services     []ServiceSwitch `json:"services"`          // overrides for the application's services
 	Settings     []Setting       `json:"settings"`
 	Organization string          `json:"organization"`
-	Environment  string          `json:"environment"`
-	Host         string          `json:"host"`
+	Environment  string          `json:"environment" readonly:"true"`
+	Host         string          `json:"host" readonly:"true"`
 }
 
 // ContextRow is the row of an application on a host.

@@ -2,7 +2,7 @@ package model
 
 // GroupedHost is a host of a host group (contract section 3.7).
 type GroupedHost struct {
-	Position      int    `json:"position"`
+	Position      int    `json:"position"` // place in the group's order
 	Organization  string `json:"organization"`
 	Environment   string `json:"environment"`
 	Host          string `json:"host"`
@@ -16,7 +16,7 @@ type Hostgroup struct {
 	Name         string        `json:"name"`
 	Description  string        `json:"description"`
 	Organization string        `json:"organization"`
-	Hosts        []GroupedHost `json:"hosts"`
+	Hosts        []GroupedHost `json:"hosts"` // its members
 	Settings     []Setting     `json:"settings"`
 }
 
@@ -45,20 +45,20 @@ func HostgroupsOfHost(hostID string) string { return "host/" + hostID }
 // ServiceAction is what an orchestration does with a service.
 type ServiceAction struct {
 	Name   string `json:"name"`
-	Action string `json:"action"`
+	Action string `json:"action"` // what to do with the service
 }
 
 // Operation is one step of an orchestration: a handler of an application, or an action on one of its services.
 type Operation struct {
-	Position      int            `json:"position"`
+	Position      int            `json:"position"` // place in the order of operations
 	Application   string         `json:"application"`
-	Handler       *string        `json:"handler"`
-	ServiceAction *ServiceAction `json:"serviceAction"`
+	Handler       *string        `json:"handler"`       // name of the handler to run
+	ServiceAction *ServiceAction `json:"serviceAction"` // what to do with a service, in place of a handler
 }
 
 // OrderedHostgroup is a host group of an orchestration. In requests only the name of the group is needed.
 type OrderedHostgroup struct {
-	Position  int       `json:"position"`
+	Position  int       `json:"position"` // place in the order of host groups
 	Hostgroup Hostgroup `json:"hostGroup"`
 }
 
@@ -69,8 +69,8 @@ type Orchestration struct {
 	Name         string             `json:"name"`
 	Description  string             `json:"description"`
 	Organization string             `json:"organization"`
-	Operations   []Operation        `json:"applicationsOperations"`
-	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`
+	Operations   []Operation        `json:"applicationsOperations"` // what it does on each host
+	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`       // the host groups that it acts on
 }
 
 // OrchestrationHandler names the settings that trigger an orchestration (contract section 3.7).
@@ -78,14 +78,14 @@ type OrchestrationHandler struct {
 	UUID     string   `json:"uuid,omitempty"`
 	Version  int      `json:"version,omitempty"`
 	Name     string   `json:"name"`
-	Triggers []string `json:"triggers"`
+	Triggers []string `json:"triggers"` // keys of the settings that trigger it
 }
 
 // OperationRow is the row of an operation.
 type OperationRow struct {
 	AppID         string         `json:"appId"`
 	Handler       *string        `json:"handler,omitempty"`
-	ServiceAction *ServiceAction `json:"serviceAction,omitempty"`
+	ServiceAction *ServiceAction `json:"serviceAction,omitempty"` // what to do with a service, in place of a handler
 }
 
 // OrchestrationRow is the row of an orchestration. It refers to other objects by id.

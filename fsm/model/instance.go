@@ -26,8 +26,8 @@ const (
 
 // Property is a fact of a machine, as text.
 type Property struct {
-	Key   string `json:"key"`
-	Value string `json:"value"`
+	Key   string `json:"key"`   // name of the property
+	Value string `json:"value"` // its value
 }
 
 // Instance is the document of contract section 3.3.
@@ -38,10 +38,10 @@ type Instance struct {
 	Environment  string        `json:"environment"`
 	Host         string        `json:"host"`
 	State        InstanceState `json:"state"`
-	SynapseState string        `json:"synapseState"`
-	Hostname     string        `json:"hostname"`
-	Locked       bool          `json:"locked"`
-	Properties   []Property    `json:"properties"`
+	SynapseState string        `json:"synapseState"`           // state of the agent, in the contract's words
+	Hostname     string        `json:"hostname"`               // of the machine
+	Locked       bool          `json:"locked"`                 // it cannot be destroyed
+	Properties   []Property    `json:"properties"`             // what is known about the machine, such as its addresses
 	AgentVersion string        `json:"agentVersion,omitempty"` // as last reported
 	Waiting      string        `json:"waiting,omitempty"`      // why the agent gets no orders, or what provisioning waits for
 	Step         string        `json:"step,omitempty"`         // of the work on the machine, while there is any

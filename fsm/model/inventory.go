@@ -161,7 +161,7 @@ func (a *RunAnswers) Parent() (table, key string) { return "run", a.RunID }
 
 // View is a CouchDB view: the JavaScript source of its functions.
 type View struct {
-	Map    string `json:"map"`
+	Map    string `json:"map"`              // a JavaScript function that emits rows
 	Reduce string `json:"reduce,omitempty"` // a function, or _count, _sum or _stats
 }
 

@@ -34,26 +34,26 @@ type Job struct {
 	Name         string          `json:"name"`
 	Description  string          `json:"description"`
 	Organization string          `json:"organization"`
-	Enabled      json.RawMessage `json:"enabled"` // a boolean or its text, stored as given
-	Cron         string          `json:"cron"`
-	Date         string          `json:"date"`
-	Action       string          `json:"action"`
-	Input        string          `json:"input"`
+	Enabled      json.RawMessage `json:"enabled"`   // a boolean or its text, stored as given
+	Cron         string          `json:"cron"`      // when it runs, as a cron expression
+	Date         string          `json:"date"`      // when it runs, once
+	Action       string          `json:"action"`    // what it does
+	Input        string          `json:"input"`     // path of the host that it acts on
 	Operation    json.RawMessage `json:"operation"` // an object, stored as given
 
 	// A job with a selector has no input. It runs an action of ActionDefinition as a rollout. Not in the contract.
-	Query       string                     `json:"q,omitempty"`
-	Arguments   map[string]json.RawMessage `json:"arguments,omitempty"` // fields of HostAction
-	Batch       string                     `json:"batch,omitempty"`
-	MaxFailures int                        `json:"maxFailures,omitempty"`
-	Canary      string                     `json:"canary,omitempty"` // HOST or ENVIRONMENT/HOST
+	Query       string                     `json:"q,omitempty"`           // selector of its hosts
+	Arguments   map[string]json.RawMessage `json:"arguments,omitempty"`   // fields of HostAction
+	Batch       string                     `json:"batch,omitempty"`       // size of the waves
+	MaxFailures int                        `json:"maxFailures,omitempty"` // its rollout stops when this many hosts have failed
+	Canary      string                     `json:"canary,omitempty"`      // HOST or ENVIRONMENT/HOST
 
 	// Results. Not in the contract.
-	Next        string       `json:"nextRun,omitempty"`
-	LastRun     string       `json:"lastRun,omitempty"`
-	LastError   string       `json:"lastError,omitempty"`
-	LastRollout string       `json:"lastRollout,omitempty"` // id
-	LastResult  RolloutState `json:"lastResult,omitempty"`  // the state of that rollout; failed if none could begin; skipped if no host matched
+	Next        string       `json:"nextRun,omitempty" readonly:"true"`     // when it runs next
+	LastRun     string       `json:"lastRun,omitempty" readonly:"true"`     // when it last ran
+	LastError   string       `json:"lastError,omitempty" readonly:"true"`   // why its last run failed
+	LastRollout string       `json:"lastRollout,omitempty" readonly:"true"` // id of the rollout of its last run
+	LastResult  RolloutState `json:"lastResult,omitempty" readonly:"true"`  // the state of that rollout; failed if none could begin; skipped if no host matched
 
 	preserved
 }

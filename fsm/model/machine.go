@@ -113,12 +113,12 @@ type Machine struct {
 	Platform     string        `json:"platform"`
 	Host         string        `json:"host"` // ENVIRONMENT/HOST, when the work began
 	Do           MachineAction `json:"do"`
-	Step         string        `json:"step"`
-	Attempts     int           `json:"attempts"`
-	Next         string        `json:"next,omitempty"`
+	Step         string        `json:"step"`           // the current step
+	Attempts     int           `json:"attempts"`       // how often the step was tried
+	Next         string        `json:"next,omitempty"` // time of the next attempt
 	Error        string        `json:"error,omitempty"`
-	Failed       bool          `json:"failed"`
-	Begun        string        `json:"begun"`
+	Failed       bool          `json:"failed"` // it is not tried again by itself
+	Begun        string        `json:"begun"`  // when the work began
 }
 
 // Image is the document of contract section 3.3: an image of a machine.
@@ -126,10 +126,10 @@ type Image struct {
 	ID                 string    `json:"id,omitempty"`
 	Name               string    `json:"name"`
 	Description        string    `json:"description,omitempty"`
-	CreateDistribution LooseBool `json:"createDistribution"`
+	CreateDistribution LooseBool `json:"createDistribution"` // also create a distribution that uses the image
 	Settings           []Setting `json:"settings"`
-	Size               int64     `json:"size,omitempty"` // bytes; set by the server
-	Overlays           int       `json:"overlays"`       // disks that depend on it; set by the server
+	Size               int64     `json:"size,omitempty" readonly:"true"` // bytes; set by the server
+	Overlays           int       `json:"overlays" readonly:"true"`       // disks that depend on it; set by the server
 }
 
 // Ownership says to whom an object on a platform belongs.
@@ -145,15 +145,15 @@ const (
 // PlatformObject is the document of a machine, disk or image on a platform. Not in the contract.
 type PlatformObject struct {
 	ID        string    `json:"id"`
-	Kind      string    `json:"kind"`
+	Kind      string    `json:"kind"` // machine, disk or image
 	Name      string    `json:"name"`
 	Status    Ownership `json:"status"`
-	Host      string    `json:"host,omitempty"` // ENVIRONMENT/HOST
-	Instance  string    `json:"instance,omitempty"`
-	State     string    `json:"state,omitempty"`
-	Size      int64     `json:"size,omitempty"` // bytes
-	Overlays  int       `json:"overlays,omitempty"`
-	Adoptable bool      `json:"adoptable,omitempty"`
+	Host      string    `json:"host,omitempty"`      // ENVIRONMENT/HOST
+	Instance  string    `json:"instance,omitempty"`  // id of the instance that it was made for
+	State     string    `json:"state,omitempty"`     // as the platform reports it
+	Size      int64     `json:"size,omitempty"`      // bytes
+	Overlays  int       `json:"overlays,omitempty"`  // disks that depend on it
+	Adoptable bool      `json:"adoptable,omitempty"` // a host can adopt it
 }
 
 // LooseBool is a boolean that the published client sends as a text.

@@ -17,14 +17,14 @@ const (
 
 // MachineEntry is a step or an event in the timeline of a host's machines. Not in the contract.
 type MachineEntry struct {
-	Number   int        `json:"number"` // counts the entries of the host
-	Instance string     `json:"instance"`
-	Step     string     `json:"step"`
-	Start    time.Time  `json:"start"`
+	Number   int        `json:"number"`     // counts the entries of the host
+	Instance string     `json:"instance"`   // id of the machine
+	Step     string     `json:"step"`       // name of the step or event
+	Start    time.Time  `json:"start"`      // when it began
 	Millis   int64      `json:"durationMs"` // 0 while it runs
-	Attempt  int        `json:"attempt"`
+	Attempt  int        `json:"attempt"`    // number of the attempt at the step
 	Result   StepResult `json:"result"`
-	Text     string     `json:"text,omitempty"`
+	Text     string     `json:"text,omitempty"` // details for people
 	Actor    string     `json:"actor,omitempty"`
 }
 

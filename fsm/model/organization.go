@@ -4,8 +4,8 @@ import "time"
 
 // Access identifies the agents and boot media of an organization (contract section 1.2).
 type Access struct {
-	AccessKey string `json:"accessKey"`
-	SecretKey string `json:"secretKey"`
+	AccessKey string `json:"accessKey"` // identifies the organization
+	SecretKey string `json:"secretKey"` // the secret that belongs to the access key
 }
 
 // Organization is the document of contract section 3.1.
@@ -14,9 +14,9 @@ type Organization struct {
 	Version      int       `json:"version,omitempty"`
 	Name         string    `json:"name"`
 	Description  string    `json:"description"`
-	Access       *Access   `json:"access,omitempty"` // nil for callers without the right
-	Environments []string  `json:"environments"`
-	Groups       []string  `json:"groups"`
+	Access       *Access   `json:"access,omitempty" readonly:"true"` // nil for callers without the right
+	Environments []string  `json:"environments" readonly:"true"`     // names of its environments
+	Groups       []string  `json:"groups" readonly:"true"`           // names of its groups
 	Settings     []Setting `json:"settings"`
 	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
 	DriftRule
@@ -96,7 +96,7 @@ type Environment struct {
 	Name         string    `json:"name"`
 	Description  string    `json:"description"`
 	Organization string    `json:"organization"`
-	Hosts        []string  `json:"hosts"`
+	Hosts        []string  `json:"hosts" readonly:"true"` // names of its hosts
 	Settings     []Setting `json:"settings"`
 	DriftRule
 }

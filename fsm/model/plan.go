@@ -9,7 +9,7 @@ type Plan struct {
 	Objects []PlanObjects `json:"objects"`
 	// Count is how many hosts that the caller may read would get changes.
 	Count int        `json:"count"`
-	Hosts []PlanHost `json:"hosts"`
+	Hosts []PlanHost `json:"hosts"` // that would get changes
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
 	// NoAccessToAllResources is whether further hosts are hidden from the caller.
@@ -32,13 +32,13 @@ type Plan struct {
 type PlanGroup struct {
 	Hosts   []string     `json:"hosts"`             // ENVIRONMENT/HOST
 	Changes []PlanChange `json:"changes,omitempty"` // with the numbers of the first host
-	Reason  string       `json:"reason,omitempty"`
+	Reason  string       `json:"reason,omitempty"`  // what these hosts have in common
 }
 
 // PlanObjects counts the writes of one kind.
 type PlanObjects struct {
-	Kind  string `json:"kind"`
-	Count int    `json:"count"`
+	Kind  string `json:"kind"`  // type of the objects
+	Count int    `json:"count"` // number of objects
 }
 
 // PlanHost is what a host would get.
@@ -47,7 +47,7 @@ type PlanHost struct {
 	Host        string `json:"host"`
 	// Machine lists the files of platform and distribution that would be rendered for a new machine.
 	Machine []PlanTask   `json:"machine,omitempty"`
-	Changes []PlanChange `json:"changes"`
+	Changes []PlanChange `json:"changes"` // that it would get
 	// Warning says why the effects of the tasks are unknown or uncertain, for instance because the agent is down.
 	Warning string `json:"warning,omitempty"`
 	// ID is the id of the host.
@@ -58,7 +58,7 @@ type PlanHost struct {
 type PlanChange struct {
 	OrderNum    int        `json:"orderNum"`
 	Description string     `json:"description"`
-	Tasks       []PlanTask `json:"tasks"`
+	Tasks       []PlanTask `json:"tasks"` // in the order in which they would run
 	// Risk says when the agent would undo the change, or warns that it should be marked as risky.
 	Risk string `json:"risk,omitempty"`
 	// Warnings name the resources that other applications of the host describe differently.
@@ -72,8 +72,8 @@ type PlanTask struct {
 	OrderNum    int    `json:"orderNum"`
 	Description string `json:"description"`
 	Application string `json:"application,omitempty"`
-	Collection  string `json:"collection"`
-	Resource    string `json:"resource"`
+	Collection  string `json:"collection"`      // of the resource
+	Resource    string `json:"resource"`        // id of the resource in its collection
 	Action      string `json:"action"`          // apply, release, forget, render, or an action: stop, restart, reload, run
 	Error       string `json:"error,omitempty"` // why the step would fail: its file cannot be rendered, or the agent would refuse it
 	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped, stays or absent.

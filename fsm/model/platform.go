@@ -2,7 +2,7 @@ package model
 
 // Driver names the driver of a platform. Any class name is accepted; provisioning fails if the server does not have it.
 type Driver struct {
-	ClassName   string `json:"className"`
+	ClassName   string `json:"className"`   // selects the driver
 	Name        string `json:"name"`        // set by the server
 	Description string `json:"description"` // set by the server
 }
@@ -19,8 +19,8 @@ type Platform struct {
 	Organization string      `json:"organization"`
 	Driver       Driver      `json:"driver"`
 	Settings     []Setting   `json:"settings"`
-	Parameters   []Parameter `json:"parameters"`
-	Files        []File      `json:"files"`
+	Parameters   []Parameter `json:"parameters"` // the settings that its hosts can have
+	Files        []File      `json:"files"`      // its templates
 
 	preserved
 }
@@ -81,10 +81,10 @@ type Distribution struct {
 	Name         string      `json:"name"`
 	Description  string      `json:"description"`
 	Organization string      `json:"organization"`
-	Locked       bool        `json:"locked"`
+	Locked       bool        `json:"locked" readonly:"true"` // it cannot be changed
 	Settings     []Setting   `json:"settings"`
-	Parameters   []Parameter `json:"parameters"`
-	Files        []File      `json:"files"`
+	Parameters   []Parameter `json:"parameters"` // the settings that its hosts can have
+	Files        []File      `json:"files"`      // its templates
 
 	preserved // url, documentation, license, price and others
 }

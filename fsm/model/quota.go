@@ -2,12 +2,12 @@ package model
 
 // Quota limits what an organization may have and do. Rates apply per node.
 type Quota struct {
-	Hosts             int `json:"hosts"`
-	Applications      int `json:"applications"`
-	Bytes             int `json:"bytes"`           // stored rows and contents
-	ChangesInFlight   int `json:"changesInFlight"` // open changes of its hosts
-	RequestsPerSecond int `json:"requestsPerSecond"`
-	BytesPerSecond    int `json:"bytesPerSecond"` // of requests and responses
+	Hosts             int `json:"hosts"`             // largest number of hosts
+	Applications      int `json:"applications"`      // largest number of applications
+	Bytes             int `json:"bytes"`             // stored rows and contents
+	ChangesInFlight   int `json:"changesInFlight"`   // open changes of its hosts
+	RequestsPerSecond int `json:"requestsPerSecond"` // largest rate of requests
+	BytesPerSecond    int `json:"bytesPerSecond"`    // of requests and responses
 }
 
 // DefaultQuota returns the quota of organizations without their own.
@@ -62,8 +62,8 @@ type QuotaUse struct {
 
 // QuotaHas is the usage of an organization.
 type QuotaHas struct {
-	Hosts           int   `json:"hosts"`
-	Applications    int   `json:"applications"`
-	ChangesInFlight int   `json:"changesInFlight"`
-	Bytes           int64 `json:"bytes"` // according to this node
+	Hosts           int   `json:"hosts"`           // number of hosts
+	Applications    int   `json:"applications"`    // number of applications
+	ChangesInFlight int   `json:"changesInFlight"` // open changes of its hosts
+	Bytes           int64 `json:"bytes"`           // according to this node
 }

@@ -149,31 +149,31 @@ type Rollout struct {
 	ID          string        `json:"id"`
 	Description string        `json:"description"`
 	Environment string        `json:"environment,omitempty"` // in which the write was made
-	Query       string        `json:"query,omitempty"`
+	Query       string        `json:"query,omitempty"`       // selector of an action's hosts
 	Actor       string        `json:"actor"`
 	Request     string        `json:"request,omitempty"` // as in the audit record
 	Created     string        `json:"created"`
 	Ended       string        `json:"ended,omitempty"`
 	State       RolloutState  `json:"state"`
-	Reason      string        `json:"reason,omitempty"`
+	Reason      string        `json:"reason,omitempty"`   // why it is in this state
 	Planning    bool          `json:"planning,omitempty"` // hosts are still being added
-	Hosts       int           `json:"hosts"`
+	Hosts       int           `json:"hosts"`              // number of hosts
 	Counts      RolloutCounts `json:"counts"`
 	Waves       Waves         `json:"waves,omitzero"`
-	Wave        int           `json:"wave,omitempty"`
-	Reverts     string        `json:"reverts,omitempty"`
-	ReplacedBy  string        `json:"replacedBy,omitempty"`
-	Actions     []string      `json:"actions"` // what the reader can do now: pause, resume, cancel, retry, revert
+	Wave        int           `json:"wave,omitempty"`       // number of the current wave
+	Reverts     string        `json:"reverts,omitempty"`    // id of the rollout that it undoes
+	ReplacedBy  string        `json:"replacedBy,omitempty"` // id of the rollout that replaced it
+	Actions     []string      `json:"actions"`              // what the reader can do now: pause, resume, cancel, retry, revert
 }
 
 // RolloutCounts counts hosts by state.
 type RolloutCounts struct {
-	Pending   int `json:"pending"`
-	Running   int `json:"running"`
-	Succeeded int `json:"succeeded"`
-	Failed    int `json:"failed"`
-	Cancelled int `json:"cancelled"`
-	Skipped   int `json:"skipped"`
+	Pending   int `json:"pending"`   // hosts that have not started
+	Running   int `json:"running"`   // hosts whose changes run
+	Succeeded int `json:"succeeded"` // hosts whose changes succeeded
+	Failed    int `json:"failed"`    // hosts with a failed change
+	Cancelled int `json:"cancelled"` // hosts whose changes were cancelled
+	Skipped   int `json:"skipped"`   // hosts that were left out
 }
 
 // RolloutHost is the document of a host in a rollout.
@@ -182,10 +182,10 @@ type RolloutHost struct {
 	Environment string       `json:"environment"`
 	Host        string       `json:"host"`
 	State       RolloutState `json:"state"`
-	Wave        int          `json:"wave,omitempty"`
+	Wave        int          `json:"wave,omitempty"` // number of its wave
 	Started     string       `json:"started,omitempty"`
 	Ended       string       `json:"ended,omitempty"`
-	Changes     []int        `json:"changes"`
+	Changes     []int        `json:"changes"`        // numbers of its changes
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
 	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or cancelled
@@ -194,5 +194,5 @@ type RolloutHost struct {
 // RolloutError is an error that some hosts of a rollout share.
 type RolloutError struct {
 	Error string `json:"error"`
-	Hosts int    `json:"hosts"`
+	Hosts int    `json:"hosts"` // number of hosts with this error
 }

@@ -11,8 +11,8 @@ type Selector struct {
 	Name         string `json:"name"`
 	Description  string `json:"description"`
 	Organization string `json:"organization"`
-	Query        string `json:"q"`
-	Labels       Labels `json:"labels,omitempty"`
+	Query        string `json:"q"`                // the selector
+	Labels       Labels `json:"labels,omitempty"` // that matching hosts get
 }
 
 // Validate returns Invalid for a bad name or label, and for a query that is empty or too long. It does not parse the query.

@@ -10,16 +10,16 @@ import (
 type Setting struct {
 	UUID     string          `json:"uuid,omitempty"`
 	Version  int             `json:"version,omitempty"`
-	Key      string          `json:"key"`
-	Value    json.RawMessage `json:"value,omitempty"` // any JSON; for a link the default
-	Link     string          `json:"link,omitempty"`
-	Property string          `json:"property,omitempty"`
-	Schema   json.RawMessage `json:"schema,omitempty"` // as given; else that of the parameter with the key
+	Key      string          `json:"key"`                // its name
+	Value    json.RawMessage `json:"value,omitempty"`    // any JSON; for a link the default
+	Link     string          `json:"link,omitempty"`     // the setting from which it takes its value
+	Property string          `json:"property,omitempty"` // the property from which it takes its value
+	Schema   json.RawMessage `json:"schema,omitempty"`   // as given; else that of the parameter with the key
 }
 
 // SettingBulk is the body of a bulk change. An empty list deletes all settings, a missing one is an error.
 type SettingBulk struct {
-	Settings *[]Setting `json:"newOrUpdatedSettings"`
+	Settings *[]Setting `json:"newOrUpdatedSettings"` // the settings to store
 }
 
 // SettingKind is where the value of a setting comes from.
@@ -247,10 +247,10 @@ func PropertiesOf(orgID string) string { return "properties/" + orgID }
 
 // OriginSetting is the effective value of a setting and its origin (contract section 3.2).
 type OriginSetting struct {
-	Key    string          `json:"key"`
-	Value  json.RawMessage `json:"value,omitempty"`
-	Schema json.RawMessage `json:"schema,omitempty"`
-	From   string          `json:"from"` // path of the owner, or of the parameter for a default
+	Key    string          `json:"key"`              // of the setting
+	Value  json.RawMessage `json:"value,omitempty"`  // the effective value
+	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
+	From   string          `json:"from"`             // path of the owner, or of the parameter for a default
 
 	Secrecy *Secrecy `json:"-"` // according to any schema on the way to the value, also through links
 	Source  Source   `json:"-"`
@@ -266,23 +266,23 @@ type Source struct {
 type SettingTree struct {
 	Organization  string                `json:"organization"`
 	Settings      []Setting             `json:"settings"`
-	Environments  []EnvironmentSetting  `json:"environments"`
-	Distributions []DistributionSetting `json:"distributions"`
-	Platforms     []PlatformSetting     `json:"platforms"`
+	Environments  []EnvironmentSetting  `json:"environments"`  // settings of each environment
+	Distributions []DistributionSetting `json:"distributions"` // settings of each distribution
+	Platforms     []PlatformSetting     `json:"platforms"`     // settings of each platform
 }
 
 // EnvironmentSetting is the part of a SettingTree below an environment.
 type EnvironmentSetting struct {
 	Environment string        `json:"environment"`
 	Settings    []Setting     `json:"settings"`
-	Hosts       []HostSetting `json:"hosts"`
+	Hosts       []HostSetting `json:"hosts"` // settings of each host
 }
 
 // HostSetting is the part of a SettingTree below a host.
 type HostSetting struct {
 	Host         string               `json:"host"`
 	Settings     []Setting            `json:"settings"`
-	Applications []ApplicationSetting `json:"applications"`
+	Applications []ApplicationSetting `json:"applications"`       // settings of each application on the host
 	Distribution *DistributionSetting `json:"distribution"`       // null without one
 	Platform     *PlatformSetting     `json:"platform,omitempty"` // not in the contract
 }
@@ -307,20 +307,20 @@ type ApplicationSetting struct {
 
 // SettingImpact lists what a change of a setting would affect (contract section 3.2).
 type SettingImpact struct {
-	SettingHandlerContexts         []SettingHandlerContext `json:"settingHandlerContexts"`
-	OtherResources                 []string                `json:"otherResources"` // paths, such as organizations/o/settings/k, or those of rendered files
-	OrchestrationHandlerExecutions []struct{}              `json:"orchestrationHandlerExecution"`
-	PackageResources               []string                `json:"packageResources"`
-	ModuleResources                []string                `json:"rpmModuleResources"`
-	NoAccessToAllResources         bool                    `json:"noAccessToAllResources"` // something is hidden from the caller; not in the contract
+	SettingHandlerContexts         []SettingHandlerContext `json:"settingHandlerContexts"`        // the handlers that would run, by application
+	OtherResources                 []string                `json:"otherResources"`                // paths, such as organizations/o/settings/k, or those of rendered files
+	OrchestrationHandlerExecutions []struct{}              `json:"orchestrationHandlerExecution"` // always empty
+	PackageResources               []string                `json:"packageResources"`              // always empty
+	ModuleResources                []string                `json:"rpmModuleResources"`            // always empty
+	NoAccessToAllResources         bool                    `json:"noAccessToAllResources"`        // something is hidden from the caller; not in the contract
 }
 
 // SettingHandlerContext is the part of a SettingImpact at one application.
 type SettingHandlerContext struct {
 	Application            string            `json:"application"`
-	Hosts                  []ImpactedHost    `json:"hosts"`
-	Handlers               []ImpactedHandler `json:"handlers"`
-	NoAccessToAllResources bool              `json:"noAccessToAllResources"`
+	Hosts                  []ImpactedHost    `json:"hosts"`                  // on which the handlers would run
+	Handlers               []ImpactedHandler `json:"handlers"`               // that the setting triggers
+	NoAccessToAllResources bool              `json:"noAccessToAllResources"` // hosts that the caller may not see are left out
 }
 
 // ImpactedHost names a host of a SettingImpact.
@@ -331,5 +331,5 @@ type ImpactedHost struct {
 
 // ImpactedHandler is a handler of a SettingImpact.
 type ImpactedHandler struct {
-	Do []Action `json:"do"`
+	Do []Action `json:"do"` // its actions
 }

@@ -37,18 +37,18 @@ type HostSummary struct {
 	Status       HostStatus    `json:"status"`
 	State        HostState     `json:"state"`
 	Sync         Sync          `json:"sync,omitempty"`
-	Reason       string        `json:"reason,omitempty"` // for the status; hosts with the same cause have the same text
-	Since        string        `json:"since,omitempty"`  // when the cause began
-	Agent        string        `json:"agent"`            // online, offline or none
-	AgentVersion string        `json:"agentVersion,omitempty"`
-	OfflineSince string        `json:"offlineSince,omitempty"`
-	Address      string        `json:"address,omitempty"`
-	OS           string        `json:"os,omitempty"` // name and version
+	Reason       string        `json:"reason,omitempty"`                 // for the status; hosts with the same cause have the same text
+	Since        string        `json:"since,omitempty"`                  // when the cause began
+	Agent        string        `json:"agent" enum:"online,offline,none"` // online, offline or none
+	AgentVersion string        `json:"agentVersion,omitempty"`           // version of its agent
+	OfflineSince string        `json:"offlineSince,omitempty"`           // when its agent went offline
+	Address      string        `json:"address,omitempty"`                // IP address of its machine
+	OS           string        `json:"os,omitempty"`                     // name and version
 	Platform     string        `json:"platform,omitempty"`
 	Distribution string        `json:"distribution,omitempty"`
 	Power        InstanceState `json:"power,omitempty"`
-	Locked       bool          `json:"locked,omitempty"`
-	Applications []string      `json:"applications"`
+	Locked       bool          `json:"locked,omitempty"` // its machine cannot be destroyed
+	Applications []string      `json:"applications"`     // names of its applications
 	Labels       Labels        `json:"labels,omitempty"` // its own, and those of rules
 	Drift        int           `json:"drift"`            // number of compliance errors
 	LastChange   *LastChange   `json:"lastChange,omitempty"`
@@ -60,7 +60,7 @@ type LastChange struct {
 	Description string `json:"description"`
 	Time        string `json:"time"`
 	Actor       string `json:"actor,omitempty"`
-	Result      string `json:"result"` // pending, running, succeeded or failed
+	Result      string `json:"result" enum:"pending,running,succeeded,failed"` // pending, running, succeeded or failed
 }
 
 // EventHostState is the kind of the event that reports a new summary of a host.

@@ -24,9 +24,9 @@ const SyncWaived Sync = "WAIVED"
 
 // SyncStatus is the document that lists why a host is not in sync.
 type SyncStatus struct {
-	Sync      Sync           `json:"sync,omitempty"` // absent for a host without a machine
-	Reason    string         `json:"reason,omitempty"`
-	Resources []SyncResource `json:"resources"`
+	Sync      Sync           `json:"sync,omitempty"`   // absent for a host without a machine
+	Reason    string         `json:"reason,omitempty"` // why the host is in this state
+	Resources []SyncResource `json:"resources"`        // those that are not in sync
 }
 
 // SyncResource is a resource that is not in sync. One that has drifted and is not applied is listed twice.

@@ -12,8 +12,8 @@ type User struct {
 	UUID     string `json:"uuid,omitempty"`
 	Version  int    `json:"version,omitempty"`
 	Username string `json:"username"`
-	Fullname string `json:"fullname"`
-	Email    string `json:"email"`
+	Fullname string `json:"fullname"`          // the person's name
+	Email    string `json:"email"`             // mail address
 	Admin    bool   `json:"admin,omitempty"`   // administrator of the site; not in the contract
 	Invited  bool   `json:"invited,omitempty"` // in groups: not a member yet; not in the contract
 }
@@ -68,30 +68,30 @@ type Group struct {
 	UUID            string           `json:"uuid,omitempty"`
 	Version         int              `json:"version,omitempty"`
 	Name            string           `json:"name"`
-	Description     string           `json:"description"`
+	Description     string           `json:"description" readonly:"true"`
 	Organization    string           `json:"organization"`
-	Users           []User           `json:"users"`
-	ApplicationKeys []ApplicationKey `json:"applicationKeys"`
+	Users           []User           `json:"users"`                           // its members
+	ApplicationKeys []ApplicationKey `json:"applicationKeys" readonly:"true"` // keys that have its rights
 }
 
 // GroupTree is the document of contract section 3.1, for all three levels.
 type GroupTree struct {
 	Organization          string                 `json:"organization"`
-	GroupViews            []Group                `json:"groupViews"`
-	EnvironmentGroupViews []EnvironmentGroupView `json:"environmentGroupViews"`
+	GroupViews            []Group                `json:"groupViews"`            // groups of the organization
+	EnvironmentGroupViews []EnvironmentGroupView `json:"environmentGroupViews"` // groups of each environment
 }
 
 // EnvironmentGroupView is the part of a GroupTree below an environment.
 type EnvironmentGroupView struct {
 	Environment    string          `json:"environment"`
-	GroupViews     []Group         `json:"groupViews"`
-	HostGroupViews []HostGroupView `json:"hostGroupViews"`
+	GroupViews     []Group         `json:"groupViews"`     // groups of the environment
+	HostGroupViews []HostGroupView `json:"hostGroupViews"` // groups of each host
 }
 
 // HostGroupView is the part of a GroupTree at a host.
 type HostGroupView struct {
 	Host       string  `json:"host"`
-	GroupViews []Group `json:"groupViews"`
+	GroupViews []Group `json:"groupViews"` // groups of the host
 }
 
 // GroupRow is the row of a group. A group without a row has no members.
@@ -151,15 +151,15 @@ type ApplicationKey struct {
 	Name           string `json:"name"`
 	Description    string `json:"description"`
 	Organization   string `json:"organization"`
-	Creator        string `json:"creator"`
-	Created        string `json:"created"`
-	Method         string `json:"method"`
-	Group          string `json:"group"`
-	ExpirationDate string `json:"expirationDate,omitempty"`
-	LastUsed       string `json:"lastUsed,omitempty"` // accurate to about an hour; not in the contract
-	Token          string `json:"token,omitempty"`
-	AccessKey      string `json:"accessKey,omitempty"`
-	SecretKey      string `json:"secretKey,omitempty"`
+	Creator        string `json:"creator" readonly:"true"` // who created it
+	Created        string `json:"created" readonly:"true"`
+	Method         string `json:"method" enum:"TOKEN,BASIC_AUTH"`      // how it authenticates
+	Group          string `json:"group"`                               // name of the group whose rights it has
+	ExpirationDate string `json:"expirationDate,omitempty"`            // when it stops working
+	LastUsed       string `json:"lastUsed,omitempty" readonly:"true"`  // accurate to about an hour; not in the contract
+	Token          string `json:"token,omitempty" readonly:"true"`     // for TOKEN; only shown when it is created or reset
+	AccessKey      string `json:"accessKey,omitempty" readonly:"true"` // for BASIC_AUTH: the user name
+	SecretKey      string `json:"secretKey,omitempty" readonly:"true"` // for BASIC_AUTH: the password; only shown when it is created or reset
 }
 
 // ApplicationKeyRow is the row of an application key. It contains SHA-256 digests of the random secrets.

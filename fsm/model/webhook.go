@@ -168,5 +168,5 @@ type WebhookResult struct {
 // PropertyResult is a value from a response: null if there is none, a list if there are several.
 type PropertyResult struct {
 	Name  string `json:"name"`
-	Value any    `json:"value"`
+	Value any    `json:"value"` // what was found in the response
 }
