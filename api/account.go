@@ -50,11 +50,11 @@ func accountEndpoints() map[string]endpoint {
 		})},
 
 		"account.signin_code": {secrets: holdsSecrets, write: withCaller(createSignInCode)},
-		"login.show":          {public: true, secrets: noSecrets, run: showLoginMethods},
-		"login.code":          {public: true, body: smallBody, secrets: holdsSecrets, audit: auditsItself, run: withBody(redeemSignInCode)},
+		"login.show":          {secrets: noSecrets, run: showLoginMethods},
+		"login.code":          {body: smallBody, secrets: holdsSecrets, audit: auditsItself, run: withBody(redeemSignInCode)},
 
-		"account.register": {public: true, body: smallBody, secrets: noSecrets, audit: auditsItself, run: register},
-		"account.confirm":  {public: true, body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
+		"account.register": {body: smallBody, secrets: noSecrets, audit: auditsItself, run: register},
+		"account.confirm":  {body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
 
 		"loginkeys.rotate": {site: true, secrets: noSecrets, write: func(_ *call, tx *state.Tx, _ scope) (any, error) {
 			return done{true}, account.RotateLoginKeys(tx)
@@ -79,10 +79,10 @@ func (c *call) requireUser() (*model.UserRow, error) {
 // else the caller's name.
 func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Header.Get(spec.HeaderTOTP) == "" || c.caller.session != nil {
-		return map[string]string{"username": c.caller.name}, nil
+		return spec.Verification{Username: c.caller.name}, nil
 	}
 	_, token, err := c.openSession(model.SessionClient, c.req.UserAgent(), sessionLife)
-	return map[string]string{"jwtToken": token}, err
+	return spec.Verification{JWT: token}, err
 }
 
 // openSession creates a session for a caller who sent the password, and the one-time code if the account needs one.

@@ -17,7 +17,7 @@ import (
 // bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets.
 func bootEndpoints() map[string]endpoint {
 	forInstaller := func(secrets secrecy, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
-		return endpoint{public: true, secrets: secrets, audit: auditsItself, run: func(c *call, _ *state.View, _ scope) (any, error) {
+		return endpoint{secrets: secrets, audit: auditsItself, run: func(c *call, _ *state.View, _ scope) (any, error) {
 			view, err := c.srv.cfg.Store.View(c.req.Context())
 			if err != nil {
 				return nil, err

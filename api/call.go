@@ -139,7 +139,7 @@ func (c *call) answer() (reply, error) {
 		return reply{}, err
 	}
 	var view *state.View
-	if !c.endpoint.public {
+	if !c.route.Public {
 		if view, err = c.srv.authenticate(c); err != nil {
 			return reply{}, err
 		}

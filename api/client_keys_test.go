@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// The client sends an idempotency key only with writes that accept one.
+// The client sends an idempotency key with exactly the writes that accept one.
 func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
 	t.Parallel()
 	var sent string
@@ -33,8 +33,8 @@ func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
 		if err := c.Call(t.Context(), client.Op{Name: r.Name, Level: r.Level, Params: params}, nil); err != nil {
 			t.Fatal(err)
 		}
-		if sent != "" && !api.TakesKey(r.Name) {
-			t.Errorf("%s (%s) takes no key, and is sent %q", r.Name, r.Section, sent)
+		if (sent != "") != api.TakesKey(r.Name) {
+			t.Errorf("%s takes a key: %t, but is sent %q", r.Name, api.TakesKey(r.Name), sent)
 		}
 	}
 }

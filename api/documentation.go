@@ -18,14 +18,14 @@ func newDocumentation(root string) ([]byte, error) {
 // documentationEndpoints need no credentials, since every copy of this program has their content.
 func documentationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"collections.list": {public: true, secrets: noSecrets, run: func(*call, *state.View, scope) (any, error) {
+		"collections.list": {secrets: noSecrets, run: func(*call, *state.View, scope) (any, error) {
 			all, err := spec.ListCollections()
 			return list(all), err
 		}},
-		"collections.show": {public: true, secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
+		"collections.show": {secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
 			return spec.GetCollection(c.params["name"])
 		}},
-		"openapi.show": {public: true, secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
+		"openapi.show": {secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
 			doc, err := c.srv.docs()
 			if err != nil {
 				return nil, err

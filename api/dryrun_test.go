@@ -145,7 +145,7 @@ func (s *site) try(r spec.Route) answer {
 	if !ok {
 		body = described
 	}
-	if strings.HasPrefix(r.Body, "multipart") {
+	if r.Body.Media == spec.MediaForm {
 		var form bytes.Buffer
 		w := multipart.NewWriter(&form)
 		if part, err := w.CreateFormFile("file", "x"); err != nil {

@@ -23,7 +23,6 @@ type endpoint struct {
 	// parentNeed must be allowed at the parent, where a clone is created; 0 is none.
 	parentNeed auth.Action
 	site       bool // only for administrators of the site
-	public     bool // needs no credentials
 
 	body    bodyKind
 	secrets secrecy // whether answers can hold secrets; required

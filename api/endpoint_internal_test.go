@@ -2,6 +2,11 @@ package api
 
 import (
 	"bytes"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -14,6 +19,39 @@ func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 	for _, r := range spec.Routes() {
 		if fault := all[r.Name].missing(r); fault != "" && r.Built() {
 			t.Errorf("endpoint %s %s", r.Name, fault)
+		}
+	}
+}
+
+func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
+	all := endpoints()
+	for _, r := range spec.Routes() {
+		kind, declared := all[r.Name].body, r.Body.Type
+		isJSON := kind != noBody && !kind.isUpload()
+		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice) {
+			t.Errorf("%s declares the body %q, and reads one of kind %d", r.Name, r.Body, kind)
+		}
+	}
+}
+
+func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
+	declared := map[string]bool{"max-failures": true, "maxFailures": true} // read only to refuse them
+	for _, r := range spec.Routes() {
+		for _, p := range r.Params() {
+			declared[p.Name] = true
+		}
+	}
+	files, _ := filepath.Glob("*.go")
+	reads := regexp.MustCompile(`(?:\.flag|query\.Get|query\.Has)\("([^"]+)"`)
+	for _, name := range files {
+		source, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range reads.FindAllSubmatch(source, -1) {
+			if !declared[string(m[1])] && !strings.HasSuffix(name, "_test.go") {
+				t.Errorf("%s reads the parameter %s, which no route declares", name, m[1])
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -50,10 +51,8 @@ func (c *call) trigger() orchestrate.Trigger {
 	return orchestrate.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
 }
 
-// done is the answer where the contract requires JSON but no content.
-type done struct {
-	Done bool `json:"done"`
-}
+// done is a spec.Done that needs no field names.
+type done spec.Done
 
 // notNil returns an empty list for nil, since JSON lists must not be null.
 func notNil(texts []string) []string {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -86,16 +87,14 @@ func hostileFiles(t *testing.T) []hostileBody {
 // takes returns the kind of body that a route takes, "" for none.
 func takes(r spec.Route) string {
 	switch {
-	case r.Name == "boot.report": // any bytes are a valid log
-		return ""
-	case r.Method == spec.GET, r.Body == "", r.Body == "empty", r.Body == "{}":
-		return ""
-	case strings.Contains(r.Body, "multipart"):
+	case r.Body.Media == spec.MediaForm:
 		return "form"
-	case strings.HasPrefix(r.Body, "list of"):
-		return "list"
-	case strings.Contains(r.Body, "as bytes"), strings.Contains(r.Body, "a snapshot"):
+	case r.Body.Stream:
 		return "file"
+	case r.Body.Type == nil: // any bytes are a valid log of an installer
+		return ""
+	case r.Body.Type.Kind() == reflect.Slice:
+		return "list"
 	}
 	return "object"
 }

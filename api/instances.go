@@ -178,7 +178,7 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 			host, port = "", ""
 		}
 	}
-	return map[string]string{"hostname": host, "port": port}, nil
+	return spec.VNCAddress{Hostname: host, Port: port}, nil
 }
 
 // separateLife is how long the token of a separated or reinstalled machine is valid.

@@ -238,7 +238,7 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 
 // askRoute sends a request with a body that the route accepts.
 func (w *twoOrganizations) askRoute(p testCaller, r spec.Route, path string) *httptest.ResponseRecorder {
-	if strings.Contains(r.Body, "multipart") {
+	if r.Body.Media == spec.MediaForm {
 		p.headers = append(slices.Clone(p.headers), "Content-Type", "multipart/form-data; boundary=B")
 		return w.ask(p, r.Method, path, anyUpload)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -16,12 +17,6 @@ import (
 
 // linkPath is the path of one-time links to rendered files, below the root. A secret token follows it.
 const linkPath = "/links/"
-
-// fileLink is a one-time link.
-type fileLink struct {
-	URL     string `json:"url"`
-	Expires string `json:"expires"` // not in the published API
-}
 
 func linkEndpoints() map[string]endpoint {
 	// This GET writes: the link is a row, so that it works once, on any node.
@@ -40,11 +35,11 @@ func linkEndpoints() map[string]endpoint {
 			if !c.flag("short", false) {
 				address += "/" + url.PathEscape(c.params["file"])
 			}
-			return fileLink{URL: address, Expires: model.FormatTime(expires)}, nil
+			return spec.FileLink{URL: address, Expires: model.FormatTime(expires)}, nil
 		})
 	}
 	return map[string]endpoint{
-		"links.show":                        {public: true, secrets: holdsSecrets, audit: auditsItself, run: useLink},
+		"links.show":                        {secrets: holdsSecrets, audit: auditsItself, run: useLink},
 		"host.applications.files.link.show": link("context"),
 		"host.platform.files.link.show":     link("platformcontext"),
 		"host.distribution.files.link.show": link("distributioncontext"),

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -166,7 +167,7 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	if coll := c.params["coll"]; model.HasFreeText(coll) && coll != "hosts" { // see showsContents
 		value = plan.MaskState(view, at.host.ID, value)
 	}
-	return map[string]any{"status": map[string]json.RawMessage{name: value}}, nil
+	return spec.SensorStatus{Status: map[string]json.RawMessage{name: value}}, nil
 }
 
 // showsContents reports whether the state of a collection's resources may have parts of files. The collection hosts has the sensors of

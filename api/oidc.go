@@ -31,8 +31,8 @@ const flowLife = 10 * time.Minute
 
 func oidcEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"login.oidc.begin":    {public: true, secrets: holdsSecrets, audit: auditsItself, run: beginLogin},
-		"login.oidc.callback": {public: true, secrets: holdsSecrets, audit: auditsItself, run: finishLogin},
+		"login.oidc.begin":    {secrets: holdsSecrets, audit: auditsItself, run: beginLogin},
+		"login.oidc.callback": {secrets: holdsSecrets, audit: auditsItself, run: finishLogin},
 
 		"account.identities.list": {secrets: noSecrets, read: withCaller(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
 			return list(account.Identities(r, user.ID)), nil

@@ -21,11 +21,16 @@ import (
 
 // contract checks requests and answers with the OpenAPI document.
 type contract struct {
-	matcher  *spec.Matcher
-	paths    map[string]map[string]operation
-	mu       sync.Mutex
-	compiler *jsonschema.Compiler
-	schemas  map[string]*jsonschema.Schema
+	matcher    *spec.Matcher
+	paths      map[string]map[string]operation
+	components map[string]component
+	mu         sync.Mutex
+	compiler   *jsonschema.Compiler
+	schemas    map[string]*jsonschema.Schema
+}
+
+type component struct {
+	Properties map[string]struct{ ReadOnly bool }
 }
 
 type operation struct {
@@ -46,7 +51,8 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 		return nil, err
 	}
 	var doc struct {
-		Paths map[string]map[string]operation
+		Paths      map[string]map[string]operation
+		Components struct{ Schemas map[string]component }
 	}
 	if err := json.Unmarshal(b, &doc); err != nil {
 		return nil, err
@@ -55,22 +61,26 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &contract{matcher: spec.NewMatcher(spec.Routes()), paths: doc.Paths, compiler: jsonschema.NewCompiler(), schemas: map[string]*jsonschema.Schema{}}
+	c := &contract{matcher: spec.NewMatcher(spec.Routes()), paths: doc.Paths, components: doc.Components.Schemas, compiler: jsonschema.NewCompiler(), schemas: map[string]*jsonschema.Schema{}}
 	c.compiler.DefaultDraft(jsonschema.Draft2020)
 	return c, c.compiler.AddResource(contractAt, whole)
 })
 
-// judge validates JSON with the schema at a pointer into the document.
-func (c *contract) judge(pointer string, text []byte) error {
+// schema returns the schema at a pointer into the document.
+func (c *contract) schema(pointer string) (_ *jsonschema.Schema, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	schema := c.schemas[pointer]
-	if schema == nil {
-		var err error
-		if schema, err = c.compiler.Compile(contractAt + "#" + pointer); err != nil {
-			return err
-		}
-		c.schemas[pointer] = schema
+	if c.schemas[pointer] == nil {
+		c.schemas[pointer], err = c.compiler.Compile(contractAt + "#" + pointer)
+	}
+	return c.schemas[pointer], err
+}
+
+// judge validates JSON with the schema at a pointer into the document.
+func (c *contract) judge(pointer string, text []byte) error {
+	schema, err := c.schema(pointer)
+	if err != nil {
+		return err
 	}
 	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
 	if err != nil {
@@ -97,9 +107,9 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		return nil
 	}
 	route, _, _, ok := c.matcher.Match(method, segs)
-	if !ok {
+	if !ok || !route.Built() {
 		if a.status < 400 {
-			return fmt.Errorf("no route answered %d", a.status)
+			return fmt.Errorf("no built route responded with %d", a.status)
 		}
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
@@ -120,7 +130,15 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		}
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
+	if op.RequestBody != nil && a.status < 300 && len(request) > 0 && op.RequestBody.Content["application/json"].Schema != nil {
+		if err := c.judge(pointer("paths", at, m, "requestBody", "content", "application/json", "schema"), request); err != nil {
+			return fmt.Errorf("the body: %w", err)
+		}
+	}
 	if a.body == "" {
+		if a.status < 300 && route.Response.Type != nil {
+			return fmt.Errorf("the response lacks its %s", route.Response)
+		}
 		return nil
 	}
 	content, ok := response.Content[kind]
@@ -132,12 +150,25 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 			return fmt.Errorf("the answer: %w", err)
 		}
 	}
-	if op.RequestBody != nil && a.status < 300 && len(request) > 0 && op.RequestBody.Content["application/json"].Schema != nil {
-		if err := c.judge(pointer("paths", at, m, "requestBody", "content", "application/json", "schema"), request); err != nil {
-			return fmt.Errorf("the body: %w", err)
+	return nil
+}
+
+// The check that all tests make refuses what differs from the declared types and enums.
+func TestContractRefusesUndeclaredResponses(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	c, err := readContract()
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := spec.Path("/organizations/{org}/environments/{env}/hosts/{host}", host())
+	good := s.raw("GET", path, "")
+	for old, bad := range map[string]string{`"state":"`: `"state":"NOT_`, `"name":`: `"surprise":1,"name":`, `"description":""`: `"description":7`} {
+		changed := good
+		if changed.body = strings.Replace(good.body, old, bad, 1); c.check("GET", path, nil, changed) == nil {
+			t.Errorf("%s is accepted in %s", bad, good.body)
 		}
 	}
-	return nil
 }
 
 // checked fails the test for each request or answer that differs from the OpenAPI document.

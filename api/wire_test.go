@@ -77,7 +77,8 @@ func TestHandlerRunAnswersTheKey(t *testing.T) {
 	if a.status != 200 || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain") || strings.ContainsAny(a.body, "\" \n") {
 		t.Errorf("run: %d %q %q", a.status, a.header.Get("Content-Type"), a.body)
 	}
-	changes, err := s.admin.Changes(t.Context(), host(), false)
+	list, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1")
+	changes := list.Items
 	if err != nil || len(changes) != 2 || changes[1].Key != a.body || changes[0].OrderNum >= changes[1].OrderNum {
 		t.Errorf("changes: %+v, %v; want the last to have key %q", changes, err, a.body)
 	}

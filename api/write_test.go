@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -162,7 +163,7 @@ func TestConcurrentReplays(t *testing.T) {
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
 	s.do("POST", h+"/applications/", `{"application": "web"}`)
-	before, err := s.admin.Changes(t.Context(), host(), true)
+	before, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1", client.WithShowProcessed(true))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,9 +178,9 @@ func TestConcurrentReplays(t *testing.T) {
 			t.Errorf("%d %s, and %s", a.status, a.body, answers[0].body)
 		}
 	}
-	after, err := s.admin.Changes(t.Context(), host(), true)
-	if err != nil || len(after) != len(before)+1 {
-		t.Errorf("%d changes after %d, %v", len(after), len(before), err)
+	after, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1", client.WithShowProcessed(true))
+	if err != nil || after.Count != before.Count+1 {
+		t.Errorf("%d changes after %d, %v", after.Count, before.Count, err)
 	}
 }
 

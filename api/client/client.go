@@ -1,5 +1,13 @@
-// Package client is the Go client of the REST API. Operations have the names of the route table in
-// api/spec.
+// Package client is the Go client of the REST API.
+//
+// Each route has a typed method, such as [Client.ListHosts], which is generated from the route table in api/spec. Query parameters
+// are options, such as [WithQ]. A method that returns a slice returns all pages, unless it is given [WithLimit].
+//
+// An update replaces the fields that its body has, and a struct also sends most of its empty fields. So get the object, change it,
+// and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose the route
+// at run time, use [Client.Call].
+//
+// Errors of the server are of type *model.Error: see model.CodeOf.
 package client
 
 import (
@@ -144,20 +152,21 @@ func (op Op) decode(b []byte, out any) error {
 	return nil
 }
 
-// Upload uploads a file in the contract's format: a form with one part named file.
+// Upload calls an operation whose body is a file.
 func (c *Client) Upload(ctx context.Context, op Op, filename string, content []byte) error {
+	body, contentType := uploadForm(filename, content)
+	_, err := c.send(ctx, op, body, contentType)
+	return err
+}
+
+// uploadForm returns a file in the contract's format: a form with one part named file.
+func uploadForm(filename string, content []byte) (body []byte, contentType string) {
 	var form bytes.Buffer
 	w := multipart.NewWriter(&form)
-	part, err := w.CreateFormFile("file", filename) // cannot fail in memory
-	if err == nil {
-		_, _ = part.Write(content)
-		err = w.Close()
-	}
-	if err != nil {
-		return fmt.Errorf("making the form of an upload: %w", err)
-	}
-	_, err = c.send(ctx, op, form.Bytes(), w.FormDataContentType())
-	return err
+	part, _ := w.CreateFormFile("file", filename) // writes to memory cannot fail
+	_, _ = part.Write(content)
+	_ = w.Close()
+	return form.Bytes(), w.FormDataContentType()
 }
 
 // List calls an operation that answers a list, and returns its items.
@@ -236,7 +245,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 	once := func(key string) (answer, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
 	var a answer
-	if c.cfg.RetryFor == 0 || !takesKey(route) {
+	if c.cfg.RetryFor == 0 || route.Method == spec.GET || route.NoTransaction {
 		a, err = once("")
 	} else {
 		a, err = c.retry(ctx, once)
@@ -253,7 +262,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 // once sends one request and reads the answer.
 func (c *Client) once(ctx context.Context, method, path string, body []byte, contentType, key string, op Op) (answer, error) {
 	if key != "" {
-		op.header = http.Header{spec.HeaderIdempotencyKey: {key}}
+		op.header = http.Header{spec.HeaderIdempotencyKey: {key}} // only streams, which are not retried, have other headers
 	}
 	resp, err := c.do(ctx, c.cfg.HTTP, method, path, bytes.NewReader(body), int64(len(body)), contentType, op)
 	if err != nil {

@@ -160,14 +160,14 @@ func TestWaitChanges(t *testing.T) {
 	})
 	reports := 0
 	host := map[string]string{"org": "o", "env": "e", "host": "h"}
-	got, err := c.WaitChanges(t.Context(), host, 1, time.Millisecond, func([]client.Change) { reports++ })
+	got, err := c.WaitChanges(t.Context(), host, 1, time.Millisecond, func([]model.ChangeView) { reports++ })
 	if err != nil || len(got) != 1 || got[0].OrderNum != 2 || !got[0].Failed() || got[0].Pending() || reports != 2 {
 		t.Errorf("%+v, %d reports, %v", got, reports, err)
 	}
 	answers = answers[:1]
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
-	report := func([]client.Change) { cancel(errors.New("enough")) }
+	report := func([]model.ChangeView) { cancel(errors.New("enough")) }
 	if got, err := c.WaitChanges(ctx, host, 1, time.Millisecond, report); err == nil || err.Error() != "enough" || len(got) != 1 {
 		t.Errorf("a wait that runs out: %+v, %v", got, err)
 	}
@@ -205,5 +205,23 @@ func TestWaitChangesBlocks(t *testing.T) {
 	got, err := c.WaitChanges(t.Context(), map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
 	if err != nil || len(got) != 1 || n != len(answers) {
 		t.Errorf("%+v after %d questions, %v", got, n, err)
+	}
+}
+
+func TestListMethodsFollowCursorsUnlessLimited(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		pages := map[string]string{"": `{"items":[{"id":"a"}],"cursor":"next"}`, "next": `{"items":[{"id":"b"}]}`}
+		_, _ = w.Write([]byte(pages[r.URL.Query().Get("cursor")]))
+	}))
+	defer server.Close()
+	c, err := client.New(client.Config{URL: server.URL + "/api"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if all, err := c.ListRollouts(t.Context(), "acme"); err != nil || len(all) != 2 || all[1].ID != "b" {
+		t.Errorf("all pages: %+v, %v", all, err)
+	}
+	if first, err := c.ListRollouts(t.Context(), "acme", client.WithLimit(1)); err != nil || len(first) != 1 {
+		t.Errorf("with a limit: %+v, %v", first, err)
 	}
 }

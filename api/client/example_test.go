@@ -66,6 +66,34 @@ func begin() (*client.Client, func()) {
 	return c, stop
 }
 
+// Typed methods take the names in the path, then the body, then options.
+func Example() {
+	c, stop := begin()
+	defer stop()
+	ctx := context.Background()
+
+	var tag string
+	_, err := c.CreateOrganization(ctx, model.Organization{Name: "acme"})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	org, err := c.GetOrganization(ctx, "acme", client.SaveTag(&tag))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	org.Description = "makes everything"
+	org, err = c.UpdateOrganization(ctx, "acme", org, client.IfMatch(tag))
+	fmt.Println(org.Description, err)
+
+	_, err = c.UpdateOrganization(ctx, "acme", org, client.IfMatch(tag))
+	fmt.Println(model.CodeOf(err))
+	// Output:
+	// makes everything <nil>
+	// changed
+}
+
 // Names of operations and parameters are those of the route table (docs/reference/api.md).
 func ExampleClient_Call() {
 	c, stop := begin()
@@ -163,11 +191,11 @@ func ExampleConfig_dryRun() {
 }
 
 // The cursor of an answer continues the events on any node.
-func ExampleClient_Events() {
+func ExampleClient_ListSiteEvents() {
 	c, stop := begin()
 	defer stop()
 	ctx := context.Background()
-	now, err := c.Events(ctx, "", "now", 0)
+	now, err := c.ListSiteEvents(ctx, client.WithAfter("now"))
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -176,7 +204,7 @@ func ExampleClient_Events() {
 		fmt.Println(err)
 		return
 	}
-	next, err := c.Events(ctx, "", now.Cursor, time.Minute)
+	next, err := c.ListSiteEvents(ctx, client.WithAfter(now.Cursor), client.WithWait(time.Minute))
 	if err != nil {
 		fmt.Println(err)
 		return

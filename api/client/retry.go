@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -19,12 +18,6 @@ const (
 	firstPause = 100 * time.Millisecond
 	maxPause   = 2 * time.Second
 )
-
-// takesKey reports whether a route accepts an idempotency key. Requests for the cluster, accounts and previews do not, since they
-// are no transactions.
-func takesKey(r spec.Route) bool {
-	return r.Method != spec.GET && r.Section != "Cluster" && r.Section != "Account" && r.Section != "Templates" && r.Name != "boot.report"
-}
 
 // worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After a refused
 // connection it is only true if the server answered before.

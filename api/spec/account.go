@@ -6,35 +6,76 @@ import "github.com/muster-hq/muster/fsm/model"
 func account() []Section {
 	return []Section{
 		{Own, "Account", []Row{
-			{GET, "/account", "account.show", 200, "", "", "Account"},
-			{GET, "/account/sessions/", "account.sessions.list", 200, "", "", "list of Session"},
-			{POST, "/account/sessions/", "account.sessions.create", 201, "", "SessionRequest", "Session with its token, this once, or a cookie"},
-			{DELETE, "/account/sessions/{id}", "account.sessions.delete", 204, "", "", "ignored"},
-			{POST, "/account/totp", "account.totp.begin", 200, "", "empty", "TOTPSecret, this once"},
-			{PUT, "/account/totp/_confirm", "account.totp.confirm", 200, "", "TOTPCode", "non-empty JSON"},
-			{DELETE, "/account/totp", "account.totp.delete", 204, "", "", "ignored"},
-			{POST, "/account/_register", "account.register", 200, "", "UserAccount", "non-empty JSON; needs no credentials"},
-			{POST, "/account/_confirm", "account.confirm", 200, "", "Confirmation", "User; needs no credentials"},
-			{GET, "/account/identities/", "account.identities.list", 200, "", "", "list of Identity"},
-			{POST, "/account/identities/", "account.identities.link", 200, "", "IdentityLink", "IdentityLink with the provider's address, and a cookie"},
-			{DELETE, "/account/identities/{id}", "account.identities.delete", 204, "", "", "ignored"},
-			{POST, "/account/_signin_code", "account.signin_code", 200, "", "empty", "SignInCode, this once"},
-			{GET, "/login", "login.show", 200, "", "", "LoginMethods; needs no credentials"},
-			{POST, "/login/code", "login.code", 200, "", "SignInCode", "non-empty JSON, and the cookie of a session; needs no credentials"},
-			{GET, "/login/oidc", "login.oidc.begin", 302, "return", "", "302 to the OpenID provider, and a cookie; needs no credentials"},
-			{GET, "/login/oidc/callback", "login.oidc.callback", 302, "code, state, error", "", "302 to what return named, with the cookie of a session; needs no credentials"},
-			{GET, "/users/{name}/identities/", "users.identities.list", 200, "", "", "list of Identity"},
-			{POST, "/users/{name}/identities/", "users.identities.create", 201, "", "Identity", "Identity"},
-			{DELETE, "/users/{name}/identities/{id}", "users.identities.delete", 204, "", "", "ignored"},
-			{POST, "/loginkeys", "loginkeys.rotate", 200, "", "empty", "non-empty JSON; ends all sessions"},
+			{Name: "account.show", Method: GET, Path: "/account", Status: 200, Response: jsonOf[Account](),
+				Func: "GetAccount", Doc: "returns the caller's account and rights."},
+			{Name: "account.sessions.list", Method: GET, Path: "/account/sessions/", Status: 200, Response: listOf[model.Session](),
+				Func: "ListSessions", Doc: "returns the caller's sessions."},
+			{Name: "account.sessions.create", Method: POST, Path: "/account/sessions/", Status: 201, NoTransaction: true,
+				Body: jsonOf[SessionRequest](), Response: jsonOf[model.Session](),
+				Func: "CreateSession", Doc: "opens a session. Only this response has its token, which a browser gets as a cookie."},
+			{Name: "account.sessions.delete", Method: DELETE, Path: "/account/sessions/{id}", Status: 204,
+				Func: "DeleteSession", Doc: "ends a session of the caller. The ID current stands for that of the request."},
+			{Name: "account.totp.begin", Method: POST, Path: "/account/totp", Status: 200, Response: jsonOf[TOTPSecret](),
+				Func: "BeginTOTP", Doc: "creates a secret for one-time codes. Only this response has it."},
+			{Name: "account.totp.confirm", Method: PUT, Path: "/account/totp/_confirm", Status: 200, Body: jsonOf[TOTPCode](),
+				Response: jsonOf[Done](),
+				Func:     "ConfirmTOTP", Doc: "turns one-time codes on, given a first valid code."},
+			{Name: "account.totp.delete", Method: DELETE, Path: "/account/totp", Status: 204,
+				Func: "DeleteTOTP", Doc: "turns the caller's one-time codes off. It needs a current code."},
+			{Name: "account.register", Method: POST, Path: "/account/_register", Status: 200, Public: true, NoTransaction: true,
+				Body: jsonOf[UserAccount](), Response: jsonOf[Done](),
+				Func: "Register", Doc: "asks for an account, and sends a confirmation by mail."},
+			{Name: "account.confirm", Method: POST, Path: "/account/_confirm", Status: 200, Public: true, NoTransaction: true,
+				Body: jsonOf[Confirmation](), Response: jsonOf[model.User](),
+				Func: "ConfirmRegistration", Doc: "activates an account with the token from the mail."},
+			{Name: "account.identities.list", Method: GET, Path: "/account/identities/", Status: 200, Response: listOf[model.Identity](),
+				Func: "ListIdentities", Doc: "returns the caller's logins at the OpenID provider."},
+			{Name: "account.identities.link", Method: POST, Path: "/account/identities/", Status: 200, NoTransaction: true,
+				Body: jsonOf[IdentityLink](), Response: jsonOf[IdentityLink](),
+				Doc: "starts linking a login at the OpenID provider to the caller's account. It sets a cookie."},
+			{Name: "account.identities.delete", Method: DELETE, Path: "/account/identities/{id}", Status: 204,
+				Func: "DeleteIdentity", Doc: "unlinks a login at the OpenID provider from the caller's account."},
+			{Name: "account.signin_code", Method: POST, Path: "/account/_signin_code", Status: 200, Response: jsonOf[SignInCode](),
+				Func: "CreateSignInCode", Doc: "creates a code that signs a browser in. Only this response has it."},
+			{Name: "login.show", Method: GET, Path: "/login", Status: 200, Public: true, Response: jsonOf[LoginMethods](),
+				Func: "GetLoginMethods", Doc: "returns what the server offers besides passwords."},
+			{Name: "login.code", Method: POST, Path: "/login/code", Status: 200, Public: true, NoTransaction: true, Body: jsonOf[SignInCode](),
+				Response: jsonOf[Done](),
+				Doc:      "redeems a sign-in code, and sets the cookie of a session."},
+			{Name: "login.oidc.begin", Method: GET, Path: "/login/oidc", Status: 302, Public: true,
+				Query: []Param{param[string]("return", "Path of this site to return to.")},
+				Doc:   "redirects a browser to the OpenID provider, and sets a cookie."},
+			{Name: "login.oidc.callback", Method: GET, Path: "/login/oidc/callback", Status: 302, Public: true,
+				Query: []Param{
+					param[string]("code", "Authorization code of the provider."),
+					param[string]("state", "State that the login began with."),
+					param[string]("error", "Error code of the provider."),
+				},
+				Doc: "ends a login at the OpenID provider: it sets the cookie of a session, and redirects to the path to return to."},
+			{Name: "users.identities.list", Method: GET, Path: "/users/{name}/identities/", Status: 200, Response: listOf[model.Identity](),
+				Func: "ListUserIdentities", Doc: "returns a user's logins at the OpenID provider."},
+			{Name: "users.identities.create", Method: POST, Path: "/users/{name}/identities/", Status: 201, Body: jsonOf[model.Identity](),
+				Response: jsonOf[model.Identity](),
+				Func:     "CreateUserIdentity", Doc: "links a login at the OpenID provider to a user."},
+			{Name: "users.identities.delete", Method: DELETE, Path: "/users/{name}/identities/{id}", Status: 204,
+				Func: "DeleteUserIdentity", Doc: "unlinks a login at the OpenID provider from a user."},
+			{Name: "loginkeys.rotate", Method: POST, Path: "/loginkeys", Status: 200, Response: jsonOf[Done](),
+				Func: "RotateLoginKeys", Doc: "replaces the keys that sign sessions, which ends all sessions."},
 		}},
 		{Own, "Invitations", []Row{
-			{GET, "{O}/invitations/", "invitations.list", 200, "", "", "list of Invitation"},
-			{PUT, "{O}/invitations/{id}/_confirm", "invitations.confirm", 200, "", "empty", "Group"},
-			{DELETE, "{O}/invitations/{id}", "invitations.delete", 204, "", "", "ignored"},
-			{GET, "/account/invitations/", "account.invitations.list", 200, "", "", "list of Invitation"},
-			{PUT, "/account/invitations/{organization}/_accept", "account.invitations.accept", 200, "", "empty", "list of Invitation, which wait for an administrator of the organization"},
-			{DELETE, "/account/invitations/{organization}", "account.invitations.decline", 204, "", "", "ignored"},
+			{Name: "invitations.list", Method: GET, Path: "{O}/invitations/", Status: 200, Response: listOf[model.Invitation](),
+				Func: "ListInvitations", Doc: "returns the open invitations to the groups of an organization."},
+			{Name: "invitations.confirm", Method: PUT, Path: "{O}/invitations/{id}/_confirm", Status: 200, Response: jsonOf[model.Group](),
+				Func: "ConfirmInvitation", Doc: "adds a user who has accepted an invitation to the group."},
+			{Name: "invitations.delete", Method: DELETE, Path: "{O}/invitations/{id}", Status: 204,
+				Func: "DeleteInvitation", Doc: "withdraws an invitation."},
+			{Name: "account.invitations.list", Method: GET, Path: "/account/invitations/", Status: 200, Response: listOf[model.Invitation](),
+				Func: "ListOwnInvitations", Doc: "returns the invitations that the caller has received."},
+			{Name: "account.invitations.accept", Method: PUT, Path: "/account/invitations/{organization}/_accept", Status: 200,
+				Response: listOf[model.Invitation](),
+				Func:     "AcceptInvitations", Doc: "accepts the invitations of an organization. It returns those that wait for an administrator of the organization."},
+			{Name: "account.invitations.decline", Method: DELETE, Path: "/account/invitations/{organization}", Status: 204,
+				Func: "DeclineInvitations", Doc: "declines the invitations of an organization."},
 		}},
 	}
 }
@@ -45,8 +86,8 @@ type Account struct {
 	TOTP    bool `json:"totp"`    // one-time codes are needed
 	Session bool `json:"session"` // the request was sent in a session, not with the password
 
-	SessionExpires string  `json:"sessionExpires,omitempty"`
-	Rights         []Right `json:"rights"`
+	SessionExpires string  `json:"sessionExpires,omitempty"` // when this session ends
+	Rights         []Right `json:"rights"`                   // what the caller may do, and where
 }
 
 // Right lists what the caller may do in an organization, environment or host. The innermost one that is listed decides.
@@ -73,13 +114,13 @@ type LoginMethods struct {
 
 // SignInCode signs a browser in, once and within 60 seconds.
 type SignInCode struct {
-	Code string `json:"code"`
+	Code string `json:"code"` // the secret code
 }
 
 // TOTPSecret is the secret for one-time codes, to type (Base32) or to scan.
 type TOTPSecret struct {
-	Secret string `json:"secret"`
-	URI    string `json:"uri"`
+	Secret string `json:"secret"` // in Base32
+	URI    string `json:"uri"`    // an otpauth URI, for a QR code
 }
 
 // IdentityLink starts linking a login at the OpenID provider to the caller's account.
@@ -90,10 +131,10 @@ type IdentityLink struct {
 
 // TOTPCode is a one-time code.
 type TOTPCode struct {
-	Code string `json:"code"`
+	Code string `json:"code"` // the digits that the authenticator shows
 }
 
 // Confirmation is the body that confirms a registration.
 type Confirmation struct {
-	Token string `json:"token"`
+	Token string `json:"token"` // from the mail
 }

@@ -1,13 +1,27 @@
 package spec
 
+import "github.com/muster-hq/muster/fsm/model"
+
 // answers returns the routes for adopting, waiving and asking about drift.
 func answers() []Section {
 	return []Section{{Own, "Answers to drift", []Row{
-		{PUT, "{H}/drift/_adopt", "host.drift.adopt", 200, "batch, max_failures, canary", "AdoptRequest", "Adoption"},
-		{PUT, "{H}/drift/_waive", "host.drift.waive", 200, "", "HostAction with resource, reason, until or for, and any", "HostWaiver"},
-		{PUT, "{H}/drift/_revoke", "host.drift.revoke", 200, "", "HostAction with resource", "HostWaiver"},
-		{PUT, "{H}/drift/_ask", "host.drift.ask", 200, "", "HostAction with resource, to, message and remind", "HostQuestion"},
-		{GET, "{O}/waivers/", "waivers.list", 200, "q", "", "list of HostWaiver"},
-		{GET, "{O}/questions/", "questions.list", 200, "q, to, all", "", "list of HostQuestion"},
+		{Name: "host.drift.adopt", Method: PUT, Path: "{H}/drift/_adopt", Status: 200, Body: jsonOf[model.AdoptRequest](),
+			Response: jsonOf[model.Adoption](), Query: waveParams(),
+			Func: "AdoptDrift", Doc: "changes the description to match a drifted resource. A dry run returns the proposal that the body must name."},
+		{Name: "host.drift.waive", Method: PUT, Path: "{H}/drift/_waive", Status: 200, Body: jsonOf[model.HostAction](),
+			Response: jsonOf[model.HostWaiver](),
+			Func:     "WaiveDrift", Doc: "accepts the drift of a resource for a time. It reads resource, reason, any, and until or for."},
+		{Name: "host.drift.revoke", Method: PUT, Path: "{H}/drift/_revoke", Status: 200, Body: jsonOf[model.HostAction](),
+			Response: jsonOf[model.HostWaiver](),
+			Func:     "RevokeWaiver", Doc: "ends the waiver for a resource. It reads only resource."},
+		{Name: "host.drift.ask", Method: PUT, Path: "{H}/drift/_ask", Status: 200, Body: jsonOf[model.HostAction](),
+			Response: jsonOf[model.HostQuestion](),
+			Func:     "AskAboutDrift", Doc: "asks a person about the drift of a resource. It reads resource, to, message and remind."},
+		{Name: "waivers.list", Method: GET, Path: "{O}/waivers/", Status: 200, Response: listOf[model.HostWaiver](),
+			Query: []Param{selectorParam()},
+			Func:  "ListWaivers", Doc: "returns the waivers of an organization's hosts."},
+		{Name: "questions.list", Method: GET, Path: "{O}/questions/", Status: 200, Response: listOf[model.HostQuestion](),
+			Query: []Param{selectorParam(), param[string]("to", "Only questions to this person."), param[bool]("all", "Include closed questions.")},
+			Func:  "ListQuestions", Doc: "returns the open questions about drift."},
 	}}}
 }

@@ -6,34 +6,34 @@ import "encoding/json"
 type AuditLog struct {
 	Timestamp    string        `json:"timestamp"`
 	Message      string        `json:"message"`
-	Username     string        `json:"username"` // login, or "key NAME"; "" without credentials
-	UserFullName string        `json:"userFullName"`
-	Cursor       string        `json:"cursor"`  // cursor for the records after this one
-	Kind         string        `json:"kind"`    // user, key, nobody
-	Action       string        `json:"action"`  // name of the operation: settings.update
-	Object       string        `json:"object"`  // path of the changed or read object
-	Address      string        `json:"address"` // address of the client; only for callers who may change the log's object
-	Request      string        `json:"request"` // id of the request, as in X-Request-Id and the server's log
-	Read         bool          `json:"read"`    // secrets were shown in clear
-	Changes      []AuditChange `json:"changes"`
-	More         int           `json:"more,omitempty"`   // number of further changed objects
-	Queued       int           `json:"queued,omitempty"` // changes of hosts that were queued or altered
+	Username     string        `json:"username"`                    // login, or "key NAME"; "" without credentials
+	UserFullName string        `json:"userFullName"`                // the person's name
+	Cursor       string        `json:"cursor"`                      // cursor for the records after this one
+	Kind         string        `json:"kind" enum:"user,key,nobody"` // user, key, nobody
+	Action       string        `json:"action"`                      // name of the operation: settings.update
+	Object       string        `json:"object"`                      // path of the changed or read object
+	Address      string        `json:"address"`                     // address of the client; only for callers who may change the log's object
+	Request      string        `json:"request"`                     // id of the request, as in X-Request-Id and the server's log
+	Read         bool          `json:"read"`                        // secrets were shown in clear
+	Changes      []AuditChange `json:"changes"`                     // the objects that were written
+	More         int           `json:"more,omitempty"`              // number of further changed objects
+	Queued       int           `json:"queued,omitempty"`            // changes of hosts that were queued or altered
 }
 
 // AuditChange is one object before and after the write.
 type AuditChange struct {
-	Kind   string       `json:"kind"`
-	Object string       `json:"object"` // path within the organization
-	Action string       `json:"action"` // created, updated, deleted
-	Fields []AuditField `json:"fields"`
-	Cut    bool         `json:"cut,omitempty"` // some fields are left out
+	Kind   string       `json:"kind"`                                  // type of the object
+	Object string       `json:"object"`                                // path within the organization
+	Action string       `json:"action" enum:"created,updated,deleted"` // created, updated, deleted
+	Fields []AuditField `json:"fields"`                                // those that differ
+	Cut    bool         `json:"cut,omitempty"`                         // some fields are left out
 }
 
 // AuditField is a field before and after the write, both as JSON. Secrets are masked, and long values are cut.
 type AuditField struct {
-	Field  string          `json:"field"`
-	Before json.RawMessage `json:"before,omitempty"`
-	After  json.RawMessage `json:"after,omitempty"`
+	Field  string          `json:"field"`            // name of the field
+	Before json.RawMessage `json:"before,omitempty"` // absent if the field is new
+	After  json.RawMessage `json:"after,omitempty"`  // absent if the field was removed
 }
 
 // AuditList is a list of records, and the cursor for the next ones, "" at the end.
@@ -60,9 +60,9 @@ type LogList struct {
 // Delivery is an attempt to send an event to a webhook.
 type Delivery struct {
 	Timestamp string `json:"timestamp"`
-	ID        string `json:"id"`   // webhook-id, the same for all attempts of an event
-	Kind      string `json:"kind"` // of the event
-	Object    string `json:"object"`
+	ID        string `json:"id"`             // webhook-id, the same for all attempts of an event
+	Kind      string `json:"kind"`           // of the event
+	Object    string `json:"object"`         // that the event is about
 	URL       string `json:"url"`            // without parameters
 	Attempt   int    `json:"attempt"`        // from 1
 	Status    int    `json:"status"`         // HTTP status of the answer; 0 without an answer

@@ -2,55 +2,55 @@ package spec
 
 // ClusterStatus is what a node knows about its cluster. Durations are in milliseconds, sizes in bytes.
 type ClusterStatus struct {
-	Node      string          `json:"node"` // the node that answers
-	Cluster   string          `json:"cluster"`
-	Leader    string          `json:"leader"`
-	Term      uint64          `json:"term"`
-	Epoch     uint64          `json:"epoch"`
-	Schema    int             `json:"schema"`
-	Voters    int             `json:"voters"`
-	Healthy   bool            `json:"healthy"`             // there is a leader, all voters are healthy, and the brokers work
-	Warnings  []string        `json:"warnings,omitempty"`  // what an administrator should look after, and how
-	Tolerance int             `json:"failureTolerance"`    // voters that may fail while the cluster still works
-	Elections int             `json:"elections,omitempty"` // of leaders in the last 15 minutes
-	Bus       string          `json:"bus"`
+	Node      string          `json:"node"`                    // the node that answers
+	Cluster   string          `json:"cluster"`                 // id of the cluster
+	Leader    string          `json:"leader"`                  // name of the leader; "" if there is none
+	Term      uint64          `json:"term"`                    // of Raft
+	Epoch     uint64          `json:"epoch"`                   // grows with each restore or recovery
+	Schema    int             `json:"schema"`                  // version of the state's schema
+	Voters    int             `json:"voters"`                  // number of voting members
+	Healthy   bool            `json:"healthy"`                 // there is a leader, all voters are healthy, and the brokers work
+	Warnings  []string        `json:"warnings,omitempty"`      // what an administrator should look after, and how
+	Tolerance int             `json:"failureTolerance"`        // voters that may fail while the cluster still works
+	Elections int             `json:"elections,omitempty"`     // of leaders in the last 15 minutes
+	Bus       string          `json:"bus"`                     // the message bus in use
 	Unheard   int             `json:"agentsUnheard,omitempty"` // agents that have not reported yet what they did before a restore; their hosts get no changes
 	Backup    *Backup         `json:"backup,omitempty"`        // the last scheduled snapshot of this node
 	Key       ClusterKey      `json:"key"`
-	Members   []ClusterMember `json:"members"`
+	Members   []ClusterMember `json:"members"` // all nodes
 }
 
 // ClusterKey is the id of the cluster key in use, and the progress of a rotation.
 type ClusterKey struct {
 	ID        string `json:"id"`             // "" if there is none yet; then no secrets can be stored
 	Next      string `json:"next,omitempty"` // id of the next key, which is being distributed
-	Rotating  bool   `json:"rotating"`
-	Keys      int    `json:"keys"`      // data keys of organizations and of the site
-	Behind    int    `json:"behind"`    // of these, not yet encrypted with the current cluster key
-	Resealing int    `json:"resealing"` // of these, being rotated
+	Rotating  bool   `json:"rotating"`       // a rotation is under way
+	Keys      int    `json:"keys"`           // data keys of organizations and of the site
+	Behind    int    `json:"behind"`         // of these, not yet encrypted with the current cluster key
+	Resealing int    `json:"resealing"`      // of these, being rotated
 }
 
 // ClusterMember is one node of a cluster. Without an answer from the node, some fields are missing.
 type ClusterMember struct {
 	Name          string `json:"name"`
-	Address       string `json:"address"`
-	API           string `json:"api,omitempty"`
-	State         string `json:"state"` // leader, follower, unreachable
-	Voter         bool   `json:"voter"`
-	Healthy       bool   `json:"healthy"`
-	Problem       string `json:"problem,omitempty"` // why it is not healthy
-	Version       string `json:"version,omitempty"`
-	Schema        int    `json:"schema,omitempty"` // the highest version that it supports
-	Applied       uint64 `json:"applied"`
-	Lag           uint64 `json:"lag"` // log entries behind the newest
-	LastContact   int64  `json:"lastContactMs"`
-	LogStore      string `json:"logStore,omitempty"`
-	SnapshotIndex uint64 `json:"snapshotIndex"` // of its newest snapshot; 0 for none
-	SnapshotAge   int64  `json:"snapshotAgeMs,omitempty"`
-	DiskFree      int64  `json:"diskFree,omitempty"`
-	DiskTotal     int64  `json:"diskTotal,omitempty"`
-	CertExpires   string `json:"certificateExpires,omitempty"`
-	Bus           string `json:"bus,omitempty"` // state of its message bus
+	Address       string `json:"address"`                                  // for other nodes
+	API           string `json:"api,omitempty"`                            // address of its REST API
+	State         string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
+	Voter         bool   `json:"voter"`                                    // it votes in elections
+	Healthy       bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
+	Problem       string `json:"problem,omitempty"`                        // why it is not healthy
+	Version       string `json:"version,omitempty"`                        // of its program
+	Schema        int    `json:"schema,omitempty"`                         // the highest version that it supports
+	Applied       uint64 `json:"applied"`                                  // index of the last log entry that it has applied
+	Lag           uint64 `json:"lag"`                                      // log entries behind the newest
+	LastContact   int64  `json:"lastContactMs"`                            // time since the leader heard from it
+	LogStore      string `json:"logStore,omitempty"`                       // kind of its log store
+	SnapshotIndex uint64 `json:"snapshotIndex"`                            // of its newest snapshot; 0 for none
+	SnapshotAge   int64  `json:"snapshotAgeMs,omitempty"`                  // of its newest snapshot
+	DiskFree      int64  `json:"diskFree,omitempty"`                       // free space for its data
+	DiskTotal     int64  `json:"diskTotal,omitempty"`                      // size of the disk with its data
+	CertExpires   string `json:"certificateExpires,omitempty"`             // when its certificate expires
+	Bus           string `json:"bus,omitempty"`                            // state of its message bus
 }
 
 // JoinTokenRequest is the body that creates a join token.
@@ -62,15 +62,15 @@ type JoinTokenRequest struct {
 // JoinToken lets nodes join. Token is only in the answer to its creation.
 type JoinToken struct {
 	ID      string `json:"id"`
-	Token   string `json:"token,omitempty"`
+	Token   string `json:"token,omitempty"` // the secret
 	Created string `json:"created,omitempty"`
 	Expires string `json:"expires"`
-	Revoked string `json:"revoked,omitempty"`
-	Uses    int    `json:"uses"` // 0 is any number
-	Used    int    `json:"used"`
+	Revoked string `json:"revoked,omitempty"` // when it was revoked
+	Uses    int    `json:"uses"`              // 0 is any number
+	Used    int    `json:"used"`              // how many nodes have joined with it
 }
 
 // LeaderRequest transfers the leadership to the voter named To, or to any voter for "".
 type LeaderRequest struct {
-	To string `json:"to"`
+	To string `json:"to"` // name of the new leader
 }

@@ -1,6 +1,11 @@
 package spec
 
-import "slices"
+import (
+	"reflect"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
 
 // core returns the routes of contract section 2.1 (CORE), in its order.
 func core() []Section {
@@ -25,180 +30,335 @@ func core() []Section {
 
 func coreAccount() []Row {
 	return []Row{
-		{GET, "/account/_verify", "account.verify", 200, "", "", `{"jwtToken": "<text>"}`},
+		{Name: "account.verify", Method: GET, Path: "/account/_verify", Status: 200, Response: jsonOf[Verification](),
+			Func: "VerifyAccount", Doc: "checks the credentials. With a one-time code it opens a session."},
 	}
 }
 
 func coreOrganizations() []Row {
-	return slices.Concat(renamed(typeRows("organization", "populate=true or false")), []Row{
-		{POST, "{O}/access", "access.set", 200, "", "empty", "non-empty JSON"},
-	}, groupRows("{O}", ""), groupRows("{E}", "environment."), groupRows("{H}", "host."),
-		slices.Insert(typeRows("applicationkey", ""), 4, Row{PUT, "{O}/applicationkeys/{key}/_reset", "applicationkeys.reset", 200, "", "empty", "ApplicationKey"}))
+	create := []Param{param[bool]("populate", "Also create an example environment, platform, distribution and application.")}
+	return slices.Concat(typeRows("organization", objects{renames: true, create: create}), []Row{
+		{Name: "access.set", Method: POST, Path: "{O}/access", Status: 200, Response: jsonOf[model.Access](),
+			Func: "ResetAccess", Doc: "replaces the access key and secret key of an organization."},
+	}, groupRows("{O}", "", "organization"), groupRows("{E}", "environment.", "environment"), groupRows("{H}", "host.", "host"),
+		slices.Insert(typeRows("applicationkey", objects{}), 4, Row{Name: "applicationkeys.reset", Method: PUT, Path: "{O}/applicationkeys/{key}/_reset", Status: 200,
+			Response: jsonOf[model.ApplicationKey](),
+			Func:     "ResetApplicationKey", Doc: "replaces the credentials of an application key."}))
 }
 
-// groupRows returns the routes for the groups of an organization, an environment or a host.
-func groupRows(owner, level string) []Row {
+// groupRows returns the routes for the groups of an organization, an environment or a host. prefix begins their names.
+func groupRows(owner, prefix, level string) []Row {
+	noun, group := capitalize(level), jsonOf[model.Group]()
 	return []Row{
-		{GET, owner + "/groups/", level + "groups.list", 200, "", "", "list of Group"},
-		{GET, owner + "/groups/{group}", level + "groups.show", 200, "secret_only, no_secret, obfuscate", "", "Group"},
-		{PUT, owner + "/groups/{group}", level + "groups.update", 200, "force", "Group", "Group"},
-		{GET, owner + "/groups/tree", level + "groups.tree.show", 200, "", "", "GroupTree"},
+		{Name: prefix + "groups.list", Method: GET, Path: owner + "/groups/", Status: 200, Response: listOf[model.Group](),
+			Func: "List" + noun + "Groups", Doc: "returns the groups of the " + level + "."},
+		{Name: prefix + "groups.show", Method: GET, Path: owner + "/groups/{group}", Status: 200, Response: group, Query: secretParams(),
+			Func: "Get" + noun + "Group", Doc: "returns a group of the " + level + "."},
+		{Name: prefix + "groups.update", Method: PUT, Path: owner + "/groups/{group}", Status: 200, Body: group, Response: group, Query: []Param{forceParam()},
+			Func: "Update" + noun + "Group", Doc: "replaces the members of a group of the " + level + "."},
+		{Name: prefix + "groups.tree.show", Method: GET, Path: owner + "/groups/tree", Status: 200, Response: jsonOf[model.GroupTree](),
+			Func: "Get" + noun + "GroupTree", Doc: "returns the groups of the " + level + " and of everything in it."},
 	}
 }
 
 func coreSettings() []Row {
 	return []Row{
-		{GET, "{S}/settings/", "settings.list", 200, "secret_only, no_secret, obfuscate, key", "", "list of Setting"},
-		{POST, "{S}/settings/", "settings.create", 201, "trigger_orchestration_handler, trigger_application_handler (true/false text); populate, default, test, flavor if given", "Setting", "Setting"},
-		{GET, "{S}/settings/{key}", "settings.show", 200, "secret_only, no_secret, obfuscate", "", "Setting"},
-		{PUT, "{S}/settings/{key}", "settings.update", 200, "force, trigger_orchestration_handler, trigger_application_handler", "Setting", "Setting"},
-		{DELETE, "{S}/settings/{key}", "settings.delete", 204, "trigger_orchestration_handler, trigger_application_handler", "", "ignored"},
-		{PUT, "{S}/settings/", "settings.bulk", 200, "no_delete=true or false", `{"newOrUpdatedSettings": [Setting, ...]}`, "non-empty JSON"},
-		{GET, "{L}/settings/{key}/impact", "settings.impact.show", 200, "", "", "SettingImpact"},
-		{GET, "{O}/tree/settings/", "tree.settings.list", 200, "secret_only, no_secret, key", "", "SettingTree"},
-		{GET, "{H}/applications/{app}/origin-settings/{key}", "host.applications.origin-settings.show", 200, "", "", "OriginSetting"},
-		{GET, "{L}/application_properties/", "application_properties.list", 200, "secret_only, no_secret, obfuscate, key", "", "list of ResourceProperty"},
+		{Name: "settings.list", Method: GET, Path: "{S}/settings/", Status: 200, Response: listOf[model.Setting](),
+			Query: secretParams(keyParam()),
+			Func:  "List{Level}Settings", Doc: "returns the settings of the {level}."},
+		{Name: "settings.create", Method: POST, Path: "{S}/settings/", Status: 201, Body: jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](), Query: triggerParams(),
+			Func: "Create{Level}Setting", Doc: "adds a setting to the {level}."},
+		{Name: "settings.show", Method: GET, Path: "{S}/settings/{key}", Status: 200, Response: jsonOf[model.Setting](), Query: secretParams(),
+			Func: "Get{Level}Setting", Doc: "returns a setting of the {level}."},
+		{Name: "settings.update", Method: PUT, Path: "{S}/settings/{key}", Status: 200, Body: jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](), Query: triggerParams(forceParam()),
+			Func: "Update{Level}Setting", Doc: "changes a setting of the {level}."},
+		{Name: "settings.delete", Method: DELETE, Path: "{S}/settings/{key}", Status: 204, Query: triggerParams(),
+			Func: "Delete{Level}Setting", Doc: "deletes a setting of the {level}."},
+		{Name: "settings.bulk", Method: PUT, Path: "{S}/settings/", Status: 200, Body: jsonOf[model.SettingBulk](),
+			Response: listOf[model.Setting](), Query: triggerParams(noDeleteParam()),
+			Func: "Set{Level}Settings", Doc: "replaces the settings of the {level} in one write, and returns them."},
+		{Name: "settings.impact.show", Method: GET, Path: "{L}/settings/{key}/impact", Status: 200, Response: jsonOf[model.SettingImpact](),
+			Func: "Get{Level}SettingImpact", Doc: "returns the hosts and handlers that a change of a setting of the {level} would reach."},
+		{Name: "tree.settings.list", Method: GET, Path: "{O}/tree/settings/", Status: 200, Response: jsonOf[model.SettingTree](),
+			Query: secretParams(keyParam()),
+			Func:  "GetSettingTree", Doc: "returns the settings of an organization and of everything in it."},
+		{Name: "host.applications.origin-settings.show", Method: GET, Path: "{H}/applications/{app}/origin-settings/{key}", Status: 200,
+			Response: jsonOf[model.OriginSetting](),
+			Func:     "GetOriginSetting", Doc: "returns the value that a setting has for an application on a host, and where it comes from."},
+		{Name: "application_properties.list", Method: GET, Path: "{L}/application_properties/", Status: 200,
+			Response: listOf[ResourceProperty](), Query: secretParams(keyParam()),
+			Doc: "returns the properties of packages and modules of the {level}. The list is empty, since none can be created yet."},
 	}
 }
 
 func coreEnvironments() []Row {
-	return slices.Concat(renamed(typeRows("environment", "")), []Row{
-		{PUT, "{E}/_clone", "environments.clone", 200, "name", "empty", "Environment"},
+	return slices.Concat(typeRows("environment", objects{renames: true}), []Row{
+		{Name: "environments.clone", Method: PUT, Path: "{E}/_clone", Status: 200, Response: jsonOf[model.Environment](), Query: cloneParams(),
+			Func: "CloneEnvironment", Doc: "copies an environment with its hosts."},
 	})
 }
 
 func coreHosts() []Row {
-	return slices.Concat(renamed(typeRows("host", "")), []Row{
-		{PUT, "{H}/_clone", "hosts.clone", 200, "", "empty", "Host"},
+	return slices.Concat(typeRows("host", objects{renames: true, list: []Param{selectorParam()}}), []Row{
+		{Name: "hosts.clone", Method: PUT, Path: "{H}/_clone", Status: 200, Response: jsonOf[model.Host](),
+			Func: "CloneHost", Doc: "copies a host, without its machine."},
 	})
 }
 
 func coreContexts() []Row {
-	contexts := typeRows("context", "")
-	contexts[4].Query = "trigger_* flags, purge" // for the deletion
+	contexts := typeRows("context", objects{remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default."))})
+	contexts[1].Func, contexts[1].Doc = "InstallApplication", "installs an application on a host."
+	contexts[4].Func, contexts[4].Doc = "UninstallApplication", "uninstalls an application from a host."
 	return slices.Concat(contexts, []Row{
-		{GET, "{H}/platform/", "host.platform.show", 200, "secret_only, no_secret, obfuscate", "", "PlatformContext"},
-		{POST, "{H}/platform/", "host.platform.set", 201, "", "PlatformContext", "PlatformContext"},
-		{DELETE, "{H}/platform/", "host.platform.delete", 204, "", "", "ignored"},
-		{GET, "{H}/distribution/", "host.distribution.show", 200, "secret_only, no_secret, obfuscate", "", "DistributionContext"},
-		{POST, "{H}/distribution/", "host.distribution.set", 201, "", "DistributionContext", "DistributionContext"},
-		{DELETE, "{H}/distribution/", "host.distribution.delete", 204, "", "", "ignored"},
-		{GET, "{H}/applications/{app}/files/{file}", "host.applications.files.show", 200, "", "", "raw text"},
-		{GET, "{H}/platform/files/{file}", "host.platform.files.show", 200, "", "", "raw text"},
-		{GET, "{H}/distribution/files/{file}", "host.distribution.files.show", 200, "", "", "raw text"},
-		{GET, "{H}/applications/{app}/files/{file}/link", "host.applications.files.link.show", 200, "short=True or False", "", `{"url": "..."}`},
-		{GET, "{H}/platform/files/{file}/link", "host.platform.files.link.show", 200, "short", "", `{"url": "..."}`},
-		{GET, "{H}/distribution/files/{file}/link", "host.distribution.files.link.show", 200, "short", "", `{"url": "..."}`},
+		{Name: "host.platform.show", Method: GET, Path: "{H}/platform/", Status: 200, Response: jsonOf[model.PlatformContext](),
+			Query: secretParams(),
+			Func:  "GetPlatformContext", Doc: "returns the platform of a host, with the settings for this host."},
+		{Name: "host.platform.set", Method: POST, Path: "{H}/platform/", Status: 201, Body: jsonOf[model.PlatformContext](),
+			Response: jsonOf[model.PlatformContext](),
+			Func:     "SetPlatformContext", Doc: "sets the platform of a host."},
+		{Name: "host.platform.delete", Method: DELETE, Path: "{H}/platform/", Status: 204,
+			Func: "DeletePlatformContext", Doc: "removes the platform from a host."},
+		{Name: "host.distribution.show", Method: GET, Path: "{H}/distribution/", Status: 200, Response: jsonOf[model.DistributionContext](),
+			Query: secretParams(),
+			Func:  "GetDistributionContext", Doc: "returns the distribution of a host, with the settings for this host."},
+		{Name: "host.distribution.set", Method: POST, Path: "{H}/distribution/", Status: 201, Body: jsonOf[model.DistributionContext](),
+			Response: jsonOf[model.DistributionContext](),
+			Func:     "SetDistributionContext", Doc: "sets the distribution of a host."},
+		{Name: "host.distribution.delete", Method: DELETE, Path: "{H}/distribution/", Status: 204,
+			Func: "DeleteDistributionContext", Doc: "removes the distribution from a host."},
+		{Name: "host.applications.files.show", Method: GET, Path: "{H}/applications/{app}/files/{file}", Status: 200, Response: raw(MediaBytes),
+			Func: "RenderApplicationFile", Doc: "returns a file of an application as it is rendered for a host."},
+		{Name: "host.platform.files.show", Method: GET, Path: "{H}/platform/files/{file}", Status: 200, Response: raw(MediaBytes),
+			Func: "RenderPlatformFile", Doc: "returns a file of the platform as it is rendered for a host."},
+		{Name: "host.distribution.files.show", Method: GET, Path: "{H}/distribution/files/{file}", Status: 200, Response: raw(MediaBytes),
+			Func: "RenderDistributionFile", Doc: "returns a file of the distribution as it is rendered for a host."},
+		{Name: "host.applications.files.link.show", Method: GET, Path: "{H}/applications/{app}/files/{file}/link", Status: 200,
+			Response: jsonOf[FileLink](), Query: linkParams(),
+			Func: "LinkApplicationFile", Doc: "creates a one-time link to a rendered file of an application."},
+		{Name: "host.platform.files.link.show", Method: GET, Path: "{H}/platform/files/{file}/link", Status: 200, Response: jsonOf[FileLink](),
+			Query: linkParams(),
+			Func:  "LinkPlatformFile", Doc: "creates a one-time link to a rendered file of the platform."},
+		{Name: "host.distribution.files.link.show", Method: GET, Path: "{H}/distribution/files/{file}/link", Status: 200,
+			Response: jsonOf[FileLink](), Query: linkParams(),
+			Func: "LinkDistributionFile", Doc: "creates a one-time link to a rendered file of the distribution."},
 	})
 }
 
 func coreLiveActionsOnAHost() []Row {
 	return []Row{
-		{PUT, "{H}/applications/{app}/handler/{handler}/_run", "host.applications.handler.run", 200, "", "empty", "plain text: key of the queued change"},
-		{PUT, "{H}/applications/{app}/files/{file}/_update", "host.applications.files.update", 200, "", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/services/{svc}/_restart", "host.applications.services.restart", 200, "", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/services/{svc}/_update", "host.applications.services.update", 200, "", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/services/{svc}/_enable", "host.applications.services.enable", 200, "", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/services/{svc}/_disable", "host.applications.services.disable", 200, "", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/packages/{pkg}/_install", "host.applications.packages.install", 200, "release", "empty", "ignored"},
-		{PUT, "{H}/applications/{app}/packages/{pkg}/_update", "host.applications.packages.update", 200, "release", "empty", "ignored"},
+		{Name: "host.applications.handler.run", Method: PUT, Path: "{H}/applications/{app}/handler/{handler}/_run", Status: 200,
+			Response: raw(MediaPlain),
+			Func:     "RunHandler", Doc: "queues a change that runs a handler on a host, and returns the key of the change."},
+		{Name: "host.applications.files.update", Method: PUT, Path: "{H}/applications/{app}/files/{file}/_update", Status: 200,
+			Response: jsonOrDone[model.ChangeView](),
+			Func:     "ReapplyFile", Doc: "queues a change that writes a file of an application to a host."},
+		{Name: "host.applications.services.restart", Method: PUT, Path: "{H}/applications/{app}/services/{svc}/_restart", Status: 200,
+			Response: jsonOrDone[model.ChangeView](),
+			Func:     "RestartService", Doc: "queues a change that restarts a service of a host."},
+		{Name: "host.applications.services.update", Method: PUT, Path: "{H}/applications/{app}/services/{svc}/_update", Status: 200,
+			Response: jsonOrDone[model.ChangeView](),
+			Func:     "ReapplyService", Doc: "queues a change that puts a service of a host in its described state."},
+		{Name: "host.applications.services.enable", Method: PUT, Path: "{H}/applications/{app}/services/{svc}/_enable", Status: 200,
+			Response: jsonOrDone[model.ChangeView](),
+			Func:     "EnableService", Doc: "queues a change that enables a service of a host."},
+		{Name: "host.applications.services.disable", Method: PUT, Path: "{H}/applications/{app}/services/{svc}/_disable", Status: 200,
+			Response: jsonOrDone[model.ChangeView](),
+			Func:     "DisableService", Doc: "queues a change that disables a service of a host."},
+		{Name: "host.applications.packages.install", Method: PUT, Path: "{H}/applications/{app}/packages/{pkg}/_install", Status: 200,
+			Response: jsonOrDone[model.ChangeView](), Query: releaseParams(),
+			Func: "InstallPackage", Doc: "queues a change that installs a package of an application on a host."},
+		{Name: "host.applications.packages.update", Method: PUT, Path: "{H}/applications/{app}/packages/{pkg}/_update", Status: 200,
+			Response: jsonOrDone[model.ChangeView](), Query: releaseParams(),
+			Func: "UpdatePackage", Doc: "queues a change that updates a package of an application on a host."},
 	}
 }
 
 func coreInstance() []Row {
 	return []Row{
-		{POST, "{H}/instance/", "host.instance.set", 201, "", "{}", "Instance"},
-		{POST, "{H}/instance/properties", "host.instance.properties.set", 201, "", "list of {key, value}", "Instance"},
-		{GET, "{H}/instance/", "host.instance.show", 200, "secret_only, no_secret, obfuscate", "", "Instance"},
-		{DELETE, "{H}/instance/", "host.instance.delete", 204, "", "", "ignored"},
-		{GET, "{H}/instance/vnc", "host.instance.vnc.show", 200, "", "", `{"hostname": text, "port": text}`},
-		{GET, "{H}/instance/files", "host.instance.files.show", 200, "path", "", "raw bytes"},
-		{GET, "{H}/instance/status/{coll}/{sensor}", "host.instance.status.show", 200, "", "", `{"status": {"<sensor>": value}}`},
-		{PUT, "{H}/instance/_start", "host.instance.start", 202, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_pause", "host.instance.pause", 202, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_resume", "host.instance.resume", 202, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_stop", "host.instance.stop", 202, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_off", "host.instance.off", 202, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_forget", "host.instance.forget", 202, "", "empty", "ignored"},
-		{POST, "{H}/instance/lock", "host.instance.lock", 200, "", "empty", "ignored"},
-		{POST, "{H}/instance/unlock", "host.instance.unlock", 200, "", "empty", "ignored"},
-		{PUT, "{H}/instance/_create_image", "host.instance.create_image", 202, "", "Image", "ignored"},
-		{GET, "{H}/instance/alerts/", "host.instance.alerts.list", 200, "", "", "list of MonitoringAlert"},
-		{DELETE, "{H}/instance/alerts/", "host.instance.alerts.clear", 204, "", "", "ignored"},
+		{Name: "host.instance.set", Method: POST, Path: "{H}/instance/", Status: 201, Response: jsonOf[model.Instance](),
+			Func: "CreateMachine", Doc: "starts provisioning the machine of a host."},
+		{Name: "host.instance.properties.set", Method: POST, Path: "{H}/instance/properties", Status: 201, Body: jsonOf[[]model.Property](),
+			Response: jsonOf[model.Instance](),
+			Func:     "AttachMachine", Doc: "attaches an existing machine to a host by the properties that identify it."},
+		{Name: "host.instance.show", Method: GET, Path: "{H}/instance/", Status: 200, Response: jsonOf[model.Instance](), Query: secretParams(),
+			Func: "GetMachine", Doc: "returns the machine of a host."},
+		{Name: "host.instance.delete", Method: DELETE, Path: "{H}/instance/", Status: 204,
+			Func: "DestroyMachine", Doc: "destroys the machine of a host."},
+		{Name: "host.instance.vnc.show", Method: GET, Path: "{H}/instance/vnc", Status: 200, Response: jsonOf[VNCAddress](),
+			Func: "GetVNCAddress", Doc: "returns the address of a machine's VNC console."},
+		{Name: "host.instance.files.show", Method: GET, Path: "{H}/instance/files", Status: 200, Response: raw(MediaBytes),
+			Query: []Param{required("path", "Absolute path of the file.")},
+			Func:  "ReadMachineFile", Doc: "reads a file of a machine through its agent."},
+		{Name: "host.instance.status.show", Method: GET, Path: "{H}/instance/status/{coll}/{sensor}", Status: 200,
+			Response: jsonOf[SensorStatus](),
+			Func:     "ReadSensor", Doc: "reads a sensor, or the state of a resource, through the agent."},
+		{Name: "host.instance.start", Method: PUT, Path: "{H}/instance/_start", Status: 202,
+			Func: "StartMachine", Doc: "starts a machine."},
+		{Name: "host.instance.pause", Method: PUT, Path: "{H}/instance/_pause", Status: 202,
+			Func: "PauseMachine", Doc: "suspends a machine."},
+		{Name: "host.instance.resume", Method: PUT, Path: "{H}/instance/_resume", Status: 202,
+			Func: "ResumeMachine", Doc: "resumes a suspended machine."},
+		{Name: "host.instance.stop", Method: PUT, Path: "{H}/instance/_stop", Status: 202,
+			Func: "StopMachine", Doc: "shuts a machine down."},
+		{Name: "host.instance.off", Method: PUT, Path: "{H}/instance/_off", Status: 202,
+			Func: "PowerOffMachine", Doc: "turns a machine off without a shutdown."},
+		{Name: "host.instance.forget", Method: PUT, Path: "{H}/instance/_forget", Status: 202,
+			Func: "ForgetMachine", Doc: "detaches the machine from its host, and leaves it running."},
+		{Name: "host.instance.lock", Method: POST, Path: "{H}/instance/lock", Status: 200,
+			Func: "LockMachine", Doc: "protects a machine from being destroyed."},
+		{Name: "host.instance.unlock", Method: POST, Path: "{H}/instance/unlock", Status: 200,
+			Func: "UnlockMachine", Doc: "ends the protection of a machine."},
+		{Name: "host.instance.create_image", Method: PUT, Path: "{H}/instance/_create_image", Status: 202, Body: jsonOf[model.Image](),
+			Func: "CreateImage", Doc: "creates an image from the disk of a machine."},
+		{Name: "host.instance.alerts.list", Method: GET, Path: "{H}/instance/alerts/", Status: 200, Response: listOf[model.MonitoringAlert](),
+			Func: "ListAlerts", Doc: "returns the monitoring alerts of a machine. The list is empty, since nothing raises alerts yet."},
+		{Name: "host.instance.alerts.clear", Method: DELETE, Path: "{H}/instance/alerts/", Status: 204,
+			Func: "DeleteAlerts", Doc: "deletes the monitoring alerts of a machine."},
 	}
 }
 
 func coreChanges() []Row {
 	return []Row{
-		{GET, "{H}/changes/", "host.changes.list", 200, "show_processed=False or True", "", "list of Change"},
-		{GET, "{H}/changes/{num}", "host.changes.show", 200, "secret_only, no_secret, obfuscate", "", "Change"},
-		{DELETE, "{H}/changes/{num}", "host.changes.delete", 204, "", "", "ignored"},
-		{DELETE, "{H}/changes/", "host.changes.clear", 204, "processed_only=False (absent by default)", "", "ignored"},
-		{GET, "{H}/compliance/", "host.compliance.list", 200, "", "", "list of ComplianceError"},
-		{GET, "{H}/compliance/applications/{app}/services/{svc...}", "host.compliance.services.show", 200, "secret_only, no_secret, obfuscate", "", "ComplianceError"},
-		{GET, "{H}/compliance/applications/{app}/files/{file...}", "host.compliance.files.show", 200, "secret_only, no_secret, obfuscate", "", "ComplianceError"},
-		{GET, "{H}/compliance/applications/{app}/packages/{pkg...}", "host.compliance.packages.show", 200, "secret_only, no_secret, obfuscate", "", "ComplianceError"},
-		{GET, "{H}/compliance/applications/{app}/{type}/{id...}", "host.compliance.show", 200, "secret_only, no_secret, obfuscate", "", "ComplianceError"},
-		{DELETE, "{H}/compliance/applications/{app}/{type}/{id...}", "host.compliance.delete", 204, "", "", "ignored"},
-		{DELETE, "{H}/compliance/", "host.compliance.clear", 204, "", "", "ignored"},
-		{PUT, "{H}/compliance/_rebuild", "host.compliance.rebuild", 200, "", "empty", "ignored"},
+		{Name: "host.changes.list", Method: GET, Path: "{H}/changes/", Status: 200, Response: jsonOf[ChangeList](),
+			Query: []Param{
+				param[bool]("show_processed", "Include the changes that are done."),
+				param[int]("from", "Only changes with this number or a higher one."),
+				param[int]("last", "Only this many of the newest changes."),
+			},
+			Func: "ListChanges", Doc: "returns the changes of a host, the oldest first."},
+		{Name: "host.changes.show", Method: GET, Path: "{H}/changes/{num}", Status: 200, Response: jsonOf[model.ChangeView](),
+			Query: secretParams(param[bool]("diff", "Include the differences that it made to files.")),
+			Func:  "GetChange", Doc: "returns a change of a host."},
+		{Name: "host.changes.delete", Method: DELETE, Path: "{H}/changes/{num}", Status: 204,
+			Func: "DeleteChange", Doc: "deletes a change of a host."},
+		{Name: "host.changes.clear", Method: DELETE, Path: "{H}/changes/", Status: 204,
+			Query: []Param{param[bool]("processed_only", "With false, delete open changes too.")},
+			Func:  "DeleteChanges", Doc: "deletes the changes of a host that are done."},
+		{Name: "host.compliance.list", Method: GET, Path: "{H}/compliance/", Status: 200, Response: listOf[model.ComplianceError](),
+			Func: "ListDrift", Doc: "returns the resources of a host that have drifted."},
+		{Name: "host.compliance.services.show", Method: GET, Path: "{H}/compliance/applications/{app}/services/{svc...}", Status: 200,
+			Response: jsonOf[model.ComplianceError](), Query: secretParams(),
+			Doc: "returns the drift of a service."},
+		{Name: "host.compliance.files.show", Method: GET, Path: "{H}/compliance/applications/{app}/files/{file...}", Status: 200,
+			Response: jsonOf[model.ComplianceError](), Query: secretParams(),
+			Doc: "returns the drift of a file."},
+		{Name: "host.compliance.packages.show", Method: GET, Path: "{H}/compliance/applications/{app}/packages/{pkg...}", Status: 200,
+			Response: jsonOf[model.ComplianceError](), Query: secretParams(),
+			Doc: "returns the drift of a package."},
+		{Name: "host.compliance.show", Method: GET, Path: "{H}/compliance/applications/{app}/{type}/{id...}", Status: 200,
+			Response: jsonOf[model.ComplianceError](), Query: secretParams(),
+			Func: "GetDrift", Doc: "returns the drift of a resource."},
+		{Name: "host.compliance.delete", Method: DELETE, Path: "{H}/compliance/applications/{app}/{type}/{id...}", Status: 204,
+			Func: "DeleteDrift", Doc: "deletes the report of a resource's drift, and leaves the machine as it is."},
+		{Name: "host.compliance.clear", Method: DELETE, Path: "{H}/compliance/", Status: 204,
+			Func: "DeleteAllDrift", Doc: "deletes all reports of a host's drift, and leaves the machine as it is."},
+		{Name: "host.compliance.rebuild", Method: PUT, Path: "{H}/compliance/_rebuild", Status: 200, Response: jsonOrDone[model.ChangeView](),
+			Func: "RebuildHost", Doc: "queues a change that applies all applications of a host again."},
 	}
 }
 
 func coreLogs() []Row {
 	return []Row{
-		{GET, "{O}/audit/", "audit.list", 200, "since, until, actor, kind, action, object, text, read, order, limit, cursor", "", "list of AuditLog"},
-		{GET, "{O}/notification/", "notification.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{O}/agent/", "agent.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{O}/other/", "other.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{E}/audit/", "environment.audit.list", 200, "since, until, actor, kind, action, object, text, read, order, limit, cursor", "", "list of AuditLog"},
-		{GET, "{E}/notification/", "environment.notification.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{E}/agent/", "environment.agent.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{E}/other/", "environment.other.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{H}/audit/", "host.audit.list", 200, "since, until, actor, kind, action, object, text, read, order, limit, cursor", "", "list of AuditLog"},
-		{GET, "{H}/notification/", "host.notification.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
-		{GET, "{H}/other/", "host.other.list", 200, "since, until, text, order, limit, cursor", "", "list of Log"},
+		{Name: "audit.list", Method: GET, Path: "{O}/audit/", Status: 200, Response: jsonOf[AuditList](), Query: auditParams(),
+			Func: "ListOrganizationAudit", Doc: "returns the audit log of an organization."},
+		{Name: "notification.list", Method: GET, Path: "{O}/notification/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListOrganizationNotices", Doc: "returns the notification log of an organization."},
+		{Name: "agent.list", Method: GET, Path: "{O}/agent/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListOrganizationAgentLog", Doc: "returns the log of an organization's agents."},
+		{Name: "other.list", Method: GET, Path: "{O}/other/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListOrganizationOtherLog", Doc: "returns the remaining log entries of an organization."},
+		{Name: "environment.audit.list", Method: GET, Path: "{E}/audit/", Status: 200, Response: jsonOf[AuditList](), Query: auditParams(),
+			Func: "ListEnvironmentAudit", Doc: "returns the audit log of an environment."},
+		{Name: "environment.notification.list", Method: GET, Path: "{E}/notification/", Status: 200, Response: jsonOf[LogList](),
+			Query: logParams(),
+			Func:  "ListEnvironmentNotices", Doc: "returns the notification log of an environment."},
+		{Name: "environment.agent.list", Method: GET, Path: "{E}/agent/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListEnvironmentAgentLog", Doc: "returns the log of an environment's agents."},
+		{Name: "environment.other.list", Method: GET, Path: "{E}/other/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListEnvironmentOtherLog", Doc: "returns the remaining log entries of an environment."},
+		{Name: "host.audit.list", Method: GET, Path: "{H}/audit/", Status: 200, Response: jsonOf[AuditList](), Query: auditParams(),
+			Func: "ListHostAudit", Doc: "returns the audit log of a host."},
+		{Name: "host.notification.list", Method: GET, Path: "{H}/notification/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListHostNotices", Doc: "returns the notification log of a host."},
+		{Name: "host.other.list", Method: GET, Path: "{H}/other/", Status: 200, Response: jsonOf[LogList](), Query: logParams(),
+			Func: "ListHostOtherLog", Doc: "returns the remaining log entries of a host."},
 	}
 }
 
 func corePlatforms() []Row {
-	return slices.Concat(renamed(typeRows("platform", "default=true/false, test=true/false")), []Row{
-		{PUT, "{O}/platforms/{plat}/_clone", "platforms.clone", 200, "name", "empty", "Platform"},
-		{GET, "{O}/platforms/{plat}/images", "platforms.images.show", 200, "", "", `{"items": [Image, ...]}`},
-		{GET, "{O}/platforms/{plat}/driver/image_parameters", "platforms.driver.image_parameters.show", 200, "", "", `{"items": [Parameter, ...]}`},
+	create := []Param{
+		param[bool]("default", "Add the default settings, parameters and files of its driver."),
+		param[bool]("test", "Create it only if the driver can reach the platform."),
+	}
+	return slices.Concat(typeRows("platform", objects{renames: true, create: create}), []Row{
+		{Name: "platforms.clone", Method: PUT, Path: "{O}/platforms/{plat}/_clone", Status: 200, Response: jsonOf[model.Platform](),
+			Query: cloneParams(),
+			Func:  "ClonePlatform", Doc: "copies a platform."},
+		{Name: "platforms.images.show", Method: GET, Path: "{O}/platforms/{plat}/images", Status: 200, Response: listOf[model.Image](),
+			Func: "ListImages", Doc: "returns the images on a platform."},
+		{Name: "platforms.driver.image_parameters.show", Method: GET, Path: "{O}/platforms/{plat}/driver/image_parameters", Status: 200,
+			Response: listOf[model.Parameter](),
+			Func:     "ListImageParameters", Doc: "returns the parameters that the platform's driver has for new images."},
 	})
 }
 
 func coreDistributions() []Row {
-	return slices.Concat(renamed(typeRows("distribution", "flavor, default")), []Row{
-		{PUT, "{O}/distributions/{dist}/_clone", "distributions.clone", 200, "name", "empty", "Distribution"},
-		{POST, "{O}/distributions/{dist}/lock", "distributions.lock", 200, "", "empty", "ignored"},
-		{POST, "{O}/distributions/{dist}/unlock", "distributions.unlock", 200, "", "empty", "ignored"},
-		{GET, "/flavors/", "flavors.list", 200, "", "", "list of Flavor"},
-		{GET, "/flavors/{flavor}", "flavors.show", 200, "secret_only, no_secret, obfuscate", "", "Flavor"},
+	create := []Param{
+		param[string]("flavor", "Flavor whose parameters it gets."),
+		param[bool]("default", "With false, leave out the files and settings of the flavor."),
+	}
+	return slices.Concat(typeRows("distribution", objects{renames: true, create: create}), []Row{
+		{Name: "distributions.clone", Method: PUT, Path: "{O}/distributions/{dist}/_clone", Status: 200, Response: jsonOf[model.Distribution](),
+			Query: cloneParams(),
+			Func:  "CloneDistribution", Doc: "copies a distribution."},
+		{Name: "distributions.lock", Method: POST, Path: "{O}/distributions/{dist}/lock", Status: 200,
+			Func: "LockDistribution", Doc: "protects a distribution from changes."},
+		{Name: "distributions.unlock", Method: POST, Path: "{O}/distributions/{dist}/unlock", Status: 200,
+			Func: "UnlockDistribution", Doc: "ends the protection of a distribution."},
+		{Name: "flavors.list", Method: GET, Path: "/flavors/", Status: 200, Response: listOf[model.Flavor](),
+			Func: "ListFlavors", Doc: "returns the flavors from which distributions can be created."},
+		{Name: "flavors.show", Method: GET, Path: "/flavors/{flavor}", Status: 200, Response: jsonOf[model.Flavor](), Query: secretParams(),
+			Func: "GetFlavor", Doc: "returns a flavor."},
 	})
 }
 
 func coreApplications() []Row {
-	return slices.Concat(renamed(typeRows("application", "")), []Row{
-		{PUT, "{O}/applications/{app}/_clone", "applications.clone", 200, "name", "empty", "Application"},
-		{POST, "{O}/applications/{app}/lock", "applications.lock", 200, "", "empty", "ignored"},
-		{POST, "{O}/applications/{app}/unlock", "applications.unlock", 200, "", "empty", "ignored"},
+	return slices.Concat(typeRows("application", objects{renames: true}), []Row{
+		{Name: "applications.clone", Method: PUT, Path: "{O}/applications/{app}/_clone", Status: 200, Response: jsonOf[model.Application](),
+			Query: cloneParams(),
+			Func:  "CloneApplication", Doc: "copies an application."},
+		{Name: "applications.lock", Method: POST, Path: "{O}/applications/{app}/lock", Status: 200,
+			Func: "LockApplication", Doc: "protects an application from changes."},
+		{Name: "applications.unlock", Method: POST, Path: "{O}/applications/{app}/unlock", Status: 200,
+			Func: "UnlockApplication", Doc: "ends the protection of an application."},
 	})
 }
 
 func coreFiles() []Row {
-	return slices.Concat(crud("{T}/files/", "files", "file", "File"), []Row{
-		{GET, "{T}/files/{file}/content", "files.content.show", 200, "", "", "raw bytes"},
-		{POST, "{T}/files/{file}/content", "files.content.set", 200, "", "multipart form, field file", "ignored, status never looked at"},
-	}, crud("{T}/parameters/", "parameters", "param", "Parameter"), []Row{
-		{GET, "{P}/thumb", "thumb.show", 200, "or_empty=true or false", "", "raw bytes"},
-		{POST, "{P}/thumb", "thumb.set", 200, "", "multipart form, field file", "ignored"},
+	files := objects{collection: "{T}/files/", route: "files", param: "file", noun: "{Level}File", title: "file of the {level}", doc: reflect.TypeFor[model.File]()}
+	parameters := objects{
+		collection: "{T}/parameters/", route: "parameters", param: "param", noun: "{Level}Parameter", title: "parameter of the {level}", doc: reflect.TypeFor[model.Parameter](),
+	}
+	return slices.Concat(files.rows(), []Row{
+		{Name: "files.content.show", Method: GET, Path: "{T}/files/{file}/content", Status: 200, Response: raw(MediaBytes),
+			Func: "Download{Level}File", Doc: "returns the template of a file of the {level}."},
+		{Name: "files.content.set", Method: POST, Path: "{T}/files/{file}/content", Status: 200, Body: raw(MediaForm),
+			Func: "Upload{Level}File", Doc: "replaces the template of a file of the {level}."},
+	}, parameters.rows(), []Row{
+		{Name: "thumb.show", Method: GET, Path: "{P}/thumb", Status: 200, Response: raw(MediaBytes),
+			Query: []Param{param[bool]("or_empty", "Without a picture, return no bytes instead of 404.")},
+			Func:  "Download{Level}Picture", Doc: "returns the picture of the {level}."},
+		{Name: "thumb.set", Method: POST, Path: "{P}/thumb", Status: 200, Body: raw(MediaForm),
+			Func: "Upload{Level}Picture", Doc: "replaces the picture of the {level}."},
 	})
 }
 
 func coreJobs() []Row {
-	return slices.Concat(typeRows("job", ""), []Row{
-		{PUT, "{O}/jobs/{job}//_run", "jobs.run", 200, "wait=True or False", "empty", "ignored"},
+	return slices.Concat(typeRows("job", objects{}), []Row{
+		{Name: "jobs.run", Method: PUT, Path: "{O}/jobs/{job}//_run", Status: 200, Response: jsonOf[Done](),
+			Query: []Param{param[bool]("wait", "Respond when the job's work is finished.")},
+			Func:  "RunJob", Doc: "runs a job now."},
 	})
 }

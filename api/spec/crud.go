@@ -2,46 +2,65 @@ package spec
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// crud returns the routes to list, create, show, update and delete objects. doc is the name of their document.
-func crud(collection, route, param, doc string) []Row {
-	one := collection + "{" + param + "}"
-	return []Row{
-		{GET, collection, route + ".list", 200, "", "", "list of " + doc},
-		{POST, collection, route + ".create", 201, "", doc, doc},
-		{GET, one, route + ".show", 200, "secret_only, no_secret, obfuscate", "", doc},
-		{PUT, one, route + ".update", 200, "force", doc, doc},
-		{DELETE, one, route + ".delete", 204, "", "", "ignored"},
-	}
+// objects describes a collection whose objects are listed, created, shown, updated and deleted.
+type objects struct {
+	collection string       // path
+	route      string       // prefix of the route names
+	param      string       // placeholder of an object's name
+	noun       string       // in Func
+	title      string       // in Doc
+	doc        reflect.Type // nil if the routes are not built
+
+	list, create, remove []Param // further query parameters
+	renames              bool    // the contract has a row for renaming, whose path differs from the update's only in the final slash
 }
 
-// typeRows returns these routes for an object type. create are the query parameters of its creation.
-func typeRows(name, create string) []Row {
+// rows returns the routes of the collection.
+func (o objects) rows() []Row {
+	one, doc := o.collection+"{"+o.param+"}", Content{Type: o.doc}
+	rows := []Row{
+		{Name: o.route + ".list", Method: GET, Path: o.collection, Status: 200, Query: secretParams(o.list...), Response: Content{Type: o.doc, List: true},
+			Func: "List" + o.noun + "s", Doc: "returns every " + o.title + " that the caller may see."},
+		{Name: o.route + ".create", Method: POST, Path: o.collection, Status: 201, Query: o.create, Body: doc, Response: doc,
+			Func: "Create" + o.noun, Doc: "creates the " + o.title + " in the body."},
+		{Name: o.route + ".show", Method: GET, Path: one, Status: 200, Query: secretParams(), Response: doc,
+			Func: "Get" + o.noun, Doc: "returns one " + o.title + "."},
+		{Name: o.route + ".update", Method: PUT, Path: one, Status: 200, Query: []Param{forceParam()}, Body: doc, Response: doc,
+			Func: "Update" + o.noun, Doc: "replaces the fields of one " + o.title + " that the body has."},
+		{Name: o.route + ".delete", Method: DELETE, Path: one, Status: 204, Query: o.remove,
+			Func: "Delete" + o.noun, Doc: "deletes one " + o.title + "."},
+	}
+	if o.renames {
+		rows = slices.Insert(rows, 4, Row{Name: o.route + ".rename", Method: PUT, Path: shortPath(one) + "/", Status: 200, Body: doc, Response: doc,
+			Doc: "renames one " + o.title + ". It is the same as the update."})
+	}
+	if o.doc == nil {
+		for i, r := range rows {
+			rows[i] = Row{Name: r.Name, Method: r.Method, Path: r.Path, Status: Planned}
+		}
+	}
+	return rows
+}
+
+// typeRows returns the routes of an object type. o has what does not follow from the type.
+func typeRows(name string, o objects) []Row {
 	t, _ := model.TypeNamed(name)
-	rows := crud(pathOf(t), t.Route, t.Param, reflect.TypeOf(t.New()).Elem().Name())
-	rows[1].Query = create
-	return rows
-}
-
-// renamed adds the published client's route for renaming. Its path differs from the update's only in the final slash.
-func renamed(rows []Row) []Row {
-	update, last := rows[3], rows[4]
-	update.Path = shortPath(update.Path) + "/"
-	update.Name, update.Query = strings.TrimSuffix(update.Name, "update")+"rename", ""
-	return append(rows[:4], update, last)
-}
-
-// planned marks routes as not built.
-func planned(rows []Row) []Row {
-	for i := range rows {
-		rows[i].Status = Planned
+	o.collection, o.route, o.param, o.doc = pathOf(t), t.Route, t.Param, documentType(t)
+	o.noun, o.title = o.doc.Name(), t.Title
+	rows := o.rows()
+	if t.Settings {
+		rows[3].Doc += " It ignores settings, which have their own routes."
 	}
 	return rows
 }
+
+func documentType(t model.Type) reflect.Type { return reflect.TypeOf(t.New()).Elem() }
 
 // pathOf returns the path of a type's collection, or of the only object of the type.
 func pathOf(t model.Type) string {

@@ -1,6 +1,10 @@
 package spec
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
 
 // extended returns the routes of contract section 2.2 (EXTENDED), in its order.
 func extended() []Section {
@@ -16,84 +20,104 @@ func extended() []Section {
 }
 
 func extendedHostgroups() []Row {
-	return slices.Concat(typeRows("hostgroup", ""), []Row{
-		{GET, "{O}/hostgroups/{hg}/settings/", "hostgroups.settings.list", 200, "secret_only, no_secret, obfuscate, key", "", "list of Setting"},
-		{POST, "{O}/hostgroups/{hg}/settings/", "hostgroups.settings.create", 201, "trigger_* flags", "Setting", "Setting"},
-		{GET, "{O}/hostgroups/{hg}/settings/{key}", "hostgroups.settings.show", 200, "secret_only, no_secret, obfuscate", "", "Setting"},
-		{PUT, "{O}/hostgroups/{hg}/settings/{key}", "hostgroups.settings.update", 200, "force, trigger_* flags", "Setting", "Setting"},
-		{DELETE, "{O}/hostgroups/{hg}/settings/{key}", "hostgroups.settings.delete", 204, "", "", "ignored"},
-		{PUT, "{O}/hostgroups/{hg}/settings/", "hostgroups.settings.bulk", 200, "no_delete", `{"newOrUpdatedSettings": [...]}`, "non-empty JSON"},
-		{GET, "{O}/hostgroups/{hg}/application_properties/", "hostgroups.application_properties.list", 200, "secret_only, no_secret, obfuscate", "", "list of ResourceProperty"},
+	return slices.Concat(typeRows("hostgroup", objects{}), []Row{
+		{Name: "hostgroups.settings.list", Method: GET, Path: "{O}/hostgroups/{hg}/settings/", Status: 200, Response: listOf[model.Setting](),
+			Query: secretParams(keyParam()),
+			Func:  "ListHostgroupSettings", Doc: "returns the settings of a host group."},
+		{Name: "hostgroups.settings.create", Method: POST, Path: "{O}/hostgroups/{hg}/settings/", Status: 201, Body: jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](), Query: triggerParams(),
+			Func: "CreateHostgroupSetting", Doc: "adds a setting to a host group."},
+		{Name: "hostgroups.settings.show", Method: GET, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 200,
+			Response: jsonOf[model.Setting](), Query: secretParams(),
+			Func: "GetHostgroupSetting", Doc: "returns a setting of a host group."},
+		{Name: "hostgroups.settings.update", Method: PUT, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 200, Body: jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](), Query: triggerParams(forceParam()),
+			Func: "UpdateHostgroupSetting", Doc: "changes a setting of a host group."},
+		{Name: "hostgroups.settings.delete", Method: DELETE, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 204, Query: triggerParams(),
+			Func: "DeleteHostgroupSetting", Doc: "deletes a setting of a host group."},
+		{Name: "hostgroups.settings.bulk", Method: PUT, Path: "{O}/hostgroups/{hg}/settings/", Status: 200, Body: jsonOf[model.SettingBulk](),
+			Response: listOf[model.Setting](), Query: triggerParams(noDeleteParam()),
+			Func: "SetHostgroupSettings", Doc: "replaces the settings of a host group in one write, and returns them."},
+		{Name: "hostgroups.application_properties.list", Method: GET, Path: "{O}/hostgroups/{hg}/application_properties/", Status: 200,
+			Response: listOf[ResourceProperty](), Query: secretParams(),
+			Doc: "returns the properties of packages and modules of a host group. The list is empty, since none can be created yet."},
 	})
 }
 
 // propertyRows returns the routes for the properties of a package or a module.
 func propertyRows(path, route string) []Row {
 	one := "{R}/applications/{app}/" + path + "/properties/{key}"
-	return planned([]Row{
-		{Method: GET, Path: one, Name: route + ".properties.show", Answer: "ResourceProperty"},
-		{Method: POST, Path: one, Name: route + ".properties.create", Query: "trigger_* flags", Body: "ResourceProperty", Answer: "ResourceProperty"},
-		{Method: PUT, Path: one, Name: route + ".properties.update", Query: "force", Body: "ResourceProperty", Answer: "ResourceProperty"},
-		{Method: DELETE, Path: one, Name: route + ".properties.delete", Answer: "ignored"},
-		{Method: GET, Path: one + "/impact", Name: route + ".properties.impact.show", Answer: "SettingImpact"},
-	})
+	return []Row{
+		{Name: route + ".properties.show", Method: GET, Path: one, Status: Planned},
+		{Name: route + ".properties.create", Method: POST, Path: one, Status: Planned},
+		{Name: route + ".properties.update", Method: PUT, Path: one, Status: Planned},
+		{Name: route + ".properties.delete", Method: DELETE, Path: one, Status: Planned},
+		{Name: route + ".properties.impact.show", Method: GET, Path: one + "/impact", Status: Planned},
+	}
 }
 
 func extendedApplicationParts() []Row {
-	return slices.Concat(typeRows("rpmmodule", ""), typeRows("git", ""), []Row{
-		{PUT, "{H}/applications/{app}/gits/{git}/_install", "host.applications.gits.install", Planned, "branch", "empty", "ignored"},
+	return slices.Concat(typeRows("rpmmodule", objects{}), typeRows("git", objects{}), []Row{
+		{Name: "host.applications.gits.install", Method: PUT, Path: "{H}/applications/{app}/gits/{git}/_install", Status: Planned},
 	})
 }
 
 func extendedOrchestrations() []Row {
-	return slices.Concat(typeRows("orchestration", ""), []Row{
-		{PUT, "{O}/orchestrations/{orch}/_clone", "orchestrations.clone", 200, "name", "empty", "Orchestration"},
-		{PUT, "{O}/orchestrations/{orch}/_run", "orchestrations.run", Planned, "", "empty", "OrchestrationContext"},
-	}, runRows("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts", "OrchestrationContext"), typeRows("orchestrationhandler", ""), []Row{
-		{GET, "{H}/orchestrations", "host.orchestrations.list", 200, "", "", "list of Orchestration"},
-		{PUT, "{H}/orchestrations/{orch}/_run", "host.orchestrations.run", Planned, "", "empty", "OrchestrationContext"},
+	return slices.Concat(typeRows("orchestration", objects{}), []Row{
+		{Name: "orchestrations.clone", Method: PUT, Path: "{O}/orchestrations/{orch}/_clone", Status: 200,
+			Response: jsonOf[model.Orchestration](), Query: cloneParams(),
+			Func: "CloneOrchestration", Doc: "copies an orchestration."},
+		{Name: "orchestrations.run", Method: PUT, Path: "{O}/orchestrations/{orch}/_run", Status: Planned},
+	}, runRows("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts"), typeRows("orchestrationhandler", objects{}), []Row{
+		{Name: "host.orchestrations.list", Method: GET, Path: "{H}/orchestrations", Status: 200, Response: listOf[model.Orchestration](),
+			Func: "ListHostOrchestrations", Doc: "returns the orchestrations that concern a host."},
+		{Name: "host.orchestrations.run", Method: PUT, Path: "{H}/orchestrations/{orch}/_run", Status: Planned},
 	})
 }
 
 // runRows returns the routes for the runs of a pipeline or orchestration.
-func runRows(collection, route, doc string) []Row {
+func runRows(collection, route string) []Row {
 	one := collection + "{ctx}"
-	return planned([]Row{
-		{Method: GET, Path: collection, Name: route + ".list", Answer: "list of " + doc},
-		{Method: GET, Path: one, Name: route + ".show", Answer: doc},
-		{Method: PUT, Path: one + "/_pause", Name: route + ".pause", Body: "empty", Answer: "non-empty JSON"},
-		{Method: PUT, Path: one + "/_cancel", Name: route + ".cancel", Body: "empty", Answer: "non-empty JSON"},
-		{Method: PUT, Path: one + "/_resume", Name: route + ".resume", Body: "empty", Answer: "non-empty JSON"},
-		{Method: PUT, Path: one + "/_restart", Name: route + ".restart", Body: `{"skipError": bool}`, Answer: "non-empty JSON"},
-	})
+	return []Row{
+		{Name: route + ".list", Method: GET, Path: collection, Status: Planned},
+		{Name: route + ".show", Method: GET, Path: one, Status: Planned},
+		{Name: route + ".pause", Method: PUT, Path: one + "/_pause", Status: Planned},
+		{Name: route + ".cancel", Method: PUT, Path: one + "/_cancel", Status: Planned},
+		{Name: route + ".resume", Method: PUT, Path: one + "/_resume", Status: Planned},
+		{Name: route + ".restart", Method: PUT, Path: one + "/_restart", Status: Planned},
+	}
 }
 
 func extendedPipelines() []Row {
-	return slices.Concat(planned(crud("{O}/pipelines/", "pipelines", "pipe", "Pipeline")), []Row{
-		{PUT, "{O}/pipelines/{pipe}/_clone", "pipelines.clone", Planned, "name", "empty", "Pipeline"},
-		{PUT, "{O}/pipelines/{pipe}/_run", "pipelines.run", Planned, "", "empty", "PipelineContext"},
-	}, runRows("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts", "PipelineContext"), planned(crud("{O}/pipelines/{pipe}/stages/", "pipelines.stages", "stage", "Stage")), planned(crud("{O}/pipelines/{pipe}/stages/{stage}/steps/", "pipelines.stages.steps", "step", "Step")))
+	return slices.Concat(objects{collection: "{O}/pipelines/", route: "pipelines", param: "pipe"}.rows(), []Row{
+		{Name: "pipelines.clone", Method: PUT, Path: "{O}/pipelines/{pipe}/_clone", Status: Planned},
+		{Name: "pipelines.run", Method: PUT, Path: "{O}/pipelines/{pipe}/_run", Status: Planned},
+	}, runRows("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts"),
+		objects{collection: "{O}/pipelines/{pipe}/stages/", route: "pipelines.stages", param: "stage"}.rows(),
+		objects{collection: "{O}/pipelines/{pipe}/stages/{stage}/steps/", route: "pipelines.stages.steps", param: "step"}.rows())
 }
 
 func extendedWebhooks() []Row {
-	return slices.Concat(typeRows("webhook", ""), []Row{
-		{PUT, "{O}/webhooks/{hook}/_run", "webhooks.run", 200, "", "empty", "WebhookResult"},
-	}, typeRows("notification", ""), []Row{
-		{PUT, "{O}/notifications/{chan}/_run", "notifications.run", 200, "", "empty", "ignored"},
+	return slices.Concat(typeRows("webhook", objects{}), []Row{
+		{Name: "webhooks.run", Method: PUT, Path: "{O}/webhooks/{hook}/_run", Status: 200, Response: jsonOf[model.WebhookResult](),
+			Func: "RunWebhook", Doc: "calls a webhook now, and returns the result."},
+	}, typeRows("notification", objects{}), []Row{
+		{Name: "notifications.run", Method: PUT, Path: "{O}/notifications/{chan}/_run", Status: 200, Response: jsonOf[Done](),
+			Func: "TestNotificationChannel", Doc: "sends a test notice to a channel."},
 	})
 }
 
 func extendedStore() []Row {
 	return []Row{
-		{GET, "/store/{K}/", "store.list", Planned, "filter=public/private/featured, org_name", "", "list of Published"},
-		{POST, "/store/{K}/", "store.create", Planned, "", "Published (application or distribution = uuid)", "Published"},
-		{GET, "/store/{K}/{uuid}", "store.show", Planned, "filter, org_name, secret_only, no_secret, obfuscate", "", "Published"},
-		{PUT, "/store/{K}/{uuid}", "store.update", Planned, "", "Published", "Published"},
-		{DELETE, "/store/{K}/{uuid}", "store.delete", Planned, "", "", "ignored"},
-		{PUT, "/store/{K}/{uuid}/organizations", "store.organizations.set", Planned, "", "list of organization names", "Published"},
-		{GET, "{O}/purchased/{K}/", "purchased.list", Planned, "", "", "list of Purchased"},
-		{POST, "{O}/purchased/{K}/", "purchased.create", Planned, "", "Purchased", "Purchased"},
-		{GET, "{O}/purchased/{K}/{uuid}", "purchased.show", Planned, "", "", "Purchased"},
-		{PUT, "{O}/purchased/{K}/{uuid}", "purchased.update", Planned, "", "Purchased", "Purchased"},
+		{Name: "store.list", Method: GET, Path: "/store/{K}/", Status: Planned},
+		{Name: "store.create", Method: POST, Path: "/store/{K}/", Status: Planned},
+		{Name: "store.show", Method: GET, Path: "/store/{K}/{uuid}", Status: Planned},
+		{Name: "store.update", Method: PUT, Path: "/store/{K}/{uuid}", Status: Planned},
+		{Name: "store.delete", Method: DELETE, Path: "/store/{K}/{uuid}", Status: Planned},
+		{Name: "store.organizations.set", Method: PUT, Path: "/store/{K}/{uuid}/organizations", Status: Planned},
+		{Name: "purchased.list", Method: GET, Path: "{O}/purchased/{K}/", Status: Planned},
+		{Name: "purchased.create", Method: POST, Path: "{O}/purchased/{K}/", Status: Planned},
+		{Name: "purchased.show", Method: GET, Path: "{O}/purchased/{K}/{uuid}", Status: Planned},
+		{Name: "purchased.update", Method: PUT, Path: "{O}/purchased/{K}/{uuid}", Status: Planned},
 	}
 }

@@ -6,13 +6,22 @@ import "github.com/muster-hq/muster/fsm/model"
 func fleet() []Section {
 	return []Section{
 		{Own, "All hosts of an organization", []Row{
-			{GET, "{O}/hosts/", "fleet.hosts.list", 200, "q, sort, group, offset, limit, cursor", "", "HostList"},
-			{GET, "{O}/hosts/_suggest", "fleet.suggest", 200, "q", "", "list of Suggestion"},
-			{GET, "{O}/hosts/_history", "fleet.history", 200, "since", "", "list of HostCounts"},
-			{GET, "{O}/drift/", "fleet.drift.list", 200, "q, sort, group, resource, offset, limit, cursor", "", "DriftList"},
-			{GET, "{O}/_search", "fleet.search", 200, "q, limit, cursor", "", "SearchResults"},
+			{Name: "fleet.hosts.list", Method: GET, Path: "{O}/hosts/", Status: 200, Response: jsonOf[HostList](), Query: fleetParams(),
+				Func: "SelectHosts", Doc: "returns summaries of the hosts that a selector matches, in all environments."},
+			{Name: "fleet.suggest", Method: GET, Path: "{O}/hosts/_suggest", Status: 200, Response: unpagedListOf[model.Suggestion](),
+				Query: []Param{param[string]("q", "The selector so far.")},
+				Func:  "SuggestSelector", Doc: "returns the words that could complete a selector."},
+			{Name: "fleet.history", Method: GET, Path: "{O}/hosts/_history", Status: 200, Response: unpagedListOf[model.HostCounts](),
+				Query: []Param{param[string]("since", "Start of the period: an age such as 24h or 7d, or a time.")},
+				Func:  "ListHostCounts", Doc: "returns how many hosts had each status over time."},
+			{Name: "fleet.drift.list", Method: GET, Path: "{O}/drift/", Status: 200, Response: jsonOf[model.DriftList](),
+				Query: fleetParams(param[string]("resource", "Only the drift of this resource.")),
+				Func:  "SelectDrift", Doc: "returns the drift of the hosts that a selector matches, in groups."},
+			{Name: "fleet.search", Method: GET, Path: "{O}/_search", Status: 200, Response: jsonOf[SearchResults](),
+				Query: pageParams(param[string]("q", "Words to search for.")),
+				Func:  "Search", Doc: "returns the objects of an organization that match a search, the best first."},
 		}},
-		{Own, "Saved selectors and label rules", typeRows("selector", "")},
+		{Own, "Saved selectors and label rules", typeRows("selector", objects{})},
 	}
 }
 
@@ -24,9 +33,9 @@ type HostList struct {
 	Total     int                      `json:"total"`               // hosts on all pages
 	All       int                      `json:"all"`                 // hosts that the caller may read
 	BareWords bool                     `json:"bareWords,omitempty"` // an action with this selector must be confirmed
-	Facets    map[string][]model.Facet `json:"facets"`
-	Groups    []*model.HostCount       `json:"groups,omitempty"` // by the key in the parameter group
-	Warnings  []string                 `json:"warnings,omitempty"`
+	Facets    map[string][]model.Facet `json:"facets"`              // how often each value of a key occurs
+	Groups    []*model.HostCount       `json:"groups,omitempty"`    // by the key in the parameter group
+	Warnings  []string                 `json:"warnings,omitempty"`  // about the selector
 }
 
 // SearchResults is a page of the objects that a search found, the best first.
@@ -34,5 +43,5 @@ type SearchResults struct {
 	Count  int                   `json:"count"`
 	Items  []*model.SearchResult `json:"items"`
 	Cursor string                `json:"cursor,omitempty"`
-	Total  int                   `json:"total"`
+	Total  int                   `json:"total"` // results on all pages
 }

@@ -12,23 +12,70 @@ import (
 func inventory() []Section {
 	return []Section{
 		{Own, "Inventory", []Row{
-			{POST, "{O}/inventory/runs/", "inventory.runs.create", 201, "", "RunRequest", "Run"},
-			{GET, "{O}/inventory/runs/", "inventory.runs.list", 200, "", "", "list of Run"},
-			{GET, "{O}/inventory/runs/{run}", "inventory.runs.show", 200, "after, values=true or false", "", "RunProgress"},
-			{PUT, "{O}/inventory/runs/{run}/_cancel", "inventory.runs.cancel", 200, "", "empty", "Run"},
-			{GET, "{H}/inventory/documents/", "host.inventory.documents.list", 200, "", "", "list of Document"},
-			{GET, "{H}/inventory/documents/{command}", "host.inventory.documents.show", 200, "version, at, path", "", "Document with its value"},
-			{DELETE, "{H}/inventory/documents/{command}", "host.inventory.documents.delete", 204, "", "", "ignored"},
-			{GET, "{H}/inventory/documents/{command}/versions/", "host.inventory.documents.versions.list", 200, "", "", "list of Document"},
-			{GET, "{H}/inventory/documents/{command}/diff", "host.inventory.documents.diff.show", 200, "from, to, other=ENVIRONMENT/HOST", "", "DocumentDiff"},
-			{GET, "{O}/inventory/documents/", "inventory.documents.list", 200, "command, q, path, at", "", "list of Document"},
-			{GET, "{O}/inventory/packages/", "inventory.packages.list", 200, "name, q, older_than", "", "list of InstalledPackage"},
+			{Name: "inventory.runs.create", Method: POST, Path: "{O}/inventory/runs/", Status: 201, Body: jsonOf[RunRequest](),
+				Response: jsonOf[Run](),
+				Func:     "CreateRun", Doc: "asks the hosts that a selector matches to execute an inventory command."},
+			{Name: "inventory.runs.list", Method: GET, Path: "{O}/inventory/runs/", Status: 200, Response: listOf[Run](),
+				Func: "ListRuns", Doc: "returns the runs of inventory commands."},
+			{Name: "inventory.runs.show", Method: GET, Path: "{O}/inventory/runs/{run}", Status: 200, Response: jsonOf[RunProgress](),
+				Query: []Param{
+					param[int]("after", "Skip this many results: the field next of the previous response."),
+					param[bool]("values", "Include the values of the documents."),
+				},
+				Func: "GetRun", Doc: "returns a run with what its hosts have reported."},
+			{Name: "inventory.runs.cancel", Method: PUT, Path: "{O}/inventory/runs/{run}/_cancel", Status: 200, Response: jsonOf[Run](),
+				Func: "CancelRun", Doc: "cancels a run."},
+			{Name: "host.inventory.documents.list", Method: GET, Path: "{H}/inventory/documents/", Status: 200, Response: listOf[Document](),
+				Func: "ListHostDocuments", Doc: "returns the latest documents of a host, without their values."},
+			{Name: "host.inventory.documents.show", Method: GET, Path: "{H}/inventory/documents/{command}", Status: 200,
+				Response: jsonOf[Document](),
+				Query:    []Param{param[int]("version", "Number of the version; the latest by default."), atParam(), pathParam()},
+				Func:     "GetDocument", Doc: "returns a document of a host with its value."},
+			{Name: "host.inventory.documents.delete", Method: DELETE, Path: "{H}/inventory/documents/{command}", Status: 204,
+				Func: "DeleteDocument", Doc: "deletes a document of a host with all its versions."},
+			{Name: "host.inventory.documents.versions.list", Method: GET, Path: "{H}/inventory/documents/{command}/versions/", Status: 200,
+				Response: listOf[Document](),
+				Func:     "ListDocumentVersions", Doc: "returns the versions of a document, without their values."},
+			{Name: "host.inventory.documents.diff.show", Method: GET, Path: "{H}/inventory/documents/{command}/diff", Status: 200,
+				Response: jsonOf[DocumentDiff](),
+				Query: []Param{
+					param[string]("from", "Number or time of the first version."),
+					param[string]("to", "Number or time of the second version; the latest by default."),
+					param[string]("other", "Host to compare with, as ENVIRONMENT/HOST."),
+				},
+				Func: "DiffDocument", Doc: "compares two versions of a document, or the documents of two hosts."},
+			{Name: "inventory.documents.list", Method: GET, Path: "{O}/inventory/documents/", Status: 200, Response: listOf[Document](),
+				Query: []Param{param[string]("command", "Only documents of this inventory command."), selectorParam(), pathParam(), atParam()},
+				Func:  "ListDocuments", Doc: "returns the documents of the hosts that a selector matches."},
+			{Name: "inventory.packages.list", Method: GET, Path: "{O}/inventory/packages/", Status: 200, Response: listOf[InstalledPackage](),
+				Query: []Param{
+					param[string]("name", "Only packages whose names match this pattern."), selectorParam(),
+					param[string]("older_than", "Only versions before this one."),
+				},
+				Func: "ListInstalledPackages", Doc: "returns the packages that hosts have installed."},
 		}},
 		{Own, "Views", []Row{
-			{GET, "{O}/inventory/designs/", "inventory.designs.list", 200, "", "", "list of Design"},
-			{PUT, "{O}/inventory/designs/", "inventory.designs.load", 200, "", "Designs", "list of Design"},
-			{DELETE, "{O}/inventory/designs/{design}", "inventory.designs.delete", 204, "", "", "ignored"},
-			{GET, "{O}/inventory/designs/{design}/views/{view}", "inventory.designs.views.show", 200, "q, key, startkey, endkey, descending, reduce, group, group_level, limit", "", "ViewResult"},
+			{Name: "inventory.designs.list", Method: GET, Path: "{O}/inventory/designs/", Status: 200, Response: listOf[Design](),
+				Func: "ListDesigns", Doc: "returns the design documents of an organization."},
+			{Name: "inventory.designs.load", Method: PUT, Path: "{O}/inventory/designs/", Status: 200, Body: jsonOf[Designs](),
+				Response: listOf[Design](),
+				Func:     "LoadDesigns", Doc: "stores design documents, which replace those of the same names."},
+			{Name: "inventory.designs.delete", Method: DELETE, Path: "{O}/inventory/designs/{design}", Status: 204,
+				Func: "DeleteDesign", Doc: "deletes a design document."},
+			{Name: "inventory.designs.views.show", Method: GET, Path: "{O}/inventory/designs/{design}/views/{view}", Status: 200,
+				Response: jsonOf[ViewResult](),
+				Query: []Param{
+					selectorParam(),
+					param[string]("key", "Only rows with this key, in JSON."),
+					param[string]("startkey", "First key, in JSON."),
+					param[string]("endkey", "Last key, in JSON."),
+					param[bool]("descending", "Reverse the order."),
+					param[bool]("reduce", "With false, skip the reduce function."),
+					param[bool]("group", "Reduce the rows of each key separately."),
+					param[int]("group_level", "Group by this many elements of keys that are arrays."),
+					param[int]("limit", "Return at most this many rows."),
+				},
+				Func: "QueryView", Doc: "computes a view over the documents of hosts."},
 		}},
 	}
 }
@@ -43,18 +90,18 @@ type HostName struct {
 // Error describe the last execution.
 type Document struct {
 	HostName
-	Command    string          `json:"command"`
-	Version    int             `json:"version"` // 0: the command has always failed
-	Format     string          `json:"format,omitempty"`
+	Command    string          `json:"command"`          // name of the inventory command
+	Version    int             `json:"version"`          // 0: the command has always failed
+	Format     string          `json:"format,omitempty"` // in which the command reported the value
 	Changed    time.Time       `json:"changed,omitzero"` // when this version was first reported
-	Checked    time.Time       `json:"checked,omitzero"`
-	DurationMS int64           `json:"durationMs"`
-	ExitStatus int             `json:"exitStatus"`
-	Size       int             `json:"size"`
-	Digest     string          `json:"digest,omitempty"`
+	Checked    time.Time       `json:"checked,omitzero"` // when the command last ran
+	DurationMS int64           `json:"durationMs"`       // how long the command took
+	ExitStatus int             `json:"exitStatus"`       // of the command
+	Size       int             `json:"size"`             // of the value, in bytes
+	Digest     string          `json:"digest,omitempty"` // of the value
 	Error      string          `json:"error,omitempty"`
 	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value, digest and error text
-	Value      json.RawMessage `json:"value,omitempty"`
+	Value      json.RawMessage `json:"value,omitempty"`  // what the command reported
 }
 
 func (d Document) sortKey() string {
@@ -69,23 +116,23 @@ func (d Document) sortKey() string {
 type DocumentDiff struct {
 	From        Document             `json:"from"`
 	To          Document             `json:"to"`
-	Differences []DocumentDifference `json:"differences"`
+	Differences []DocumentDifference `json:"differences"`    // from the first document to the second
 	More        int                  `json:"more,omitempty"` // differences beyond the limit
 }
 
 // DocumentDifference is one difference between two documents.
 type DocumentDifference struct {
-	Path string `json:"path"`
-	Kind string `json:"kind"` // added, removed, changed or reordered
-	From any    `json:"from,omitempty"`
-	To   any    `json:"to,omitempty"`
+	Path string `json:"path"`                                        // where in the value
+	Kind string `json:"kind" enum:"added,removed,changed,reordered"` // added, removed, changed or reordered
+	From any    `json:"from,omitempty"`                              // value in the first document
+	To   any    `json:"to,omitempty"`                                // value in the second document
 }
 
 // InstalledPackage says that a host has a package, and since when.
 type InstalledPackage struct {
 	HostName
-	Package     string    `json:"package"`
-	Version     string    `json:"version"`
+	Package     string    `json:"package"`     // name of the package
+	Version     string    `json:"version"`     // of the package
 	Since       time.Time `json:"since"`       // in this version
 	Installed   time.Time `json:"installed"`   // in any version
 	FirstReport time.Time `json:"firstReport"` // of the host; a time that equals it means "or earlier"
@@ -97,22 +144,22 @@ func (p InstalledPackage) sortKey() string {
 
 // RunRequest asks the hosts that a selector matches to execute an inventory command.
 type RunRequest struct {
-	Command string `json:"command"`
-	Q       string `json:"q"`
+	Command string `json:"command"` // name of the inventory command
+	Q       string `json:"q"`       // selector of the hosts
 }
 
 // Run is a request to hosts to execute an inventory command. It counts the hosts that the caller may see.
 type Run struct {
 	ID       string    `json:"id"`
-	Command  string    `json:"command"`
+	Command  string    `json:"command"`     // name of the inventory command
 	Q        string    `json:"q,omitempty"` // only for callers who see all secrets
-	By       string    `json:"by"`
+	By       string    `json:"by"`          // who started it
 	Created  time.Time `json:"created"`
 	Expires  time.Time `json:"expires"`
-	State    string    `json:"state"` // open, done, cancelled, expired or superseded
-	Hosts    int       `json:"hosts"`
-	Answered int       `json:"answered"`
-	Failed   int       `json:"failed"`
+	State    string    `json:"state" enum:"open,done,cancelled,expired,superseded"` // open, done, cancelled, expired or superseded
+	Hosts    int       `json:"hosts"`                                               // number of hosts that were asked
+	Answered int       `json:"answered"`                                            // number of hosts that have reported
+	Failed   int       `json:"failed"`                                              // number of hosts on which the command failed
 	// WithoutAgent counts the selected hosts that were left out. Only the answer to the creation has it.
 	WithoutAgent int `json:"withoutAgent,omitempty"`
 }
@@ -120,7 +167,7 @@ type Run struct {
 // RunProgress is a run with its answers in the order of their arrival.
 type RunProgress struct {
 	Run
-	Answers []RunAnswer   `json:"answers"`
+	Answers []RunAnswer   `json:"answers"` // what the hosts have reported
 	Waiting []WaitingHost `json:"waiting"` // up to 1,000: the offline ones, then up to 100 others
 	Offline int           `json:"offline"` // hosts that have not answered and are offline
 	Next    int           `json:"next"`    // value of the parameter after that returns the later answers
@@ -129,11 +176,11 @@ type RunProgress struct {
 // RunAnswer is the outcome of a run on one host.
 type RunAnswer struct {
 	HostName
-	Command    string          `json:"command"`
-	Status     string          `json:"status"`            // changed, unchanged or failed
-	Version    int             `json:"version,omitempty"` // of the document
-	DurationMS int64           `json:"durationMs"`
-	ExitStatus int             `json:"exitStatus"`
+	Command    string          `json:"command"`                                // name of the inventory command
+	Status     string          `json:"status" enum:"changed,unchanged,failed"` // changed, unchanged or failed
+	Version    int             `json:"version,omitempty"`                      // of the document
+	DurationMS int64           `json:"durationMs"`                             // how long the command took
+	ExitStatus int             `json:"exitStatus"`                             // of the command
 	Error      string          `json:"error,omitempty"`
 	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value and error text
 	Value      json.RawMessage `json:"value,omitempty"`  // with values=true, as long as the response has room
@@ -142,30 +189,30 @@ type RunAnswer struct {
 // WaitingHost is a host that has not answered a run.
 type WaitingHost struct {
 	HostName
-	Offline bool `json:"offline"`
+	Offline bool `json:"offline"` // its agent is not connected
 }
 
 // Design is a CouchDB design document.
 type Design struct {
 	Name  string                `json:"name"`
-	Views map[string]model.View `json:"views"`
+	Views map[string]model.View `json:"views"` // by name
 }
 
 // Designs are design documents that replace those of the same names.
 type Designs struct {
-	Designs []Design `json:"designs"`
+	Designs []Design `json:"designs"` // the documents to store
 }
 
 // ViewResult is the result of a view, in CouchDB's shape.
 type ViewResult struct {
-	TotalRows int       `json:"total_rows"` // that the map function emitted
-	Rows      []ViewRow `json:"rows"`
-	Warnings  []string  `json:"warnings,omitempty"`
+	TotalRows int       `json:"total_rows"`         // that the map function emitted
+	Rows      []ViewRow `json:"rows"`               // in the order of their keys
+	Warnings  []string  `json:"warnings,omitempty"` // about hosts that the view could not use
 }
 
 // ViewRow is a row of a view. Reduced rows have no ID.
 type ViewRow struct {
 	ID    string          `json:"id,omitempty"` // the host's name
-	Key   json.RawMessage `json:"key"`
-	Value json.RawMessage `json:"value"`
+	Key   json.RawMessage `json:"key"`          // as the map function emitted it
+	Value json.RawMessage `json:"value"`        // as it was emitted or reduced
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/muster-hq/muster/internal/typo"
 )
@@ -15,12 +14,8 @@ import (
 func MisspelledField(row string, body any) string {
 	for _, s := range Sections() {
 		for _, r := range s.Rows {
-			if r.Name != row {
-				continue
-			}
-			word, _, _ := strings.Cut(r.Body, " ")
-			if t, ok := wireTypes()[word]; ok {
-				return misspelledIn(body, t)
+			if r.Name == row && r.Body.Type != nil {
+				return misspelledIn(body, r.Body.Type)
 			}
 		}
 	}

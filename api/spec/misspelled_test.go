@@ -31,10 +31,10 @@ func TestMisspelt(t *testing.T) {
 
 // TestOurNamesAreNoSlips: no field of ours is taken for another one of the same type.
 func TestOurNamesAreNoSlips(t *testing.T) {
-	for name, typ := range wireTypes() {
+	for _, typ := range WireTypes() {
 		for _, f := range fieldsOf(typ) {
 			if got := misspelledIn(map[string]any{f.name: nil}, typ); got != "" {
-				t.Errorf("%s: %s", name, got)
+				t.Errorf("%s: %s", typ, got)
 			}
 		}
 	}

@@ -2,9 +2,8 @@ package spec_test
 
 import (
 	"encoding/json"
-	"flag"
-	"os"
-	"path/filepath"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,8 +11,6 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 )
-
-//go:generate go test -run TestOpenAPIIsInSync . -update
 
 func openAPI(t *testing.T) []byte {
 	t.Helper()
@@ -25,16 +22,7 @@ func openAPI(t *testing.T) []byte {
 }
 
 func TestOpenAPIIsInSync(t *testing.T) {
-	path := filepath.Join("..", "..", "docs", "reference", "openapi.json")
-	want := openAPI(t)
-	if update := flag.Lookup("update"); update != nil && update.Value.String() == "true" {
-		if err := os.WriteFile(path, want, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if b, err := os.ReadFile(path); err != nil || string(b) != string(want) {
-		t.Errorf("%s is not what the table says (%v): run go generate ./api/spec", path, err)
-	}
+	checkGenerated(t, "../../docs/reference/openapi.json", string(openAPI(t)))
 }
 
 // The document is one of OpenAPI 3.1, by the judgement of another.
@@ -48,46 +36,106 @@ func TestOpenAPIIsValid(t *testing.T) {
 	}
 }
 
-// Every route is in the document, once, with what it answers and with the schemas that the table names.
-func TestOpenAPIHasAllRoutes(t *testing.T) {
-	var doc struct {
-		Paths map[string]map[string]struct {
-			OperationID string
-			Responses   map[string]any
-			Parameters  []map[string]any
-		}
+// document has the parts of the OpenAPI document that the tests read.
+type document struct {
+	Paths map[string]map[string]struct {
+		OperationID, Description string
+		Responses                map[string]any
+		Parameters               []parameter
+		Security                 *[]any
 	}
+	Components struct {
+		Parameters map[string]parameter
+		Schemas    map[string]schema
+	}
+}
+
+type parameter struct {
+	Ref               string `json:"$ref"`
+	Name, Description string
+}
+
+type schema struct {
+	Description string
+	Enum        []any
+	ReadOnly    bool
+	Properties  map[string]schema
+}
+
+func readDocument(t *testing.T) (doc document) {
+	t.Helper()
 	if err := json.Unmarshal(openAPI(t), &doc); err != nil {
 		t.Fatal(err)
 	}
-	ids := map[string]bool{}
+	return doc
+}
+
+func TestOpenAPIHasExactlyTheBuiltRoutes(t *testing.T) {
+	doc, built := readDocument(t), 0
+	for _, r := range spec.Routes() {
+		op, listed := doc.Paths[r.OpenPath()][strings.ToLower(r.Method)]
+		if listed != r.Built() {
+			t.Errorf("%s %s has status %d, and is listed: %t", r.Method, r.Pattern, r.Status, listed)
+		}
+		if !r.Built() {
+			continue
+		}
+		if built++; op.Responses[fmt.Sprint(r.Status)] == nil || len(op.Responses) < 5 || (op.Security != nil) != r.Public {
+			t.Errorf("%s %s has the responses %v and the security %v", r.Method, r.Pattern, op.Responses, op.Security)
+		}
+	}
+	if built < 300 || built == len(spec.Routes()) {
+		t.Errorf("%d of %d routes are built", built, len(spec.Routes()))
+	}
+}
+
+func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
+	doc, ids := readDocument(t), map[string]bool{}
 	for path, ops := range doc.Paths {
 		for method, op := range ops {
-			if ids[op.OperationID] || len(op.Responses) < 5 {
-				t.Errorf("%s %s: the id %s twice, or too few answers", method, path, op.OperationID)
+			if ids[op.OperationID] || !strings.HasSuffix(op.Description, ".") || strings.Contains(op.Description, "{") {
+				t.Errorf("%s %s repeats the id %s, or has the description %q", method, path, op.OperationID, op.Description)
 			}
 			ids[op.OperationID] = true
 			for _, p := range op.Parameters {
-				if name, _ := p["name"].(string); p["$ref"] == nil && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz_") != "" {
-					t.Errorf("%s %s: the parameter %q", method, path, name)
+				if p.Ref != "" {
+					p = doc.Components.Parameters[strings.TrimPrefix(p.Ref, "#/components/parameters/")]
+				}
+				if p.Name == "" || p.Description == "" {
+					t.Errorf("%s %s: the parameter %q has no description", method, path, p.Name)
 				}
 			}
 		}
 	}
-	built := 0
-	for _, r := range spec.Routes() {
-		op, ok := doc.Paths[r.OpenPath()][strings.ToLower(r.Method)]
-		if !ok {
-			t.Errorf("%s %s is missing", r.Method, r.Pattern)
+}
+
+func TestSchemasAndPropertiesHaveDescriptions(t *testing.T) {
+	for name, s := range readDocument(t).Components.Schemas {
+		var missing []string
+		for key, p := range s.Properties {
+			if p.Description == "" {
+				missing = append(missing, key)
+			}
 		}
-		if _, planned := op.Responses["501"]; !r.Built() && (!planned || op.Responses["200"] != nil) {
-			t.Errorf("%s %s is not built, and answers %v", r.Method, r.Pattern, op.Responses)
-		}
-		if r.Built() {
-			built++
+		if s.Description == "" || len(missing) > 0 {
+			t.Errorf("%s has the description %q; comment the fields %v, and run go generate ./api/spec", name, s.Description, missing)
 		}
 	}
-	if built < 300 {
-		t.Errorf("%d routes", built)
+}
+
+func TestSchemasHaveEnumsAndReadOnlyFields(t *testing.T) {
+	all := readDocument(t).Components.Schemas
+	for _, c := range []struct {
+		schema, property string
+		value            any // one of the enum; nil if there is none
+		readOnly         bool
+	}{
+		{"Host", "state", "READY", true}, {"HostInput", "state", "READY", true}, {"Host", "uuid", nil, true}, {"Host", "name", nil, false},
+		{"HostInput", "drift", "enforce", false}, {"Problem", "code", "not_found", false}, {"Run", "state", "superseded", false},
+	} {
+		p, ok := all[c.schema].Properties[c.property]
+		if !ok || p.ReadOnly != c.readOnly || (p.Enum != nil) != (c.value != nil) || c.value != nil && !slices.Contains(p.Enum, c.value) {
+			t.Errorf("%s.%s is %+v", c.schema, c.property, p)
+		}
 	}
 }

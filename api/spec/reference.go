@@ -14,7 +14,8 @@ func Reference() string {
 		"[the contract](api-contract.md). All paths are below the API root, `/api`. A final `/` and double ones are ignored.\n" +
 		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. Every write accepts `dry_run=true`: it\n" +
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
-		"Routes that are not built yet answer 501.\n\n")
+		"[openapi.json](openapi.json) describes each parameter and field. It omits the routes that are not built yet, which respond with 501.\n" +
+		"The Go methods are those of `api/client`.\n\n")
 	built, planned := map[Part]int{}, map[Part]int{}
 	for _, r := range Routes() {
 		if r.Built() {
@@ -31,9 +32,18 @@ func Reference() string {
 	for _, r := range Routes() {
 		if title := string(r.Part) + ": " + r.Section; title != section {
 			section = title
-			fmt.Fprintf(&b, "\n## %s\n\n| Method | Path | Status | Name | Query | Body | Answer |\n|---|---|---|---|---|---|---|\n", title)
+			fmt.Fprintf(&b, "\n## %s\n\n| Method | Path | Status | Name | Go method | Query | Body | Response | Description |\n|---|---|---|---|---|---|---|---|---|\n", title)
 		}
-		fmt.Fprintf(&b, "| %s | `%s` | %d | `%s` | %s | %s | %s |\n", r.Method, r.ShortPath(), r.Status, r.Name, orDash(r.Query), orDash(r.Body), orDash(r.Answer))
+		var query []string
+		for _, p := range r.Query {
+			query = append(query, p.Name)
+		}
+		doc := r.Description()
+		if r.Public {
+			doc += " It needs no credentials."
+		}
+		fmt.Fprintf(&b, "| %s | `%s` | %d | `%s` | %s | %s | %s | %s | %s |\n", r.Method, r.ShortPath(), r.Status, r.Name,
+			orDash(r.Func), orDash(strings.Join(query, ", ")), orDash(r.Body.String()), orDash(r.Response.String()), orDash(doc))
 	}
 	return b.String()
 }

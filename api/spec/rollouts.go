@@ -1,24 +1,53 @@
 package spec
 
+import "github.com/muster-hq/muster/fsm/model"
+
 // rollouts returns the routes for changing many hosts, and for following what changed one.
 func rollouts() []Section {
-	const waves = "batch, max_failures, canary"
 	return []Section{{Own, "Rollouts and actions on selections", []Row{
-		{GET, "{O}/rollouts/", "rollouts.list", 200, "state, actor, since, until, limit, cursor", "", "list of Rollout: the writes that changed hosts, the newest first"},
-		{GET, "{O}/rollouts/{rollout}/hosts/", "rollouts.hosts.list", 200, "state", "", "list of RolloutHost"},
-		{PUT, "{O}/rollouts/{rollout}/_pause", "rollouts.pause", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/rollouts/{rollout}/_resume", "rollouts.resume", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/rollouts/{rollout}/_cancel", "rollouts.cancel", 200, "", "empty", "Rollout"},
-		{PUT, "{O}/rollouts/{rollout}/_retry", "rollouts.retry", 200, "host", "empty", "Rollout"},
-		{PUT, "{O}/rollouts/{rollout}/_revert", "rollouts.revert", 200, waves, "empty", "Rollout: the new one"},
-		{GET, "{O}/actions/", "actions.list", 200, "", "", "list of ActionDefinition"},
-		{POST, "{O}/rollouts/_start", "rollouts.start", 200, waves, "ActionRequest", "Rollout"},
-		{PUT, "{H}/_pause", "hosts.pause", 200, "", "HostAction with for and reason", "Pause"},
-		{GET, "{H}/enforcement", "host.enforcement.show", 200, "resources", "", "Enforcement"},
-		{PUT, "{H}/_resume", "hosts.resume", 200, "", "empty", "non-empty JSON"},
-		{PUT, "{H}/drift/_reapply", "host.drift.reapply", 200, "resource", "empty", "the change, or non-empty JSON if nothing has drifted"},
-		{PUT, "{H}/drift/applications/{app}/{type}/{file}/_reapply", "host.drift.resource.reapply", 200, "", "empty", "Change"},
-		{GET, "{H}/timeline", "host.timeline.show", 200, "since, until, kind, limit", "", "list of TimelineEntry: the newest entries, the oldest first"},
+		{Name: "rollouts.list", Method: GET, Path: "{O}/rollouts/", Status: 200, Response: listOf[model.Rollout](),
+			Query: pageParams(periodParams(
+				param[string]("state", "Only rollouts in this state.", "open", "running", "paused", "stopped", "succeeded", "failed", "cancelled", "reverted", "replaced"),
+				param[string]("actor", "Only rollouts of this user or key."))...),
+			Func: "ListRollouts", Doc: "returns the writes that changed hosts, the newest first."},
+		{Name: "rollouts.hosts.list", Method: GET, Path: "{O}/rollouts/{rollout}/hosts/", Status: 200, Response: listOf[model.RolloutHost](),
+			Query: []Param{param[string]("state", "Only hosts in this state.", "pending", "running", "succeeded", "failed", "cancelled", "skipped")},
+			Func:  "ListRolloutHosts", Doc: "returns the hosts of a rollout with their states."},
+		{Name: "rollouts.pause", Method: PUT, Path: "{O}/rollouts/{rollout}/_pause", Status: 200, Response: jsonOf[model.Rollout](),
+			Func: "PauseRollout", Doc: "keeps a rollout from starting further hosts."},
+		{Name: "rollouts.resume", Method: PUT, Path: "{O}/rollouts/{rollout}/_resume", Status: 200, Response: jsonOf[model.Rollout](),
+			Func: "ResumeRollout", Doc: "continues a rollout that is paused or has stopped."},
+		{Name: "rollouts.cancel", Method: PUT, Path: "{O}/rollouts/{rollout}/_cancel", Status: 200, Response: jsonOf[model.Rollout](),
+			Func: "CancelRollout", Doc: "cancels the open changes of a rollout."},
+		{Name: "rollouts.retry", Method: PUT, Path: "{O}/rollouts/{rollout}/_retry", Status: 200, Response: jsonOf[model.Rollout](),
+			Query: []Param{param[string]("host", "Only this host.")},
+			Func:  "RetryRollout", Doc: "tries the failed hosts of a rollout again."},
+		{Name: "rollouts.revert", Method: PUT, Path: "{O}/rollouts/{rollout}/_revert", Status: 200, Response: jsonOf[model.Rollout](),
+			Query: waveParams(),
+			Func:  "RevertRollout", Doc: "starts a rollout that undoes another one, and returns the new one."},
+		{Name: "rollouts.start", Method: POST, Path: "{O}/rollouts/_start", Status: 200, Body: jsonOf[model.ActionRequest](),
+			Response: jsonOf[model.Rollout](), Query: waveParams(),
+			Func: "StartRollout", Doc: "runs an action on a selection of hosts."},
+		{Name: "actions.list", Method: GET, Path: "{O}/actions/", Status: 200, Response: unpagedListOf[model.ActionDefinition](),
+			Func: "ListActions", Doc: "returns the actions that rollouts and jobs can run on hosts."},
+		{Name: "hosts.pause", Method: PUT, Path: "{H}/_pause", Status: 200, Body: jsonOf[model.HostAction](), Response: jsonOf[model.Pause](),
+			Func: "PauseHost", Doc: "holds back changes and enforcement on a host for a time. It reads for and reason."},
+		{Name: "host.enforcement.show", Method: GET, Path: "{H}/enforcement", Status: 200, Response: jsonOf[model.Enforcement](),
+			Query: []Param{param[bool]("resources", "With false, leave out the list of resources.")},
+			Func:  "GetEnforcement", Doc: "returns how a host handles drift."},
+		{Name: "hosts.resume", Method: PUT, Path: "{H}/_resume", Status: 200, Response: jsonOf[Done](),
+			Func: "ResumeHost", Doc: "ends the pause of a host."},
+		{Name: "host.drift.reapply", Method: PUT, Path: "{H}/drift/_reapply", Status: 200, Response: jsonOrDone[model.ChangeView](),
+			Query: []Param{param[string]("resource", "Only this resource.")},
+			Func:  "ReapplyDrift", Doc: "queues a change that applies the drifted resources of a host again."},
+		{Name: "host.drift.resource.reapply", Method: PUT, Path: "{H}/drift/applications/{app}/{type}/{file}/_reapply", Status: 200,
+			Response: jsonOf[model.ChangeView](),
+			Func:     "ReapplyResource", Doc: "queues a change that applies one drifted resource again."},
+		{Name: "host.timeline.show", Method: GET, Path: "{H}/timeline", Status: 200, Response: jsonOf[Timeline](),
+			Query: periodParams(
+				param[string]("kind", "Only entries of this kind.", TimelineProvisioning, TimelineEdit, TimelineChange, TimelineDrift, TimelineNotice),
+				param[int]("limit", "Return at most this many entries.")),
+			Func: "GetTimeline", Doc: "returns the newest entries about what happened to a host, the oldest first."},
 	}}}
 }
 
@@ -34,15 +63,15 @@ const (
 // TimelineEntry is something that happened to a host.
 type TimelineEntry struct {
 	Time    string `json:"time"`
-	Kind    string `json:"kind"`
+	Kind    string `json:"kind" enum:"provisioning,edit,change,drift,notice"` // what happened
 	Message string `json:"message"`
 	Actor   string `json:"actor,omitempty"`
-	Result  string `json:"result,omitempty"`
-	Millis  int64  `json:"durationMs,omitempty"`
-	Step    string `json:"step,omitempty"`    // of provisioning
-	Attempt int    `json:"attempt,omitempty"` // of that step
-	Change  *int   `json:"change,omitempty"`  // its number
-	Rollout string `json:"rollout,omitempty"` // id of the rollout
+	Result  string `json:"result,omitempty"`     // how it ended
+	Millis  int64  `json:"durationMs,omitempty"` // how long it took
+	Step    string `json:"step,omitempty"`       // of provisioning
+	Attempt int    `json:"attempt,omitempty"`    // of that step
+	Change  *int   `json:"change,omitempty"`     // its number
+	Rollout string `json:"rollout,omitempty"`    // id of the rollout
 }
 
 // Timeline is the timeline of a host. It is not divided into pages: ask for earlier entries with the parameter until.

@@ -1,6 +1,8 @@
 package spec
 
 import (
+	"cmp"
+	_ "embed"
 	"encoding/json"
 	"reflect"
 	"strings"
@@ -9,80 +11,74 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// wireTypes returns the Go types by the names of bodies and answers in the route table.
-func wireTypes() map[string]reflect.Type {
-	all := map[string]reflect.Type{}
-	for _, t := range model.Types() {
-		doc := reflect.TypeOf(t.New()).Elem()
-		all[doc.Name()] = doc
-	}
-	for _, v := range []any{
-		Document{}, DocumentDiff{}, InstalledPackage{}, RunRequest{}, Run{}, RunProgress{}, Design{}, Designs{}, ViewResult{},
-		HostList{}, SearchResults{}, model.DriftList{}, model.Suggestion{}, model.HostCounts{},
-		model.Flavor{}, model.File{}, model.Parameter{}, model.Setting{}, model.SettingTree{}, model.SettingImpact{}, model.OriginSetting{},
-		model.Group{}, model.GroupTree{}, model.Instance{}, model.ComplianceError{}, model.SyncStatus{}, model.MonitoringAlert{}, model.Invitation{}, model.Session{},
-		model.Identity{}, model.WebhookResult{}, model.Image{}, model.Machine{}, model.MachineEntry{}, model.PlatformObject{}, model.Plan{}, model.ActionDefinition{}, model.RolloutProgress{}, model.Quota{}, model.QuotaUse{},
-		model.AdoptRequest{}, model.Adoption{}, model.HostWaiver{}, model.HostQuestion{},
-		ConsoleOutput{}, Collection{},
-		model.Rollout{}, model.RolloutHost{}, model.ActionRequest{}, model.HostAction{}, model.Pause{}, model.Enforcement{}, TimelineEntry{},
-		Problem{}, UserAccount{}, Password{}, Preview{}, EnrolTokenRequest{}, EnrolToken{}, EventList{}, Event{}, JoinRequest{}, JoinTokenRequest{},
-		JoinToken{}, LeaderRequest{}, ClusterStatus{}, Account{}, SessionRequest{}, model.Explanation{}, LoginMethods{}, SignInCode{}, TOTPSecret{}, TOTPCode{}, Schedule{}, Confirmation{}, IdentityLink{}, AuditLog{}, Log{}, FileDiff{},
-	} {
-		t := reflect.TypeOf(v)
-		all[t.Name()] = t
-	}
-	all["Change"] = reflect.TypeFor[model.ChangeView]()
-	return all
+// descriptionsJSON is generated from the comments and constants of WireTypes: go generate ./api/spec.
+//
+//go:embed descriptions.json
+var descriptionsJSON []byte
+
+// TypeDescription is what the source code says about a type, and reflection does not.
+type TypeDescription struct {
+	Doc    string            `json:"doc,omitempty"`
+	Fields map[string]string `json:"fields,omitempty"` // comments by the names of the fields in Go
+	Values []string          `json:"values,omitempty"` // of a string type: its constants
 }
 
-// schemas creates a JSON schema for each type, with its name in the route table or in Go.
+// TypeKey returns the name of a type with its package, and without type arguments: "spec.List".
+func TypeKey(t reflect.Type) string {
+	key, _, _ := strings.Cut(t.String(), "[")
+	return key
+}
+
+// everyRouteTypes returns the types that no row has to name: those of errors, dry runs and lists.
+func everyRouteTypes() []reflect.Type {
+	return []reflect.Type{reflect.TypeFor[Problem](), reflect.TypeFor[model.Plan](), reflect.TypeFor[List[any]]()}
+}
+
+// schemaName returns the name of a type in the API.
+func schemaName(t reflect.Type) string {
+	if t == reflect.TypeFor[model.ChangeView]() {
+		return "Change"
+	}
+	return t.Name()
+}
+
+// schemas creates the JSON schemas of Go types. A type has one for responses and one for bodies, since a body may omit any field,
+// and may have null and unknown fields (contract section 1.6).
 type schemas struct {
-	types map[string]reflect.Type
-	done  jsonObject
+	described map[string]TypeDescription // by TypeKey
+	types     map[string]reflect.Type    // by the name of their schema
+	done      jsonObject                 // by name
 }
 
-// ref returns the schema for a name in the table. Names without a Go type are any object.
-func (s *schemas) ref(name string) jsonObject {
-	t, ok := s.types[name]
-	if !ok {
-		return jsonObject{"type": "object"}
+// named returns a reference to the schema of a struct.
+func (s *schemas) named(t reflect.Type, input bool) jsonObject {
+	name := schemaName(t)
+	if input {
+		name += "Input"
 	}
-	return s.named(name, t)
-}
-
-func (s *schemas) named(name string, t reflect.Type) jsonObject {
-	if _, ok := s.done[name]; !ok {
-		s.done[name] = nil // the type may contain itself
-		s.done[name] = s.object(t)
+	known, ok := s.types[name]
+	switch {
+	case t.Name() == "", ok && known != t: // two packages may have types of the same name
+		return s.object(t, input)
+	case !ok:
+		s.types[name] = t // first, since the type may contain itself
+		s.done[name] = s.object(t, input)
 	}
 	return refTo("schemas", name)
 }
 
-// input returns the schema of a body: all fields are optional, and unknown ones are allowed (contract section 1.6).
-func (s *schemas) input(name string) jsonObject {
-	t := s.types[name]
-	properties := jsonObject{}
-	for _, f := range fieldsOf(t) {
-		properties[f.name] = jsonObject{}
-		if kind := kindOf(f.typ); kind != "" && kind != "boolean" { // some booleans are accepted as texts
-			properties[f.name] = jsonObject{"type": []string{kind, "null"}}
-		}
-	}
-	return jsonObject{"type": "object", "properties": properties}
-}
-
 // field is a field of a JSON object.
 type field struct {
-	name     string
-	typ      reflect.Type
-	optional bool
+	name, goName string
+	typ, owner   reflect.Type // owner is the struct that declares it, which may be embedded
+	tag          reflect.StructTag
+	optional     bool
 }
 
 // fieldsOf returns the fields of a struct and of its embedded structs.
 func fieldsOf(t reflect.Type) []field {
 	var all []field
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
 		case f.Anonymous && name == "":
@@ -91,44 +87,96 @@ func fieldsOf(t reflect.Type) []field {
 				inner = inner.Elem()
 			}
 			all = append(all, fieldsOf(inner)...)
-			continue
-		case !f.IsExported() || name == "-":
-			continue
-		case name == "":
-			name = f.Name
+		case f.IsExported() && name != "-":
+			all = append(all, field{cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag, strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero")})
 		}
-		all = append(all, field{name, f.Type, strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero")})
 	}
 	return all
 }
 
-// object returns the schema of a struct in an answer. A struct that keeps unknown fields allows any, and requires none.
-func (s *schemas) object(t reflect.Type) jsonObject {
-	_, carries := t.FieldByName("preserved")
+// readOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for the fields
+// that all stored objects have.
+func (f field) readOnly() bool {
+	_, stored := f.owner.FieldByName("UUID")
+	return f.tag.Get("readonly") == "true" || stored && (f.name == "uuid" || f.name == "version" || f.name == "organization")
+}
+
+// object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires only its name.
+func (s *schemas) object(t reflect.Type, input bool) jsonObject {
+	_, preserves := t.FieldByName("preserved")
 	properties, required := jsonObject{}, []string{}
 	for _, f := range fieldsOf(t) {
-		schema := s.of(f.typ)
-		if f.optional && f.typ.Kind() == reflect.Pointer {
-			schema = s.of(f.typ.Elem())
-		}
-		properties[f.name] = schema
-		if !f.optional && !carries || carries && f.name == "name" {
+		properties[f.name] = s.property(f, input, preserves)
+		if !f.optional && !preserves || preserves && f.name == "name" {
 			required = append(required, f.name)
 		}
 	}
-	out := jsonObject{"type": "object", "properties": properties, "required": required}
-	if !carries {
+	out := jsonObject{"type": "object", "properties": properties}
+	if doc := s.described[TypeKey(t)].Doc; doc != "" {
+		out["description"] = doc
+	}
+	if input {
+		out["type"] = []string{"object", "null"}
+		return out
+	}
+	if out["required"] = required; !preserves {
 		out["additionalProperties"] = false
 	}
 	return out
 }
 
+// property returns the schema of a field. preserves means that its struct returns empty values as they were sent.
+func (s *schemas) property(f field, input, preserves bool) jsonObject {
+	t := f.typ
+	if (f.optional || input) && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	schema := s.of(t, input)
+	if values := f.tag.Get("enum"); values != "" && t.Kind() == reflect.String {
+		schema["enum"] = enum(strings.Split(values, ","))
+	}
+	if values, ok := schema["enum"].([]any); ok && input {
+		schema["enum"] = append(values, "", nil)
+	} else if ok && preserves {
+		schema["enum"] = append(values, "")
+	}
+	if f.readOnly() {
+		schema["readOnly"] = true
+	}
+	if doc := cmp.Or(s.described[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name), s.described[TypeKey(t)].Doc); doc != "" {
+		schema["description"] = doc
+	}
+	return schema
+}
+
+// commonDescription describes the fields that mean the same in all types, and so have no comment.
+func commonDescription(name string) string {
+	return map[string]string{
+		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Grows with each update.",
+		"name": "Name.", "description": "Description for people.",
+		"organization": "Name of the organization.", "environment": "Name of the environment.", "host": "Name of the host.",
+		"application": "Name of the application.", "platform": "Name of the platform.", "distribution": "Name of the distribution.",
+		"settings": "Settings at this level.", "username": "Name with which the user logs in.", "actor": "User or key that caused it.",
+		"count": "Number of items.", "items": "The items.", "cursor": "Value of the parameter cursor that returns what follows.",
+		"created": "When it was created.", "started": "When it started.", "ended": "When it ended.", "expires": "When it expires.",
+		"time": "When it happened.", "timestamp": "When it happened.", "message": "Message for people.", "error": "Why it failed.",
+		"orderNum": "Number, which gives the order.",
+	}[name]
+}
+
+func enum(values []string) (all []any) {
+	for _, v := range values {
+		all = append(all, v)
+	}
+	return all
+}
+
 // kindOf returns the JSON type of a Go type; "" if there are several.
 func kindOf(t reflect.Type) string {
-	switch {
-	case t == reflect.TypeFor[json.RawMessage]():
+	switch t {
+	case reflect.TypeFor[json.RawMessage]():
 		return ""
-	case t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[[]byte]():
+	case reflect.TypeFor[time.Time](), reflect.TypeFor[[]byte]():
 		return "string"
 	}
 	switch t.Kind() {
@@ -148,28 +196,37 @@ func kindOf(t reflect.Type) string {
 	return ""
 }
 
-// of returns the schema of a type.
-func (s *schemas) of(t reflect.Type) jsonObject {
-	if t == reflect.TypeFor[json.RawMessage]() || t.Kind() == reflect.Interface {
-		return jsonObject{}
-	}
-	if t.Kind() == reflect.Pointer {
-		return jsonObject{"anyOf": []any{s.of(t.Elem()), jsonObject{"type": "null"}}}
+// of returns the schema of a type, in a body if input is set.
+func (s *schemas) of(t reflect.Type, input bool) jsonObject {
+	or := func(a jsonObject, kind string) jsonObject {
+		return jsonObject{"anyOf": []any{a, jsonObject{"type": kind}}}
 	}
 	kind := kindOf(t)
-	switch {
-	case t == reflect.TypeFor[model.Risky]():
-		return jsonObject{"anyOf": []any{jsonObject{"type": "boolean"}, s.named(t.Name(), t)}}
-	case kind == "array":
-		return jsonObject{"type": "array", "items": s.of(t.Elem())}
-	case t.Kind() == reflect.Map:
-		return jsonObject{"type": "object", "additionalProperties": s.of(t.Elem())}
-	case kind == "object":
-		name := t.Name()
-		if known, ok := s.types[name]; name == "" || ok && known != t { // two packages may have types of the same name
-			return s.object(t)
-		}
-		return s.named(name, t)
+	schema := jsonObject{"type": kind}
+	if input {
+		schema["type"] = []string{kind, "null"}
 	}
-	return jsonObject{"type": kind}
+	switch {
+	case t.Kind() == reflect.Pointer:
+		return or(s.of(t.Elem(), input), "null")
+	case kind == "":
+		return jsonObject{}
+	case t == reflect.TypeFor[model.Risky]():
+		return or(s.named(t, input), "boolean")
+	case input && t == reflect.TypeFor[model.LooseBool]():
+		return or(schema, "string")
+	case input && t == reflect.TypeFor[[]model.File](): // old exports list only the names of files
+		schema["items"] = or(s.named(t.Elem(), input), "string")
+	case t == reflect.TypeFor[time.Time]():
+		schema["format"] = "date-time"
+	case kind == "array":
+		schema["items"] = s.of(t.Elem(), input)
+	case t.Kind() == reflect.Map:
+		schema["additionalProperties"] = s.of(t.Elem(), input)
+	case kind == "object":
+		return s.named(t, input)
+	case s.described[TypeKey(t)].Values != nil:
+		schema["enum"] = enum(s.described[TypeKey(t)].Values)
+	}
+	return schema
 }

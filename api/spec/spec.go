@@ -1,5 +1,6 @@
 // Package spec has the route table of the REST API, and the JSON types that are
-// not in fsm/model. The server, the client, the tests and the reference page use it.
+// not in fsm/model. The server, the tests, the reference page, the OpenAPI document and the
+// methods of the Go client follow from it.
 package spec
 
 import (
@@ -30,11 +31,22 @@ const (
 // Planned is the status of a route that is not built.
 const Planned = 501
 
-// Row is one line of the contract's tables. Path has abbreviations: {O}, {E}, {H}, and others for rows that exist at several levels.
+// Row is one line of the route table. A row that is not built has only Name, Method, Path and Status.
 type Row struct {
-	Method, Path, Name  string
-	Status              int    // of success (contract section 1.4), or Planned
-	Query, Body, Answer string // in the contract's words, for the reference page
+	Name   string // identifies the endpoint, and the operation in the audit log
+	Method string
+	Path   string // with abbreviations: {O}, {E}, {H}, and others for rows that exist at several levels
+	Status int    // of success (contract section 1.4), or Planned
+
+	// Func names the method of the Go client; "" if it has none. Doc says what the route does, as a sentence that follows this name.
+	// In a row with several levels, {Level} in Func and {level} in Doc stand for the level.
+	Func, Doc string
+
+	Query          []Param // besides the parameters that all such routes have: see Route.Params
+	Body, Response Content
+
+	Public        bool // needs no credentials
+	NoTransaction bool // a write that is no transaction, so it takes no idempotency key
 }
 
 // Section is a table of the contract with its title.
@@ -82,17 +94,36 @@ type Route struct {
 // Built reports whether the route is implemented.
 func (r Row) Built() bool { return r.Status != 0 && r.Status != Planned }
 
+// Description returns Doc as a sentence of its own.
+func (r Row) Description() string { return capitalize(r.Doc) }
+
 // Routes returns the routes of all rows.
 func Routes() []Route {
 	var all []Route
 	for _, s := range Sections() {
 		for _, row := range s.Rows {
 			for _, at := range row.levelPaths() {
-				all = append(all, Route{Row: row, Pattern: longPath(at[1]), Level: at[0], Part: s.Part, Section: s.Title})
+				all = append(all, Route{Row: row.at(at[0]), Pattern: longPath(at[1]), Level: at[0], Part: s.Part, Section: s.Title})
 			}
 		}
 	}
 	return all
+}
+
+// at returns the row with the words for a level in Func and Doc.
+func (r Row) at(level string) Row {
+	if level != "" {
+		t, _ := model.TypeNamed(level)
+		r.Func, r.Doc = strings.ReplaceAll(r.Func, "{Level}", documentType(t).Name()), strings.ReplaceAll(r.Doc, "{level}", t.Title)
+	}
+	return r
+}
+
+func capitalize(s string) string {
+	if s == "" {
+		return ""
+	}
+	return strings.ToUpper(s[:1]) + s[1:]
 }
 
 // levelPaths returns the levels of a row, each with its path. A row without a placeholder has one, without a name.

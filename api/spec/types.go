@@ -1,6 +1,10 @@
 package spec
 
-import "github.com/muster-hq/muster/fsm/model"
+import (
+	"encoding/json"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
 
 // TimeFormat is the format of timestamps in JSON (contract section 6), for time.Format.
 const TimeFormat = "2006-01-02T15:04:05.000-0700"
@@ -22,9 +26,40 @@ type ChangeList struct {
 	ToCome []model.UpcomingChange `json:"toCome,omitempty"`
 }
 
+// Done is the response of a write that has nothing else to return.
+type Done struct {
+	Done bool `json:"done"` // always true
+}
+
+// Verification is the response to valid credentials.
+type Verification struct {
+	Username string `json:"username,omitempty"` // without a one-time code: who the caller is
+	JWT      string `json:"jwtToken,omitempty"` // with a one-time code: the token of a new session
+}
+
+// FileLink is a URL that returns a rendered file once, without credentials.
+type FileLink struct {
+	URL     string `json:"url"`     // it contains a secret
+	Expires string `json:"expires"` // when it stops working; not in the contract
+}
+
+// VNCAddress is the address of a machine's VNC console.
+type VNCAddress struct {
+	Hostname string `json:"hostname"` // "" if there is no console
+	Port     string `json:"port"`     // TCP port, in decimal
+}
+
+// SensorStatus is what the agent reads from a sensor or resource.
+type SensorStatus struct {
+	Status map[string]json.RawMessage `json:"status"` // the value, by the name in the path
+}
+
+// ResourceProperty is a property of a package or module. None can be created yet, so their lists are empty.
+type ResourceProperty struct{}
+
 // FileDiff compares a file of a machine with its description.
 type FileDiff struct {
-	Path  string `json:"path"`
+	Path  string `json:"path"`           // on the machine
 	Diff  string `json:"diff"`           // unified, between the versions that its first two lines name; "" if nothing differs
 	Lines int    `json:"lines"`          // how many differ
 	Note  string `json:"note,omitempty"` // why there is no diff
@@ -32,12 +67,12 @@ type FileDiff struct {
 
 // Problem is the body of an error, with the contract's error texts and the fields of RFC 9457.
 type Problem struct {
-	Error     []string   `json:"error"`
-	Type      string     `json:"type"`
-	Title     string     `json:"title"`
-	Status    int        `json:"status"`
+	Error     []string   `json:"error"`  // messages that say what to change
+	Type      string     `json:"type"`   // URI of the kind of error
+	Title     string     `json:"title"`  // short name of the kind of error
+	Status    int        `json:"status"` // of HTTP
 	Code      model.Code `json:"code"`
-	RequestID string     `json:"requestId"`
+	RequestID string     `json:"requestId"` // id of the request in the server's log
 }
 
 // ContentTypeProblem is the content type of a Problem.
@@ -74,8 +109,8 @@ const HeaderUnseal = "X-Muster-Unseal"
 // ExportRequest is the body that exports an organization. Its secrets are encrypted with a passphrase (at least 12 characters) or
 // for age public keys. Without either they are left out.
 type ExportRequest struct {
-	Passphrase string   `json:"passphrase,omitempty"`
-	Recipients []string `json:"recipients,omitempty"`
+	Passphrase string   `json:"passphrase,omitempty"` // encrypts the secrets
+	Recipients []string `json:"recipients,omitempty"` // age public keys that can decrypt the secrets
 }
 
 // ImportResult says what was imported.
@@ -84,28 +119,28 @@ type ImportResult struct {
 	UUID         string         `json:"uuid"`
 	Imported     map[string]int `json:"imported"`          // number of objects of each type
 	LeftOut      []string       `json:"leftOut,omitempty"` // secrets, and a quota, that must be set again; the first 1000
-	LeftOutCount int            `json:"leftOutCount"`
-	Paused       []string       `json:"paused,omitempty"` // jobs, webhooks and notification channels that are paused, since the organization is a copy
+	LeftOutCount int            `json:"leftOutCount"`      // number of all that were left out
+	Paused       []string       `json:"paused,omitempty"`  // jobs, webhooks and notification channels that are paused, since the organization is a copy
 }
 
 // UserAccount is the body that creates a user.
 type UserAccount struct {
 	Username string `json:"username"`
-	Password string `json:"password"`
-	Fullname string `json:"fullname,omitempty"`
-	Email    string `json:"email,omitempty"`
-	Admin    bool   `json:"admin,omitempty"` // administrator of the site: manages users, organizations and the cluster
+	Password string `json:"password"`           // at least 8 characters
+	Fullname string `json:"fullname,omitempty"` // the person's name
+	Email    string `json:"email,omitempty"`    // mail address
+	Admin    bool   `json:"admin,omitempty"`    // administrator of the site: manages users, organizations and the cluster
 }
 
 // Password is the body that replaces a user's password.
 type Password struct {
-	Password string `json:"password"`
+	Password string `json:"password"`          // the new one; at least 8 characters
 	Current  string `json:"current,omitempty"` // the old password; needed in a session, to change one's own
 }
 
 // Preview is the body that renders a template for a host.
 type Preview struct {
-	Template    string           `json:"template"`
+	Template    string           `json:"template"`              // in FreeMarker
 	Application string           `json:"application,omitempty"` // application on the host whose settings are used; default the host's settings
 	Context     string           `json:"context,omitempty"`     // "platform" or "distribution" of the host, in place of an application
 	Delimiter   *model.Delimiter `json:"delimiter,omitempty"`   // default ${ and }
@@ -130,23 +165,23 @@ type EnrolToken struct {
 	ID           string `json:"id"`
 	Organization string `json:"organization"`
 	Environment  string `json:"environment"`
-	Uses         int    `json:"uses"`
-	Used         int    `json:"used"`
+	Uses         int    `json:"uses"` // how many agents may enrol with it; 0 is any number
+	Used         int    `json:"used"` // how many have enrolled
 	Expires      string `json:"expires"`
-	Token        string `json:"token,omitempty"`
+	Token        string `json:"token,omitempty"` // the secret
 
-	Labels       map[string]string `json:"labels,omitempty"`
-	Applications []string          `json:"applications,omitempty"`
-	Line         string            `json:"line,omitempty"`     // shell command that installs the agent; it contains the token
-	Warnings     []string          `json:"warnings,omitempty"` // why the line may not work
+	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
+	Applications []string          `json:"applications,omitempty"` // installed on its hosts
+	Line         string            `json:"line,omitempty"`         // shell command that installs the agent; it contains the token
+	Warnings     []string          `json:"warnings,omitempty"`     // why the line may not work
 }
 
 // Backup is a scheduled snapshot on a node's disk. If Error is set, the last snapshot failed, and the other fields describe the
 // last one that succeeded.
 type Backup struct {
-	File  string `json:"file,omitempty"`
+	File  string `json:"file,omitempty"` // path on the node
 	Time  string `json:"time,omitempty"`
-	Bytes uint64 `json:"bytes,omitempty"`
+	Bytes uint64 `json:"bytes,omitempty"` // size of the file
 	Error string `json:"error,omitempty"`
 }
 
@@ -172,8 +207,8 @@ type EventList struct {
 
 // JoinRequest makes an empty server a member of another cluster.
 type JoinRequest struct {
-	Address string `json:"address"`
-	Token   string `json:"token"`
+	Address string `json:"address"` // of a member of that cluster
+	Token   string `json:"token"`   // a join token of that cluster
 }
 
 // Schedule has the next times at which a job would run.

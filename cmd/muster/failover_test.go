@@ -207,11 +207,11 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 	r := newAPICluster(t, 3)
 	ctx := t.Context()
 	poll.Until(t, "a cluster that returns events", func() bool {
-		_, err := r.client(0).Events(ctx, "", "now", 0)
+		_, err := r.client(0).ListSiteEvents(ctx, client.WithAfter("now"))
 		return err == nil
 	})
 	w := r.client(0)
-	list, err := r.client(1).Events(ctx, "", "now", 0)
+	list, err := r.client(1).ListSiteEvents(ctx, client.WithAfter("now"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,7 +231,7 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 		if i >= 6 {
 			from = 1
 		}
-		l, err := r.client(from).Events(ctx, "", cursor, time.Minute)
+		l, err := r.client(from).ListSiteEvents(ctx, client.WithAfter(cursor), client.WithWait(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -140,7 +140,7 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 	}
 	err = errors.Join(err, w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
 	if err == nil {
-		_, err = h.client.ImportOrganization(ctx, s.Org, "", &packed, int64(packed.Len()))
+		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
 	}
 	return err
 }

@@ -120,7 +120,7 @@ func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Cli
 // waitUntilSettled waits until only the agents that run are online, and there are no more events.
 func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connected int) error {
 	return poll.Wait(ctx, "the fleet to settle", 10*time.Minute, func(ctx context.Context) (bool, error) {
-		events, err := admin.Events(ctx, fleetOrg, "now", 3*time.Second)
+		events, err := admin.ListEvents(ctx, fleetOrg, client.WithAfter("now"), client.WithWait(3*time.Second))
 		if err != nil || events.Count > 0 {
 			return false, err
 		}

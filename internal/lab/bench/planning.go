@@ -245,11 +245,11 @@ func (f *fleet) set(ctx context.Context, leader, port int) error {
 func (f *fleet) check(ctx context.Context, want int) error {
 	for range 50 {
 		name := hostName(rand.IntN(f.hosts))
-		changes, err := f.clients[0].Changes(ctx, in("env", fleetEnv, "host", name), false)
+		list, err := f.clients[0].ListChanges(ctx, fleetOrg, fleetEnv, name)
 		if err != nil {
 			return err
 		}
-		if len(changes) != want || len(changes[want-1].Tasks) != 2 {
+		if changes := list.Items; len(changes) != want || len(changes[want-1].Tasks) != 2 {
 			return fmt.Errorf("%s has %d changes after %d writes", name, len(changes), want)
 		}
 	}

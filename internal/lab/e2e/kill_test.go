@@ -185,7 +185,7 @@ func (r *killRig) expectedLine(script string) string { return strconv.Itoa(r.rou
 
 // interruptedIn returns the number of interrupted tasks of a change, and the number of the first interrupted
 // script.
-func interruptedIn(c client.Change) (int, string) {
+func interruptedIn(c model.ChangeView) (int, string) {
 	n, script := 0, ""
 	for _, t := range c.Tasks {
 		if t.Interrupted {
@@ -199,7 +199,7 @@ func interruptedIn(c client.Change) (int, string) {
 }
 
 // countNotOK counts the tasks of a change whose status is not OK.
-func countNotOK(c client.Change) int {
+func countNotOK(c model.ChangeView) int {
 	n := 0
 	for _, t := range c.Tasks {
 		if t.Status != model.TaskOK {
@@ -218,7 +218,7 @@ func digits(s string) string {
 	return s[i-1 : i]
 }
 
-func describe(c client.Change) string {
+func describe(c model.ChangeView) string {
 	var b strings.Builder
 	for _, t := range c.Tasks {
 		fmt.Fprintf(&b, "\n  %2d %s %s %s", t.OrderNum, t.Status, t.Description, t.Error)

@@ -151,7 +151,8 @@ func (r *killRig) cancelChanges() {
 	}
 	open(0)
 	wait("the second step to begin", func() bool { return line(first, 1) == 1 })
-	pending, err := c.Changes(r.ctx, r.params("host", "victim"), false)
+	list, err := c.ListChanges(r.ctx, r.site.Org, r.site.Env, "victim")
+	pending := list.Items
 	if err != nil || len(pending) != 2 {
 		r.t.Fatalf("the pending changes: %+v, %v", pending, err)
 	}
@@ -159,7 +160,7 @@ func (r *killRig) cancelChanges() {
 		return r.params("host", "victim", "num", strconv.Itoa(pending[k].OrderNum))
 	}
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(1)}, nil)
-	var ended client.Change
+	var ended model.ChangeView
 	if r.call(client.Op{Name: "host.changes.show", Params: num(1)}, &ended); ended.Pending() || !ended.Failed() {
 		r.t.Errorf("a change that was cancelled before its start: %s", describe(ended))
 	}

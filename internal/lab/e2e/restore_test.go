@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
@@ -106,9 +105,9 @@ func (r *rig) checkWaitReason(host string) {
 }
 
 // waitForChangeCount waits until the host has at least n changes and none is pending, and returns all changes.
-func (r *rig) waitForChangeCount(host string, n int) []client.Change {
+func (r *rig) waitForChangeCount(host string, n int) []model.ChangeView {
 	r.t.Helper()
-	var all []client.Change
+	var all []model.ChangeView
 	err := poll.Wait(r.ctx, "the changes of "+host+" to be reported", limit, func(context.Context) (bool, error) {
 		all = r.waitForChanges(host)
 		return len(all) >= n, nil

@@ -152,12 +152,12 @@ func (r *rig) set(level, op string, params map[string]string, key string, value 
 }
 
 // waitForChanges waits until no change of the host is pending, and returns all changes.
-func (r *rig) waitForChanges(host string) []client.Change {
+func (r *rig) waitForChanges(host string) []model.ChangeView {
 	r.t.Helper()
-	var all []client.Change
+	var all []model.ChangeView
 	err := poll.Wait(r.ctx, "the changes of "+host+" to end", limit, func(context.Context) (bool, error) {
 		all = nil
-		var l struct{ Items []client.Change }
+		var l struct{ Items []model.ChangeView }
 		op := client.Op{Name: "host.changes.list", Params: r.params("host", host), Query: map[string][]string{"show_processed": {"true"}}}
 		if err := r.callAnyNode(op, &l); err != nil {
 			return false, err

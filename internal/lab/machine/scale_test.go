@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Each application of the large host has a directory, a script and largeFiles files: 500 resources.
@@ -112,7 +113,7 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 	}
 	ctx, cancel := context.WithTimeout(h.t.Context(), limit)
 	defer cancel()
-	changes, err := h.api.WaitChanges(ctx, h.site.Params("host", host), h.seen, time.Second, func([]client.Change) {})
+	changes, err := h.api.WaitChanges(ctx, h.site.Params("host", host), h.seen, time.Second, func([]model.ChangeView) {})
 	if len(changes) == 0 || ctx.Err() != nil {
 		h.t.Fatalf("%v: %d changes, %v", command, len(changes), err)
 	}
@@ -157,9 +158,9 @@ func (h *largeHost) checkLongHistory() {
 	for range 3 {
 		h.change("", 0, "host", "reapply", host)
 	}
-	changes, err := h.api.Changes(h.t.Context(), h.site.Params("host", host), true)
+	changes, err := h.api.ListChanges(h.t.Context(), h.site.Org, h.site.Env, host, client.WithShowProcessed(true))
 	h.must(err)
-	if first, last := changes[0], changes[len(changes)-1]; len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
+	if first, last := changes.Items[0], changes.Items[changes.Count-1]; len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
 		h.t.Errorf("change %d is listed with %d tasks, change %d with %d", first.OrderNum, len(first.Tasks), last.OrderNum, len(last.Tasks))
 	}
 }

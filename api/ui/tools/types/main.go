@@ -25,6 +25,9 @@ func main() {
 		log.Fatal(err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
+		if strings.HasSuffix(name, "Input") { // the interface sends the documents that it has read
+			continue
+		}
 		fmt.Printf("export type %s = %s;\n", name, typeOf(doc.Components.Schemas[name]))
 	}
 }

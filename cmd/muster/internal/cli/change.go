@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // changeCommands returns the commands for changes.
@@ -66,7 +67,7 @@ func listChanges(s *session) error {
 		return err == nil && at.Before(since)
 	})
 	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
-		var ch client.Change
+		var ch model.ChangeView
 		if err = json.Unmarshal(items[i], &ch); err != nil {
 			return fmt.Errorf("reading a change: %w", err)
 		}
@@ -122,9 +123,9 @@ func showChange(s *session, op client.Op) error {
 func waitForChanges(s *session, op client.Op) error {
 	after, err := s.cmd.Flags().GetInt("after")
 	if err == nil && !s.cmd.Flags().Changed("after") {
-		var pending []client.Change
-		if pending, err = s.cl.Changes(s.ctx, op.Params, false); len(pending) > 0 {
-			after = pending[0].OrderNum - 1
+		var pending spec.ChangeList
+		if pending, err = s.cl.ListChanges(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"]); len(pending.Items) > 0 {
+			after = pending.Items[0].OrderNum - 1
 		} else if err == nil {
 			after, err = s.cl.LastChange(s.ctx, op.Params)
 		}

@@ -319,14 +319,13 @@ func (s *session) fill(op *client.Op, args []string) error {
 			return err
 		}
 	}
-	known := regexp.MustCompile(`\w+`).FindAllString(route.Query, -1)
-	for _, name := range known {
-		if strings.HasPrefix(name, "trigger_") && s.on("no-handlers") {
-			op.Query.Set(name, "false")
+	for _, p := range route.Query {
+		if strings.HasPrefix(p.Name, "trigger_") && s.on("no-handlers") {
+			op.Query.Set(p.Name, "false")
 		}
 	}
 	s.cmd.Flags().Visit(func(f *pflag.Flag) {
-		if name := strings.ReplaceAll(f.Name, "-", "_"); slices.Contains(known, name) {
+		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) {
 			op.Query.Set(name, f.Value.String())
 		}
 	})

@@ -99,7 +99,7 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 			if s.fill(&list, s.args) != nil {
 				return nil
 			}
-			if strings.Contains(r.Query, "show_processed") {
+			if r.HasQuery("show_processed") {
 				list.Query.Set("show_processed", "true")
 			}
 			return s.names(list, typeOfRoute(strings.TrimSuffix(r.Name, ".list")).NameField)

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -33,6 +34,14 @@ after it, on any node. If the cursor is too old, or from before a restore, the e
 		}}
 }
 
+// events returns events of the organization in --organization, or else of all.
+func (s *session) events(opts ...client.Option) (spec.EventList, error) {
+	if org := s.value("organization"); org != "" {
+		return s.cl.ListEvents(s.ctx, org, opts...)
+	}
+	return s.cl.ListSiteEvents(s.ctx, opts...)
+}
+
 // printEvents prints the events that there are, and with --follow the later ones, a line each.
 func printEvents(s *session) error {
 	after, follow, wait := s.text("after"), s.on("follow"), time.Duration(0)
@@ -44,7 +53,7 @@ func printEvents(s *session) error {
 	}
 	var all []json.RawMessage
 	for {
-		list, err := s.cl.Events(s.ctx, s.value("organization"), after, wait)
+		list, err := s.events(client.WithAfter(after), client.WithWait(wait))
 		switch {
 		case err == nil:
 		case follow && s.ctx.Err() != nil:

@@ -115,7 +115,7 @@ func showHost(s *session, op client.Op) error {
 		return fmt.Errorf("reading the host: %w", err)
 	}
 	for _, num := range host.Failed {
-		var ch client.Change
+		var ch model.ChangeView
 		params := maps.Clone(op.Params)
 		params["num"] = strconv.Itoa(num)
 		err := s.cl.Call(s.ctx, client.Op{Name: "host.changes.show", Params: params}, &ch)

@@ -89,7 +89,7 @@ func (n noun) verbs() []command {
 		c.route, c.level = n.Route+"."+c.name(), n.level
 		kept = append(kept, c)
 	}
-	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Answer == routeNamed(n.Route+".update", "").Body {
+	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
 		kept = append(kept, command{use: "edit " + name, short: "Change " + one + " in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits})
 	}
 	if n.Picture {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/ordered"
 )
@@ -166,7 +167,7 @@ func importOrganization(s *session) (err error) {
 		return fmt.Errorf("reading the file: %w", err)
 	}
 	m := s.meter(io.Discard, "sent")
-	result, err := s.cl.ImportOrganization(s.ctx, s.text("name"), key, io.TeeReader(f, m), info.Size())
+	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, m), info.Size(), client.WithName(s.text("name")), client.Unseal(key))
 	m.end()
 	if err != nil {
 		return err

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -33,9 +32,9 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 	return s.wait(func(ctx context.Context) error {
 		shown := map[string]bool{}
 		waits := ""
-		var show func(changes []client.Change)
+		var show func(changes []model.ChangeView)
 		if isTerminal(s.cmd.ErrOrStderr()) {
-			show = func(changes []client.Change) {
+			show = func(changes []model.ChangeView) {
 				if why := waitingOf(changes); why != waits && why != "" {
 					s.note("%s", why)
 					waits = why
@@ -70,7 +69,7 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 }
 
 // waitingOf says why the first open change waits, or returns "".
-func waitingOf(changes []client.Change) string {
+func waitingOf(changes []model.ChangeView) string {
 	for _, ch := range changes {
 		if ch.Pending() && ch.Waiting != "" {
 			return oneLine(fmt.Sprintf("change %d waits: %s", ch.OrderNum, ch.Waiting))
@@ -81,7 +80,7 @@ func waitingOf(changes []client.Change) string {
 
 // noteFailures prints the first failed tasks of a change, and returns the number of all. Tasks that were skipped after a failure do
 // not count.
-func (s *session) noteFailures(ch client.Change) (failed int) {
+func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 	const shown = 5
 	skipped := 0
 	for _, t := range ch.Tasks {

@@ -1,0 +1,97 @@
+package spec
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Media types of bodies and responses.
+const (
+	MediaJSON   = "application/json"
+	MediaLines  = "application/x-ndjson"
+	MediaEvents = "text/event-stream"
+	MediaBytes  = "application/octet-stream"
+	MediaPlain  = "text/plain"
+	MediaPNG    = "image/png"
+	MediaForm   = "multipart/form-data" // with one part named file
+)
+
+// Content describes a body or a response. The zero value means that there is none.
+type Content struct {
+	Type    reflect.Type // of the JSON document; nil if it is no JSON
+	List    bool         // it is a List whose items have Type
+	Unpaged bool         // the list is always complete: it takes no limit and no cursor
+	OrDone  bool         // it is a Done if there was nothing to do
+
+	Media  string // media type other than JSON; together with Type, the request's Accept header chooses
+	Stream bool   // it may be too large for memory
+}
+
+// jsonOf returns the content for a JSON document.
+func jsonOf[T any]() Content { return Content{Type: reflect.TypeFor[T]()} }
+
+// listOf returns the content for a List.
+func listOf[T any]() Content { return Content{Type: reflect.TypeFor[T](), List: true} }
+
+// unpagedListOf returns the content for a List that is never divided into pages.
+func unpagedListOf[T any]() Content {
+	return Content{Type: reflect.TypeFor[T](), List: true, Unpaged: true}
+}
+
+// jsonOrDone returns the content for a JSON document that is absent if there was nothing to do.
+func jsonOrDone[T any]() Content { return Content{Type: reflect.TypeFor[T](), OrDone: true} }
+
+// raw returns the content for bytes that fit in memory.
+func raw(media string) Content { return Content{Media: media} }
+
+// stream returns the content for bytes of any size.
+func stream(media string) Content { return Content{Media: media, Stream: true} }
+
+// String describes the content for the reference page; "" if there is none.
+func (c Content) String() string {
+	var all []string
+	switch {
+	case c.Type == nil:
+	case c.List:
+		all = append(all, "list of "+schemaName(c.Type))
+	case c.Type.Kind() == reflect.Slice:
+		all = append(all, "array of "+schemaName(c.Type.Elem()))
+	default:
+		all = append(all, schemaName(c.Type))
+	}
+	if c.OrDone {
+		all = append(all, "Done")
+	}
+	if c.Media != "" {
+		all = append(all, c.Media)
+	}
+	return strings.Join(all, " or ")
+}
+
+// WireTypes returns the structs that bodies, responses and errors are made of, including embedded ones.
+func WireTypes() []reflect.Type {
+	var all []reflect.Type
+	var add func(t reflect.Type)
+	add = func(t reflect.Type) {
+		switch {
+		case t == nil || slices.Contains(all, t):
+		case t.Kind() == reflect.Pointer, t.Kind() == reflect.Slice, t.Kind() == reflect.Map:
+			add(t.Elem())
+		case t.Kind() == reflect.Struct && kindOf(t) == "object":
+			all = append(all, t)
+			for _, f := range fieldsOf(t) {
+				add(f.owner)
+				add(f.typ)
+			}
+		}
+	}
+	for _, t := range everyRouteTypes() {
+		add(t)
+	}
+	for _, r := range Routes() {
+		add(r.Body.Type)
+		add(r.Response.Type)
+	}
+	return all
+}
