@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -57,6 +58,8 @@ type Options struct {
 	Causes *cause.Finder
 	// Proxy is the proxy for the bus, as in bus.Config.
 	Proxy string
+	// NetDial opens connections to the bus, as in bus.Config.
+	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
 	Binary *upgrade.Binary
 	// Guard undoes a risky change if the agent cannot. It may be nil.
@@ -109,6 +112,7 @@ type Agent struct {
 
 	stateDir  string
 	proxy     string
+	netDial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	connected func(bool)
 	binary    *upgrade.Binary
 	local     bool // it belongs to a Local, whose user does not wait for a full disk
@@ -126,7 +130,7 @@ func Open(o Options) (*Agent, error) {
 		journalErr: make(chan error, 1),
 		wake:       make(chan struct{}, 1),
 	}
-	a.stateDir, a.proxy, a.connected, a.binary = o.State, o.Proxy, o.Connected, o.Binary
+	a.stateDir, a.proxy, a.netDial, a.connected, a.binary = o.State, o.Proxy, o.NetDial, o.Connected, o.Binary
 	a.causes, a.lastActive = o.Causes, lastActive(o.State)
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)

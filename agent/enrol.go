@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -34,14 +35,17 @@ type EnrolOptions struct {
 	Token wire.EnrolToken
 	Name  string            // of the host to become
 	Facts map[string]string // about the machine
-	again bool              // only ask whether the agent is unknown and the machine may enrol
+	// NetDial opens connections to the bus, as in bus.Config.
+	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
+
+	again bool // only ask whether the agent is unknown and the machine may enrol
 }
 
 // Enrol makes the machine a member and stores its identity in s. It retries until it has an answer or ctx ends.
 // A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
 func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	pinned := &pin{digest: o.Token.CA}
-	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
+	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
 	if o.Token.CA != "" {
 		cfg.TLS = pinned.config()
 	}

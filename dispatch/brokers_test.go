@@ -72,43 +72,45 @@ func (r *rig) waitForBrokers() {
 
 func TestUnreachableHubIsReportedOnce(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	w := r.withWarnings()
-	r.hub.Load().Kill()
-	p := r.waitForFault(w, model.BrokerUnreachable, 1)
-	if !agents.Bus(r.db.Local()).Down || p.Name != "h1" || p.Detail == "" {
-		t.Errorf("without any broker: %+v", agents.Bus(r.db.Local()))
-	}
-	r.newTerm() // the next leader finds the same, and does not warn again
-	if again := r.waitForFault(w, model.BrokerUnreachable, 1); !again.Since.Equal(p.Since) {
-		t.Errorf("unreachable since %s, with the next leader since %s", p.Since, again.Since)
-	}
-	r.startHub()
-	r.waitForBrokers()
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		w := r.withWarnings()
+		r.hub.Load().Kill()
+		p := r.waitForFault(w, model.BrokerUnreachable, 1)
+		if !agents.Bus(r.db.Local()).Down || p.Name != "h1" || p.Detail == "" {
+			t.Errorf("without any broker: %+v", agents.Bus(r.db.Local()))
+		}
+		r.newTerm() // the next leader finds the same, and does not warn again
+		if again := r.waitForFault(w, model.BrokerUnreachable, 1); !again.Since.Equal(p.Since) {
+			t.Errorf("unreachable since %s, with the next leader since %s", p.Since, again.Since)
+		}
+		r.startHub()
+		r.waitForBrokers()
+	})
 }
 
 func TestHangingHubIsReportedWhileOthersWork(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	hang := make(chan struct{})
-	r.stopDispatch()
-	r.extraHubs = func() []dispatch.Hub {
-		return []dispatch.Hub{r.makeHub("h2", func(ctx context.Context) (net.Conn, error) {
-			c, err := r.dialTrusted(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return &hangingConn{Conn: c, hang: hang}, nil
-		})}
-	}
-	w := r.withWarnings()
-	poll.Until(r.t, "connections to both hubs", func() bool {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		return w.connected == 2
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		hang := make(chan struct{})
+		r.stopDispatch()
+		r.extraHubs = func() []dispatch.Hub {
+			return []dispatch.Hub{r.makeHub("h2", func(ctx context.Context) (net.Conn, error) {
+				c, err := r.dialTrusted(ctx)
+				if err != nil {
+					return nil, err
+				}
+				return &hangingConn{Conn: c, hang: hang}, nil
+			})}
+		}
+		w := r.withWarnings()
+		poll.Until(r.t, "connections to both hubs", func() bool {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return w.connected == 2
+		})
+		close(hang)
+		if p := r.waitForFault(w, model.BrokerSilent, 1); p.Name != "h2" || agents.Bus(r.db.Local()).Down {
+			t.Errorf("one of two hubs hangs: %+v", agents.Bus(r.db.Local()))
+		}
 	})
-	close(hang)
-	if p := r.waitForFault(w, model.BrokerSilent, 1); p.Name != "h2" || agents.Bus(r.db.Local()).Down {
-		t.Errorf("one of two hubs hangs: %+v", agents.Bus(r.db.Local()))
-	}
 }

@@ -35,7 +35,7 @@ func (m *machine) enrolAgain(token wire.EnrolToken) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(m.r.ctx, within)
 	defer cancel()
-	o := agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + m.r.addr}, Token: token, Name: "web1"}
+	o := agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + m.r.addr}, NetDial: m.r.dial, Token: token, Name: "web1"}
 	for _, enrol := range []func(context.Context, *agent.State, agent.EnrolOptions) error{agent.LeaveIfDeleted, agent.Enrol} {
 		st, err := agent.OpenState(m.dir)
 		if err != nil {
@@ -54,44 +54,46 @@ func (m *machine) enrolAgain(token wire.EnrolToken) {
 // Only one of two machines with the same identity would carry out each change.
 func TestCopiedAgentGetsNoOrders(t *testing.T) {
 	t.Parallel()
-	r, m := newRestoreRig(t)
-	m.stop()
-	r.heartbeat, m.heartbeat = 2*time.Second, 2*time.Second // the limit is one heartbeat per second
-	r.newTerm()
-	copied := func() bool { return agents.Copied(r.db.Local(), m.id) }
-	waits := func() string { return agents.WaitsFor(r.db.Local(), m.host) }
-	c := copyMachine(m)
-	m.start()
-	c.start()
-	poll.Until(r.t, "the copy to be noticed", copied)
-	change := m.queue("once")
-	if why := waits(); !strings.Contains(why, "two machines") {
-		t.Errorf("the change waits for %q", why)
-	}
-	r.newTerm()
-	c.stop()
-	m.waitDone(change)
-	if copied() || waits() != "" || m.runs("once") != 1 || c.runs("once") != 0 {
-		t.Errorf("the change ran %d times, and %d times on the copy that was stopped; the host waits for %q", m.runs("once"), c.runs("once"), waits())
-	}
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		m := r.newMachine()
+		m.stop()
+		r.heartbeat, m.heartbeat = 2*time.Second, 2*time.Second // the limit is one heartbeat per second
+		r.newTerm()
+		copied := func() bool { return agents.Copied(r.db.Local(), m.id) }
+		waits := func() string { return agents.WaitsFor(r.db.Local(), m.host) }
+		c := copyMachine(m)
+		m.start()
+		c.start()
+		poll.Until(r.t, "the copy to be noticed", copied)
+		change := m.queue("once")
+		if why := waits(); !strings.Contains(why, "two machines") {
+			t.Errorf("the change waits for %q", why)
+		}
+		r.newTerm()
+		c.stop()
+		m.waitDone(change)
+		if copied() || waits() != "" || m.runs("once") != 1 || c.runs("once") != 0 {
+			t.Errorf("the change ran %d times, and %d times on the copy that was stopped; the host waits for %q", m.runs("once"), c.runs("once"), waits())
+		}
 
-	c.start()
-	poll.Until(r.t, "the copy to be noticed again", copied)
-	change = m.queue("separated")
-	token := r.newToken(1)
-	r.update(func(tx *state.Tx) error { return orchestrate.Separate(tx, r.org, m.host, token.ID) })
-	old := m.id
-	m.stop()
-	m.enrolAgain(token)
-	m.start()
-	m.waitDone(change)
-	if a, ok := state.Find[model.Agent](r.db.Local(), model.AgentOfHost(m.host)); !ok || a.ID != m.id || m.id == old {
-		t.Errorf("the host has the agent %+v, want %s", a, m.id)
-	}
-	if _, err := orchestrate.AgentKey(r.db.Local(), old); err == nil {
-		t.Error("the copied key is still accepted")
-	}
-	if m.runs("separated") != 1 || c.runs("separated") != 0 {
-		t.Errorf("after the separation the change ran %d times, and %d times on the copy", m.runs("separated"), c.runs("separated"))
-	}
+		c.start()
+		poll.Until(r.t, "the copy to be noticed again", copied)
+		change = m.queue("separated")
+		token := r.newToken(1)
+		r.update(func(tx *state.Tx) error { return orchestrate.Separate(tx, r.org, m.host, token.ID) })
+		old := m.id
+		m.stop()
+		m.enrolAgain(token)
+		m.start()
+		m.waitDone(change)
+		if a, ok := state.Find[model.Agent](r.db.Local(), model.AgentOfHost(m.host)); !ok || a.ID != m.id || m.id == old {
+			t.Errorf("the host has the agent %+v, want %s", a, m.id)
+		}
+		if _, err := orchestrate.AgentKey(r.db.Local(), old); err == nil {
+			t.Error("the copied key is still accepted")
+		}
+		if m.runs("separated") != 1 || c.runs("separated") != 0 {
+			t.Errorf("after the separation the change ran %d times, and %d times on the copy", m.runs("separated"), c.runs("separated"))
+		}
+	})
 }

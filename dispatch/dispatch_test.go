@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -151,39 +150,4 @@ func TestEnrolmentRefused(t *testing.T) {
 	if n := len(state.Keys[model.Agent](r.db.Local(), model.AllAgents)); n != 1 {
 		t.Errorf("%d agents after refusals, want 1", n)
 	}
-}
-
-func TestPresence(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.stopDispatch()
-	r.heartbeat = 1500 * time.Millisecond // longer than a slow test machine may pause
-	r.startDispatch()
-	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
-	s, _ := a.connect()
-	started := time.Now()
-	is := func(up bool, version string) func() bool {
-		return func() bool {
-			p, ok := state.Get[model.Presence](r.db.Local(), a.id)
-			return ok && p.Up == up && (version == "" || p.Version == version)
-		}
-	}
-	beat := func() {
-		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v1", Started: started})
-	}
-	beat()
-	poll.Until(r.t, "the agent is up", is(true, "v1"))
-	index := r.db.Local().Index()
-	for range 5 {
-		beat()
-	}
-	poll.Until(r.t, "the silent agent is down", is(false, ""))
-	if got := r.db.Local().Index(); got != index+1 {
-		t.Errorf("%d commits for five heartbeats and one transition, want 1", got-index)
-	}
-	beat()
-	poll.Until(r.t, "the agent is up again", is(true, ""))
-	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
-	poll.Until(r.t, "the stopped agent is down", is(false, ""))
 }

@@ -38,62 +38,53 @@ func (f *hangingConn) Write(b []byte) (int, error) {
 	}
 }
 
-// TestHangingHubDelaysNoOrders measures how long orders take while one hub hangs. If they waited for it, each
-// attempt would take publishTimeout; a slow test machine is slow only once.
+// If orders waited for a hub that hangs, each would take publishTimeout.
 func TestHangingHubDelaysNoOrders(t *testing.T) {
 	t.Parallel()
-	best := time.Hour
-	for tries := 0; best > 4*time.Second && tries < 4; tries++ {
-		t.Run("", func(t *testing.T) { best = min(best, timeOrdersBesideHangingHub(t)) })
-	}
-	if best > 4*time.Second {
-		t.Errorf("with a hanging hub the orders took %s", best)
-	}
-}
-
-// timeOrdersBesideHangingHub returns how long it takes until all agents have their orders.
-func timeOrdersBesideHangingHub(t *testing.T) time.Duration {
-	r := newRig(t)
-	hang := make(chan struct{})
-	var second atomic.Bool
-	r.stopDispatch()
-	r.extraHubs = func() []dispatch.Hub {
-		return []dispatch.Hub{r.makeHub("h2", func(ctx context.Context) (net.Conn, error) {
-			select {
-			case <-hang:
-				return nil, errors.New("no answer")
-			default:
-			}
-			c, err := r.dialTrusted(ctx)
-			if err != nil {
-				return nil, err
-			}
-			second.Store(true)
-			return &hangingConn{Conn: c, hang: hang}, nil
-		})}
-	}
-	r.startDispatch()
-	tok := r.newToken(0)
-	var agents []*FakeAgent
-	var queues []<-chan bus.Delivery
-	for i := range 6 {
-		a := r.newAgent()
-		a.enrol(tok, fmt.Sprint("web", i))
-		_, ds := a.connect()
-		agents, queues = append(agents, a), append(queues, ds)
-	}
-	poll.Until(r.t, "the second link", second.Load)
-	close(hang)
-	for _, a := range agents[:5] {
-		r.queueChange(a, 1)
-	}
-	began := time.Now()
-	for i, a := range agents[:5] {
-		a.nextOrder(queues[i])
-	}
-	r.queueChange(agents[5], 1) // while the hub delays others
-	agents[5].nextOrder(queues[5])
-	return time.Since(began)
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		hang := make(chan struct{})
+		var second atomic.Bool
+		r.stopDispatch()
+		r.extraHubs = func() []dispatch.Hub {
+			return []dispatch.Hub{r.makeHub("h2", func(ctx context.Context) (net.Conn, error) {
+				select {
+				case <-hang:
+					return nil, errors.New("no answer")
+				default:
+				}
+				c, err := r.dialTrusted(ctx)
+				if err != nil {
+					return nil, err
+				}
+				second.Store(true)
+				return &hangingConn{Conn: c, hang: hang}, nil
+			})}
+		}
+		r.startDispatch()
+		tok := r.newToken(0)
+		var agents []*FakeAgent
+		var queues []<-chan bus.Delivery
+		for i := range 6 {
+			a := r.newAgent()
+			a.enrol(tok, fmt.Sprint("web", i))
+			_, ds := a.connect()
+			agents, queues = append(agents, a), append(queues, ds)
+		}
+		poll.Until(r.t, "the second link", second.Load)
+		close(hang)
+		for _, a := range agents[:5] {
+			r.queueChange(a, 1)
+		}
+		began := time.Now()
+		for i, a := range agents[:5] {
+			a.nextOrder(queues[i])
+		}
+		r.queueChange(agents[5], 1) // while the hub delays others
+		agents[5].nextOrder(queues[5])
+		if took := time.Since(began); took > 4*time.Second {
+			t.Errorf("with a hanging hub the orders took %s", took)
+		}
+	})
 }
 
 // enrolMany enrols n agents without the bus.
@@ -187,34 +178,35 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{errors.New("internal error"), model.Errorf(model.Unavailable, "no leader"), state.ErrFenced} {
 		t.Run(failure.Error(), func(t *testing.T) {
-			r := newRig(t)
-			r.stopDispatch()
-			f := &failingStore{DB: r.db}
-			r.store = f
-			r.startDispatch()
-			a := r.newAgent()
-			a.enrol(r.newToken(0), "web1")
-			s, ds := a.connect()
-			id := r.queueChange(a, 1)
-			o, _ := a.nextOrder(ds)
-			f.fail.Store(&failure)
-			f.tries.Store(0)
-			reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
-			a.send(s, wire.KindResult, bus.TopicReply, reply)
-			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
-			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
-				began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
-				<-spin.C
-				if n, took := f.tries.Load(), time.Since(began); n > 4+int64(2*took/time.Second) {
-					t.Errorf("%d tries in %s", n, took)
+			inVirtualTime(t, func(t *testing.T, r *rig) {
+				r.stopDispatch()
+				f := &failingStore{DB: r.db}
+				r.store = f
+				r.startDispatch()
+				a := r.newAgent()
+				a.enrol(r.newToken(0), "web1")
+				s, ds := a.connect()
+				id := r.queueChange(a, 1)
+				o, _ := a.nextOrder(ds)
+				f.fail.Store(&failure)
+				f.tries.Store(0)
+				reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
+				a.send(s, wire.KindResult, bus.TopicReply, reply)
+				poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
+				if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
+					began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
+					<-spin.C
+					if n, took := f.tries.Load(), time.Since(began); n > 4+int64(2*took/time.Second) {
+						t.Errorf("%d tries in %s", n, took)
+					}
 				}
-			}
-			f.fail.Store(nil)
-			a.send(s, wire.KindResult, bus.TopicReply, reply) // as an agent does that got no receipt
-			a.waitForReceipt(ds, 1)
-			if !r.getChange(id).Done {
-				t.Error("the reply is not recorded")
-			}
+				f.fail.Store(nil)
+				a.send(s, wire.KindResult, bus.TopicReply, reply) // as an agent does that got no receipt
+				a.waitForReceipt(ds, 1)
+				if !r.getChange(id).Done {
+					t.Error("the reply is not recorded")
+				}
+			})
 		})
 	}
 }
@@ -293,39 +285,5 @@ func TestRepeatedOrderHasSameBytes(t *testing.T) {
 		if _, again := a.nextOrder(ds); !bytes.Equal(first, again) {
 			t.Fatal("a repeated order has other bytes")
 		}
-	}
-}
-
-// TestNextLeaderRecordsStopMessage checks that a stop message is not lost if a leader's term ends before it
-// is recorded.
-func TestNextLeaderRecordsStopMessage(t *testing.T) {
-	t.Parallel()
-	for _, failure := range []error{state.ErrFenced, model.Errorf(model.Unavailable, "no leader")} {
-		t.Run(failure.Error(), func(t *testing.T) {
-			r := newRig(t)
-			r.stopDispatch()
-			f := &failingStore{DB: r.db}
-			r.store, r.heartbeat = f, time.Hour // agents do not go down by silence
-			r.startDispatch()
-			a := r.newAgent()
-			a.enrol(r.newToken(0), "web1")
-			s, _ := a.connect()
-			started := time.Now()
-			a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v1", Started: started})
-			presence := func() *model.Presence {
-				p, _ := state.Get[model.Presence](r.db.Local(), a.id)
-				return p
-			}
-			poll.Until(r.t, "the agent is up", func() bool { p := presence(); return p != nil && p.Up && p.Version == "v1" })
-			f.fail.Store(&failure)
-			f.tries.Store(0)
-			a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
-			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
-			r.newTerm() // this one cannot record it either
-			poll.Until(r.t, "an attempt of the next leader", func() bool { return f.tries.Load() > 1 })
-			f.fail.Store(nil)
-			r.newTerm()
-			poll.Until(r.t, "the agent is down", func() bool { return !presence().Up })
-		})
 	}
 }

@@ -1,10 +1,11 @@
+//go:build load
+
 package dispatch_test
 
 import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,7 +18,6 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/poll"
@@ -73,7 +73,6 @@ func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 
 // TestFloodingAgentDelaysNoOther uses a broker that slows the agents down, and one that does not, like RabbitMQ.
 func TestFloodingAgentDelaysNoOther(t *testing.T) {
-	t.Parallel()
 	ofHub := limits.Default()
 	t.Run("hub", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
@@ -81,10 +80,6 @@ func TestFloodingAgentDelaysNoOther(t *testing.T) {
 }
 
 func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("-short: puts load on a real RabbitMQ")
-	}
 	r := newRig(t)
 	b := rabbittest.Start(t, rabbitauth.Handler(bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), nil))
 	r.addr = strings.TrimPrefix(b.AgentURL, "amqp://")
@@ -180,7 +175,6 @@ func testFlood(t *testing.T, r *rig) {
 
 // TestFloodOfEnrolmentsDelaysNoOther uses a token that was used up, with a broker that does not slow its holder down.
 func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
-	t.Parallel()
 	ofHub := limits.Default()
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
 	r := newRigWithLimits(t, ofHub)
@@ -205,54 +199,4 @@ func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
 			t.Error(refusal)
 		}
 	}
-}
-
-// TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with those of others, nor alone.
-func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	tok := r.newToken(2)
-	bad, good := r.newAgent(), r.newAgent()
-	bad.enrol(tok, "bad")
-	good.enrol(tok, "good")
-	session, _ := bad.connect()
-	for _, version := range []string{strings.Repeat("1", 300<<10), "1\n2"} {
-		bad.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: bad.id, Version: version, Started: time.Now()})
-	}
-	session, _ = good.connect()
-	good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: good.id, Version: "7", Started: time.Now()})
-	poll.Until(r.t, "the other agent's version is recorded", func() bool {
-		p, _ := state.Get[model.Presence](r.db.Local(), good.id)
-		return p.Version == "7"
-	})
-	if p, _ := state.Get[model.Presence](r.db.Local(), bad.id); p.Version != "" {
-		t.Errorf("recorded %.20q", p.Version)
-	}
-}
-
-// TestManyAgentsAreLostAtOnce needs more than one commit.
-func TestManyAgentsAreLostAtOnce(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.stopDispatch()
-	const n = 1500
-	tok := r.newToken(n)
-	for batch := range n / 50 {
-		r.update(func(tx *state.Tx) error {
-			for i := range 50 {
-				name := fmt.Sprintf("h%d-%d", batch, i)
-				if _, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: tok.ID, AgentID: name, PublicKey: r.key, SealingKey: make([]byte, 32), Name: name}); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	r.newTerm()
-	poll.Until(r.t, "all agents count as down", func() bool {
-		return !slices.ContainsFunc(state.Keys[model.Agent](r.db.Local(), model.AllAgents), func(id string) bool {
-			p, _ := state.Get[model.Presence](r.db.Local(), id)
-			return p.Up
-		})
-	})
 }

@@ -97,9 +97,15 @@ func (m *machine) block(id string) (goOn func()) {
 	return goOn
 }
 
-// newRestoreRig returns a rig with a machine whose agent is enrolled and has reported its journal.
+// newRestoreRig returns a rig with a machine.
 func newRestoreRig(t *testing.T) (*rig, *machine) {
 	r := newRig(t)
+	return r, r.newMachine()
+}
+
+// newMachine starts a machine, and waits until its agent is enrolled and has reported its journal.
+func (r *rig) newMachine() *machine {
+	t := r.t
 	r.stopDispatch()
 	r.heartbeat = 20 * time.Second // the real agent's interval
 	r.startDispatch()
@@ -110,7 +116,7 @@ func newRestoreRig(t *testing.T) (*rig, *machine) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
-	err = agent.Enrol(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Token: r.newToken(0), Name: "web1"})
+	err = agent.Enrol(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: r.newToken(0), Name: "web1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +131,7 @@ func newRestoreRig(t *testing.T) (*rig, *machine) {
 		l, ok := state.Get[model.AgentSync](r.db.Local(), m.id)
 		return ok && l.Journal != ""
 	})
-	return r, m
+	return m
 }
 
 // start starts the agent.
@@ -136,7 +142,7 @@ func (m *machine) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := agent.Open(agent.Options{State: m.dir, Identity: *st.Identity, Key: st.Key, Collections: []resource.Collection{m}, Version: "test", Heartbeat: m.heartbeat})
+	a, err := agent.Open(agent.Options{State: m.dir, Identity: *st.Identity, Key: st.Key, Collections: []resource.Collection{m}, Version: "test", Heartbeat: m.heartbeat, NetDial: m.r.dial})
 	if err != nil {
 		t.Fatal(err)
 	}

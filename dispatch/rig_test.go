@@ -5,9 +5,9 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -45,7 +45,9 @@ type rig struct {
 	key       ed25519.PublicKey
 	addr      string // of the hub; the same after a restart
 	hub       atomic.Pointer[hub.Hub]
-	trusted   atomic.Pointer[string] // address for the orchestrator's connections
+	trusted   string // address for the orchestrator's connections
+	listen    func(network, addr string) (net.Listener, error)
+	dial      dialFunc
 	term      uint64
 	heartbeat time.Duration // interval
 	probe     time.Duration // interval; 0: the default
@@ -56,6 +58,8 @@ type rig struct {
 
 	dispatcher *dispatch.Dispatcher
 }
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // nodeStore returns the time of the last commit, as the state of a node does.
 type nodeStore struct{ *statetest.DB }
@@ -86,8 +90,19 @@ func newRig(t *testing.T) *rig {
 
 func newRigWithLimits(t *testing.T, ofHub limits.Limits) *rig {
 	t.Helper()
+	return startRig(t, ofHub, net.Listen, new(net.Dialer).DialContext)
+}
+
+func startRig(t *testing.T, ofHub limits.Limits, listen func(network, addr string) (net.Listener, error), dial dialFunc) *rig {
+	t.Helper()
+	ports, err := freeport.Take("127.0.0.1", 2) // restarted hubs use the same ports
+	if err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &rig{t: t, ctx: ctx, db: statetest.New(t, orchestrate.Tables()...), term: 1, heartbeat: 200 * time.Millisecond, limits: ofHub, log: slog.New(slog.DiscardHandler)}
+	r.addr, r.trusted = fmt.Sprint("127.0.0.1:", ports[0]), fmt.Sprint("127.0.0.1:", ports[1])
+	r.listen, r.dial = listen, dial
 	t.Cleanup(func() { r.stopDispatch(); cancel(); r.hub.Load().Close() })
 	r.update(func(tx *state.Tx) error {
 		org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false)
@@ -121,25 +136,15 @@ func (r *rig) update(fn func(tx *state.Tx) error) {
 // startHub starts an empty hub at the rig's address.
 func (r *rig) startHub() {
 	r.t.Helper()
-	if r.addr == "" {
-		ports, err := freeport.Take("127.0.0.1", 1) // restarted hubs use the same port
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		r.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
-	}
-	ln, err := net.Listen("tcp", r.addr)
+	ln, err := r.listen("tcp", r.addr)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.addr = ln.Addr().String()
 	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits})
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	inner, err := r.listen("tcp", r.trusted)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	at := inner.Addr().String()
-	r.trusted.Store(&at)
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
 	go h.Serve(r.ctx, ln, nil)
@@ -183,8 +188,7 @@ func (r *rig) makeHub(name string, dial func(ctx context.Context) (net.Conn, err
 
 // dialTrusted opens a connection that the hub accepts as the orchestrator's.
 func (r *rig) dialTrusted(ctx context.Context) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", *r.trusted.Load())
+	return r.dial(ctx, "tcp", r.trusted)
 }
 
 func (r *rig) stopDispatch() {
@@ -241,7 +245,7 @@ func (r *rig) newAgent() *FakeAgent {
 
 func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 	a.r.t.Helper()
-	c, err := bus.New(bus.Config{URLs: []string{"amqp://" + a.r.addr}, Log: slog.New(slog.DiscardHandler),
+	c, err := bus.New(bus.Config{URLs: []string{"amqp://" + a.r.addr}, NetDial: a.r.dial, Log: slog.New(slog.DiscardHandler),
 		Login: func(context.Context) (string, string, error) {
 			n := uint64(time.Now().UnixNano()) + a.counter.Add(1)
 			pw, err := wire.SignLogin(user, n, time.Now(), key)
