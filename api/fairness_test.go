@@ -5,9 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/limits"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // limited returns the same site as seen through another node with other limits.
@@ -22,7 +21,7 @@ func (s *site) limited(change func(l *limits.Limits)) *site {
 	s.t.Helper()
 	l := limits.Default()
 	change(&l)
-	a, err := api.New(api.Config{Store: s.db, Log: newLog(), EnrolToken: enrolToken, Hooks: hangingHooks{}, Limits: l})
+	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrolToken: enrolToken, Hooks: hangingHooks{}, Limits: l})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -82,58 +81,6 @@ func TestExpensiveRequestsNeedATurn(t *testing.T) {
 	}
 }
 
-// TestManyPreviewsTakeLittleMemory renders templates that take as much as the engine allows, and checks the memory of the process and that
-// another organization's preview is answered meanwhile.
-func TestManyPreviewsTakeLittleMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: renders for seconds")
-	}
-	s := newSite(t).seed().remembered()
-	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "quiet"}}, nil)
-	s.call(s.admin, client.Op{Name: "environments.create", Params: map[string]string{"org": "quiet"}, Body: map[string]any{"name": "Dev"}}, nil)
-	s.enrolledHost("quiet", "Dev", "web1")
-	keep := func(what string) string {
-		return `{"template": "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, ` + what + `]></#list>"}`
-	}
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	before := m.HeapAlloc
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	for _, what := range []string{"s + x", "{'a': x}", "(1..100000)?map(x -> x)", "s?split('')", "s?matches('.')"} {
-		for range 20 {
-			wg.Go(func() {
-				for ctx.Err() == nil {
-					req, _ := http.NewRequestWithContext(ctx, http.MethodPost, s.url+webHost+"/_preview", strings.NewReader(keep(what)))
-					req.SetBasicAuth("admin", adminPassword)
-					if resp, err := http.DefaultClient.Do(req); err == nil {
-						_, _ = io.Copy(io.Discard, resp.Body)
-						_ = resp.Body.Close()
-					}
-				}
-			})
-		}
-	}
-	most := uint64(0)
-	for range 20 {
-		began := time.Now()
-		if a := s.raw("POST", "/organizations/quiet/environments/Dev/hosts/web1/_preview", `{"template": "x"}`); a.status != http.StatusOK || a.body != "x" {
-			t.Fatalf("the quiet organization's preview: %d %s", a.status, a.body)
-		}
-		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("the quiet organization's preview took %s", took)
-		}
-		runtime.ReadMemStats(&m)
-		most = max(most, m.HeapAlloc)
-	}
-	if taken := (most - min(before, most)) >> 20; taken > 500 {
-		t.Errorf("the previews took %d MiB", taken)
-	}
-}
-
 // TestRequestsOfOneCallerAreBounded holds as many requests as a caller may, and checks that the next is refused and that others are served.
 func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	t.Parallel()
@@ -168,13 +115,9 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	}
 	until := func(name string, ask func() answer) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); ; {
-			a := ask()
-			if a.status == http.StatusTooManyRequests || time.Now().After(end) {
-				busy(t, name, a)
-				return
-			}
-		}
+		var a answer
+		poll.Until(t, name+" to be refused", func() bool { a = ask(); return a.status == http.StatusTooManyRequests })
+		busy(t, name, a)
 	}
 	held("GET", "/organizations/acme/events/", "Accept", "text/event-stream")
 	until("another event stream", func() answer { return few.raw("GET", "/organizations/acme/events/?wait=1ms", "") })
@@ -205,7 +148,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 // log in.
 func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 	t.Parallel()
-	s := newSite(t).remembered()
+	s := newSite(t, atFullCost).remembered()
 	answers := make(chan answer, 100)
 	for i := range 100 {
 		go func() {

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -108,7 +107,7 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 	w.answer(run, "hidden1", "ps", `["elsewhere"]`)
 	w.answer("", "web1", "packages", `{}`)
 	w.answer("", "hidden1", "packages", `{"elsewhere":"1"}`)
-	w.person("dev", auth.HashPassword(callerPassword))
+	w.person("dev", cheapHasher().Hash(callerPassword))
 	w.join("dev", model.GroupUsers, "acme/Dev") // web1 has secrets of the organization
 	if a := w.raw("POST", o+"/inventory/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization", basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
 		t.Errorf("a run on a hidden host: %d %s", a.status, a.body)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -159,7 +158,7 @@ func (w *twoOrganizations) people() []testCaller {
 	w.t.Helper()
 	basic := func(name string) []string { return []string{"Authorization", basicAuth(name, callerPassword)} }
 	list := []testCaller{{role: "anonymous", headers: []string{"Authorization", ""}}}
-	hash := auth.HashPassword(callerPassword)
+	hash := cheapHasher().Hash(callerPassword)
 	w.person("nogroup", hash)
 	list = append(list, testCaller{role: "a user without a group", headers: basic("nogroup")})
 	w.play([]exchange{{"POST", "/users/", `{"username": "root2", "password": "` + callerPassword + `", "admin": true}`, 201, `"admin":true`}})

@@ -19,7 +19,7 @@ func argonRuns(f func()) int {
 
 // A refused login takes as long for an account that exists as for one that does not.
 func TestRefusedLoginsCostTheSame(t *testing.T) {
-	s := newSite(t).remembered()
+	s := newSite(t, atFullCost).remembered()
 	s.user("anna", "", "")
 	s.user("renée", "", "")
 	for _, c := range []struct { // few enough attempts that none is delayed

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -57,7 +56,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 	t.Parallel()
 	w := newHostileSite(t)
 	w.hideSecrets()
-	hash := auth.HashPassword(callerPassword)
+	hash := cheapHasher().Hash(callerPassword)
 	levels := []struct{ where, name string }{{"acme", "org"}, {"acme/Dev", "env"}, {"acme/Dev/web1", "host"}}
 	type member struct {
 		testCaller

@@ -113,6 +113,8 @@ type Config struct {
 
 	// Login configures how people log in.
 	Login Login
+	// Hasher hashes passwords. Only tests set it.
+	Hasher auth.Hasher
 
 	// MaxBody and MaxContent are the largest JSON body and upload in bytes; defaults 1 MiB and 8 MiB.
 	MaxBody, MaxContent int64
@@ -159,7 +161,7 @@ func New(cfg Config) (*Server, error) {
 	cfg.MaxBody, cfg.MaxContent = cmp.Or(cfg.MaxBody, 1<<20), cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
 		cfg: cfg, matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),
-		passwords: auth.NewPasswords(cfg.Limits, nil), guard: auth.NewGuard(), rates: newRates(), shares: newShares(cfg.Limits),
+		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil), guard: auth.NewGuard(), rates: newRates(), shares: newShares(cfg.Limits),
 		uses: newRecentIDs(), useSlots: make(chan struct{}, 2), secrets: newRecentIDs(),
 	}
 	for _, r := range spec.Routes() {

@@ -75,7 +75,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	t.Helper()
 	s := &site{t: t, db: statetest.New(t, orchestrate.Tables()...), log: &logBuffer{}}
 	log := slog.New(slog.NewJSONHandler(s.log, nil))
-	cfg := api.Config{Store: s.db, Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
+	cfg := api.Config{Store: s.db, Hasher: cheapHasher(), Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
 	cfg.Views = views.Runner{Command: views.OwnProgram().Command, Timeout: time.Minute}
 	for _, f := range change {
 		f(&cfg)
@@ -94,19 +94,23 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	t.Cleanup(server.Close)
 	s.url, s.server = server.URL+"/api", server
 	s.update(func(tx *state.Tx) error {
-		_, err := account.FirstStart(tx, "admin", adminHash())
+		_, err := account.FirstStart(tx, "admin", cfg.Hasher.Hash(adminPassword))
 		return err
 	})
 	s.admin = s.as("admin", adminPassword)
 	return s
 }
 
-var adminHash = sync.OnceValue(func() string { return auth.HashPassword(adminPassword) })
+// cheapHasher returns a hasher without cost. Hashes at full cost would take more than half of the time of these tests.
+func cheapHasher() auth.Hasher { return auth.Hasher{MemoryKiB: 8} }
+
+// atFullCost makes a site hash passwords as a server does.
+func atFullCost(c *api.Config) { c.Hasher = auth.Hasher{} }
 
 // secondServer starts another API with the same store, like a second node, and returns its address.
 func (s *site) secondServer() string {
 	s.t.Helper()
-	a, err := api.New(api.Config{Store: s.db, Log: newLog(), EnrolToken: enrolToken, AgentBinary: agentBinary})
+	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrolToken: enrolToken, AgentBinary: agentBinary})
 	if err != nil {
 		s.t.Fatalf("make the API: %v", err)
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/api"
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -52,11 +51,11 @@ func (p *pipes) dial() net.Conn {
 func servePipes(t *testing.T) *pipes {
 	t.Helper()
 	db := statetest.New(t, orchestrate.Tables()...)
-	a, err := api.New(api.Config{Store: db, Log: newLog()})
+	a, err := api.New(api.Config{Store: db, Hasher: cheapHasher(), Log: newLog()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	hash := auth.HashPassword(adminPassword)
+	hash := cheapHasher().Hash(adminPassword)
 	if err := db.Update(t.Context(), func(tx *state.Tx) error {
 		_, err := account.FirstStart(tx, "admin", hash)
 		return err

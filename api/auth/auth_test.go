@@ -42,6 +42,7 @@ func TestDamagedHashMatchesNothing(t *testing.T) {
 	for _, h := range []string{
 		"", "x", "$argon2id$v=19$m=19456,t=2,p=1$$", good[:len(good)-30], strings.Replace(good, "argon2id", "argon2i", 1),
 		strings.Replace(good, "m=19456", "m=99999999", 1), strings.Replace(good, "t=2", "t=0", 1), good + "$x",
+		auth.Hasher{MemoryKiB: 8}.Hash("x"),
 	} {
 		if auth.VerifyPassword(h, "x") {
 			t.Errorf("%q matches", h)
@@ -61,7 +62,7 @@ func bytesOf(f func()) uint64 {
 
 func TestPasswordsRememberForAMinute(t *testing.T) {
 	now := time.Unix(1000, 0)
-	p := auth.NewPasswords(limits.Default(), func() time.Time { return now })
+	p := auth.NewPasswords(auth.Hasher{}, limits.Default(), func() time.Time { return now })
 	ctx, h := context.Background(), auth.HashPassword("secret")
 	verify := func(user, hash, password string) (ok bool, cost uint64) {
 		t.Helper()
@@ -95,7 +96,7 @@ func TestPasswordsRememberForAMinute(t *testing.T) {
 // A refusal takes as long for a user that exists as for one that does not. The test compares the memory, since the
 // time depends on the machine.
 func TestUnknownUserCostsAsMuch(t *testing.T) {
-	p := auth.NewPasswords(limits.Default(), nil)
+	p := auth.NewPasswords(auth.Hasher{}, limits.Default(), nil)
 	h := auth.HashPassword("secret")
 	cost := func(hash string) uint64 {
 		return bytesOf(func() {
@@ -111,7 +112,7 @@ func TestUnknownUserCostsAsMuch(t *testing.T) {
 }
 
 func TestVerifyEndsWithItsContext(t *testing.T) {
-	p := auth.NewPasswords(limits.Default(), nil)
+	p := auth.NewPasswords(auth.Hasher{}, limits.Default(), nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	for range 20 { // select may choose the free slot, but not twenty times
@@ -234,7 +235,7 @@ func FuzzFromRequest(f *testing.F) {
 // TestPasswordsOfOneAddressDoNotDelayOthers lets one address send many passwords, and checks how many of them are hashed before one from
 // elsewhere.
 func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
-	p, g := auth.NewPasswords(limits.Limits{Passwords: 1, PasswordsWaiting: 50}, nil), auth.NewGuard()
+	p, g := auth.NewPasswords(auth.Hasher{}, limits.Limits{Passwords: 1, PasswordsWaiting: 50}, nil), auth.NewGuard()
 	attempt := func(user string, from netip.Addr) *auth.Attempt {
 		a, err := g.BeginAttempt(t.Context(), user, from)
 		if err != nil {

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -20,30 +21,43 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// hashForm is the prefix of stored hashes in PHC format: argon2id with 19 MiB and two passes, the lowest cost that OWASP
-// recommends. It suits two cores that also run Raft. A change of the cost changes the prefix.
-const hashForm = "$argon2id$v=19$m=19456,t=2,p=1$"
+// Hasher hashes passwords with argon2id. The zero value uses 19 MiB and two passes, the lowest cost that OWASP recommends. That
+// suits two cores that also run Raft.
+type Hasher struct {
+	MemoryKiB uint32 // replaces the 19 MiB, so that tests need not pay for each login
+}
+
+func (h Hasher) memory() uint32 { return cmp.Or(h.MemoryKiB, 19456) }
+
+// form returns the prefix of stored hashes in PHC format. A change of the cost changes the prefix.
+func (h Hasher) form() string { return fmt.Sprintf("$argon2id$v=19$m=%d,t=2,p=1$", h.memory()) }
 
 func encode64(b []byte) string { return base64.RawStdEncoding.EncodeToString(b) }
 
-func derive(password string, salt []byte) string {
-	return encode64(argon2.IDKey([]byte(password), salt, 2, 19456, 1, 32))
+func (h Hasher) derive(password string, salt []byte) string {
+	return encode64(argon2.IDKey([]byte(password), salt, 2, h.memory(), 1, 32))
 }
 
-// HashPassword returns the hash to store for a password.
-func HashPassword(password string) string {
+// Hash returns the hash to store for a password.
+func (h Hasher) Hash(password string) string {
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails: crypto/rand would end the program
-	return hashForm + encode64(salt) + "$" + derive(password, salt)
+	return h.form() + encode64(salt) + "$" + h.derive(password, salt)
 }
 
-// VerifyPassword reports whether password matches a stored hash. An invalid hash matches nothing.
-func VerifyPassword(stored, password string) bool {
-	rest, ours := strings.CutPrefix(stored, hashForm)
+// Verify reports whether password matches a stored hash. An invalid hash, or one of another cost, matches nothing.
+func (h Hasher) Verify(stored, password string) bool {
+	rest, ours := strings.CutPrefix(stored, h.form())
 	text, want, _ := strings.Cut(rest, "$")
 	salt, err := base64.RawStdEncoding.DecodeString(text)
-	return ours && err == nil && len(salt) == 16 && subtle.ConstantTimeCompare([]byte(derive(password, salt)), []byte(want)) == 1
+	return ours && err == nil && len(salt) == 16 && subtle.ConstantTimeCompare([]byte(h.derive(password, salt)), []byte(want)) == 1
 }
+
+// HashPassword returns the hash to store for a password, at the default cost.
+func HashPassword(password string) string { return Hasher{}.Hash(password) }
+
+// VerifyPassword reports whether password matches a stored hash of the default cost.
+func VerifyPassword(stored, password string) bool { return Hasher{}.Verify(stored, password) }
 
 // remembered is how long a match is cached.
 const remembered = time.Minute
@@ -52,6 +66,7 @@ const remembered = time.Minute
 // this process. A hash takes 19 MiB and tens of milliseconds, so only a few are computed at a time: addresses take turns, and those
 // where an account logged in before wait for one another only. It is safe for concurrent use.
 type Passwords struct {
+	hasher        Hasher
 	secret        []byte
 	decoy         string
 	known, others *limits.Turns
@@ -62,7 +77,7 @@ type Passwords struct {
 }
 
 // NewPasswords returns a verifier. now is the clock of the cache; nil means time.Now.
-func NewPasswords(l limits.Limits, now func() time.Time) *Passwords {
+func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 	if now == nil {
 		now = time.Now
 	}
@@ -70,7 +85,7 @@ func NewPasswords(l limits.Limits, now func() time.Time) *Passwords {
 	_, _ = rand.Read(random)
 	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // the only error is that of a size below 1
 	turns := func() *limits.Turns { return limits.NewTurns(l.Passwords, 1, l.PasswordsWaiting) }
-	return &Passwords{secret: random, decoy: hashForm + encode64(random[:16]) + "$", known: turns(), others: turns(), now: now, seen: seen}
+	return &Passwords{hasher: h, secret: random, decoy: h.form() + encode64(random[:16]) + "$", known: turns(), others: turns(), now: now, seen: seen}
 }
 
 // Remembers reports whether password matched the stored hash of user within the last minute.
@@ -85,7 +100,7 @@ func (p *Passwords) Hash(ctx context.Context, from netip.Addr, password string) 
 		return "", err
 	}
 	defer release()
-	return HashPassword(password), nil
+	return p.hasher.Hash(password), nil
 }
 
 // turn waits until a hash may be computed for an attempt; nil is one from an unknown address.
@@ -122,9 +137,9 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 		return true, nil
 	}
 	if stored == "" {
-		return VerifyPassword(p.decoy, password), nil // always false
+		return p.hasher.Verify(p.decoy, password), nil // always false
 	}
-	if !VerifyPassword(stored, password) {
+	if !p.hasher.Verify(stored, password) {
 		return false, nil
 	}
 	p.mu.Lock()

@@ -47,7 +47,8 @@ func newShell(t *testing.T) *shell {
 func newShellWith(t *testing.T, agents api.Agents) *shell {
 	t.Helper()
 	sh := &shell{t: t, db: statetest.New(t, orchestrate.Tables()...), dir: t.TempDir()}
-	a, err := api.New(api.Config{Store: sh.db, Log: discard(), Agents: agents, EnrolToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
+	cheap := auth.Hasher{MemoryKiB: 8}
+	a, err := api.New(api.Config{Store: sh.db, Hasher: cheap, Log: discard(), Agents: agents, EnrolToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
 		pub, _, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			return "", "", err
@@ -60,7 +61,7 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	}
 	server := httptest.NewServer(a.Handler())
 	t.Cleanup(server.Close)
-	hash := auth.HashPassword("correct horse")
+	hash := cheap.Hash("correct horse")
 	if err := sh.db.Update(t.Context(), func(tx *state.Tx) error {
 		_, err := account.FirstStart(tx, "admin", hash)
 		return err
