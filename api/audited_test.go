@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api/views/worker"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // auditWatch checks every request of this package's tests: a successful write has exactly one
@@ -36,6 +37,7 @@ func TestMain(m *testing.M) {
 		worker.Main(os.Stdin, os.Stdout)
 		syscall.Exit(0) // os.Exit takes a second under the race detector
 	}
+	testenv.Parallel(4)
 	code := m.Run()
 	if run := flag.Lookup("test.run"); code == 0 && run.Value.String() == "" && flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" && flag.Lookup("test.fuzz").Value.String() == "" {
 		if missing := watch.missing(); len(missing) > 0 {

@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // runAsNode is the environment variable that makes the test binary run a single node, for faults that may end
@@ -37,25 +37,8 @@ func TestMain(m *testing.M) {
 	if text := os.Getenv(runAsNode); text != "" {
 		os.Exit(runNode(strings.SplitN(text, " ", 3)))
 	}
-	raiseParallelism()
+	testenv.Parallel(5)
 	os.Exit(m.Run())
-}
-
-// parallelTests is how many tests run at the same time. They mostly wait for elections and disks, but under the race
-// detector they need half a processor each.
-const parallelTests = "4"
-
-// raiseParallelism sets that number unless -parallel was given or the race detector is on.
-func raiseParallelism() {
-	flag.Parse()
-	said := false
-	flag.Visit(func(f *flag.Flag) { said = said || f.Name == "test.parallel" })
-	if said || raceDetector {
-		return
-	}
-	if err := flag.Set("test.parallel", parallelTests); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-	}
 }
 
 // runNode runs a node until it is known how it handles its folder.

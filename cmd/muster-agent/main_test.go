@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // runAsAgent is the environment variable that makes the test binary run the agent as a real process.
@@ -26,6 +27,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) { // plugins run below a copy of the agent
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
+	testenv.Parallel(4)
 	os.Exit(m.Run())
 }
 
@@ -98,6 +100,7 @@ func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 }
 
 func TestCommandLine(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte("muster-enrol-1.nonsense"), 0o600); err != nil {
 		t.Fatal(err)
@@ -138,6 +141,7 @@ func TestCommandLine(t *testing.T) {
 }
 
 func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	o.RefuseEnrolments("the token was used up on 2026-01-01: ask for a new one")
 	state := t.TempDir()
@@ -181,6 +185,7 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 
 // TestAgentsSpreadOverTheBusAddresses starts agents with the same list.
 func TestAgentsSpreadOverTheBusAddresses(t *testing.T) {
+	t.Parallel()
 	first := map[string]bool{}
 	for range 200 {
 		f := runFlags{urls: list{"amqps://a", "amqps://b", "amqps://c"}, state: "x", interval: time.Second, step: time.Second}

@@ -1,0 +1,12 @@
+package dispatch_test
+
+import (
+	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.Parallel(8)
+	m.Run()
+}
