@@ -20,7 +20,7 @@ import (
 func TestCertificatesAreRenewed(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
-	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.LongAttempts(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.CertLife = time.Hour
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}))
@@ -143,7 +143,7 @@ func (v testClient) call(n *cluster.Node, op byte) bool {
 // A certificate of the authority alone only allows joining.
 func TestOnlyMembersAreServed(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.LongAttempts())
 	removed := c.FollowerIndex()
 	folder := func(i int) string { return filepath.Join(c.DataDir(i), "pki") }
 	load := func(i int) *pki.Identity {

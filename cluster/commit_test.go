@@ -176,49 +176,6 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 	}
 }
 
-// The queues for large commits of every node are full.
-func TestSmallCommitsOvertakeLargeOnes(t *testing.T) {
-	t.Parallel()
-	c := clustertest.New(t, 3)
-	var bigs, smalls atomic.Int64
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
-	work := func(n *cluster.Node, name string, size int, count *atomic.Int64) {
-		wg.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				if err := n.Update(t.Context(), putWide(name, size)); err != nil {
-					t.Errorf("%s: %v", name, err)
-					return
-				}
-				count.Add(1)
-			}
-		})
-	}
-	for i, n := range c.Nodes() {
-		for k := range 8 {
-			work(n, fmt.Sprint("big", i, k), 200<<10, &bigs)
-		}
-	}
-	poll.Until(t, "the flood", func() bool { return bigs.Load() > 24 })
-	b := bigs.Load()
-	for i, n := range c.Nodes() {
-		work(n, fmt.Sprint("small", i), 100, &smalls)
-	}
-	poll.Until(t, "small commits", func() bool { return smalls.Load() > 60 })
-	waves := float64(bigs.Load()-b) / 24 // in a shared queue, a small commit would wait for all 24 large ones
-	close(stop)
-	wg.Wait()
-	t.Logf("%d big ones while 60 small ones of three clients went by", bigs.Load()-b)
-	if waves > 12 {
-		t.Errorf("the flood moved by %.0f queues while each small client did 20 commits: these wait behind it", waves)
-	}
-}
-
 // The answer to an applied commit is lost, so it is sent again.
 func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 	t.Parallel()

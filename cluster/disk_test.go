@@ -73,15 +73,18 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 	if model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), "nearly full: 61440 KiB of 20480 MiB are free") {
 		t.Errorf("the node with the full disk says of itself: %v", err)
 	}
-	s, err := c.Leader().Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, m := range s.Members {
-		if sick := strings.Contains(m.Error, "nearly full"); sick != (i == l) {
-			t.Errorf("status of %s: %q", m.Name, m.Error)
+	poll.Until(t, "the status to show the full disk of that node only", func() bool { // a change of the leader ends requests to the old one
+		s, err := c.Leader().Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		for i, m := range s.Members {
+			if strings.Contains(m.Error, "nearly full") != (i == l) {
+				return false
+			}
+		}
+		return true
+	})
 	before := acked()
 	poll.Until(t, "writes on all nodes afterwards", func() bool { return acked() > before+30 })
 	free[l].Store(1 << 30)

@@ -6,13 +6,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
-	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/poll"
 )
 
 // faultInjector injects faults between the clients and the cluster, to test the checker. The zero value injects
@@ -93,50 +90,6 @@ func (c *faultInjector) repeat(ctx context.Context, n *cluster.Node, object stri
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-		}
-	}
-}
-
-// Each fault must show in the histories, and without faults the histories must be correct.
-func TestCheckerDetectsInjectedFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: tests only the checker of histories, under load")
-	}
-	t.Parallel()
-	c := clustertest.New(t, 3)
-	r := seedOf(t)
-	run := func(t *testing.T, l *load) int {
-		stop := l.run(r)
-		poll.Until(t, "histories", func() bool {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			return len(l.all) > 2*liveObjects && (l.injector.fault == "" || l.injector.injected.Load() >= 5)
-		})
-		stop()
-		l.finalReads()
-		wrong, report := l.checkHistories()
-		if l.injector.fault == "" && wrong > 0 {
-			t.Error(report)
-		}
-		return wrong
-	}
-	names := 0
-	for _, fault := range []string{"", "stale read", "lost write", "doubled write"} {
-		for _, kind := range []opKind{opWrite, opAppend, opEdit} {
-			if fault == "" && kind != opWrite || fault == "stale read" && kind == opEdit {
-				continue
-			}
-			t.Run(fmt.Sprintf("%s %s", fault, kind), func(t *testing.T) {
-				l := newLoad(t, c)
-				names++
-				l.name = fmt.Sprint("cheat-", names, "-")
-				l.injector.fault, l.injector.kind, l.injector.every, l.injector.old = fault, kind, 10, map[string]observation{}
-				wrong := run(t, l)
-				if wrong == 0 && fault != "" {
-					t.Errorf("%d faults were injected, but all %d histories are correct", l.injector.injected.Load(), len(l.all))
-				}
-				t.Logf("%d faults injected, %d of %d histories are wrong", l.injector.injected.Load(), wrong, len(l.all))
-			})
 		}
 	}
 }

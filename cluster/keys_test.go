@@ -233,7 +233,9 @@ func named(n *cluster.Node) string { return strings.Join(state.ClusterKeyIDs(n.L
 
 // writeNotes writes through any available node until ctx ends.
 func writeNotes(ctx context.Context, c *clustertest.Cluster, written *atomic.Int64) error {
+	pace := time.Tick(10 * time.Millisecond)
 	for i := 0; ctx.Err() == nil; i++ {
+		<-pace
 		for _, n := range c.Nodes() {
 			actx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			err := n.Update(actx, putNote(fmt.Sprint("w", i%5), "acme"))

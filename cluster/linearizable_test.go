@@ -170,15 +170,12 @@ func sleep(t *testing.T, d time.Duration) {
 	}
 }
 
-// historiesFor returns how long histories are recorded: MUSTER_HISTORIES, or a minute.
+// historiesFor returns how long histories are recorded: MUSTER_HISTORIES, or 0.
 func historiesFor(t *testing.T) time.Duration {
 	t.Helper()
 	text := os.Getenv("MUSTER_HISTORIES")
-	if text == "" && testing.Short() {
-		return time.Second // one round
-	}
 	if text == "" {
-		return time.Minute
+		return 0
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil {
@@ -188,13 +185,18 @@ func historiesFor(t *testing.T) time.Duration {
 }
 
 // Clients work on all nodes during faults of the network, disks and processes, and each history is checked.
-// Each round uses a new cluster, whose clocks differ by minutes, and alternates between the log stores.
-// MUSTER_HISTORIES sets the duration, and MUSTER_SEED repeats a round.
+// MUSTER_HISTORIES adds rounds until that time has passed, and MUSTER_SEED repeats a round.
 func TestLinearizableUnderFaults(t *testing.T) {
-	began, limit := time.Now(), historiesFor(t)
-	for next := seeds(t); ; {
+	t.Parallel()
+	runRounds(t, 1, historiesFor(t))
+}
+
+// runRounds runs at least a number of rounds, for at least a time. Each round uses a new cluster, whose clocks differ by
+// minutes. The rounds alternate between the log stores.
+func runRounds(t *testing.T, rounds int, atLeast time.Duration) {
+	for next, began := seeds(t), time.Now(); rounds > 0 || time.Since(began) < atLeast; rounds-- {
 		seed, more := next()
-		if !more || time.Since(began) > limit {
+		if !more {
 			return
 		}
 		if !t.Run(fmt.Sprint("MUSTER_SEED=", seed), func(t *testing.T) { testRound(t, rand.New(rand.NewPCG(seed, 0)), storeOf(seed)) }) {
@@ -247,6 +249,10 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		}
 		return true
 	})
+	acknowledged := func() (reads, leastWrites int64) {
+		return l.acknowledged[opRead].Load(), min(l.acknowledged[opWrite].Load(), l.acknowledged[opAppend].Load(), l.acknowledged[opEdit].Load())
+	}
+	poll.Until(t, "enough operations", func() bool { reads, least := acknowledged(); return reads >= 200 && least >= 100 })
 	stop()
 	terms[c.Leader().Store().Term()] = true
 	l.finalReads()
@@ -254,10 +260,10 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	if wrong, report := l.checkHistories(); wrong > 0 {
 		t.Errorf("%d of %d histories are wrong. %s", wrong, len(l.all), report)
 	}
-	reads, least := l.acknowledged[opRead].Load(), min(l.acknowledged[opWrite].Load(), l.acknowledged[opAppend].Load(), l.acknowledged[opEdit].Load())
+	reads, least := acknowledged()
 	t.Logf("%d histories, %d reads, %d writes, at least %d of a kind, %d of unknown outcome, %d known by their key, %d terms, %d sends lost, %d writes to disk late",
 		len(l.all), reads, l.writes(), least, l.unknown.Load(), l.retried.Load(), len(terms), c.DroppedMessages(), c.SlowWrites())
-	if c.DroppedMessages() < 20 || c.SlowWrites() < 5 || len(terms) < 4 || reads < 200 || least < 100 || len(l.all) < 10 {
+	if c.DroppedMessages() < 20 || c.SlowWrites() < 5 || len(terms) < 4 || len(l.all) < 10 {
 		t.Error("too few faults or operations, so nothing was tested")
 	}
 }

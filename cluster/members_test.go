@@ -59,7 +59,7 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 
 func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.StableLeader())
+	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.LongAttempts())
 	l := c.LeaderIndex()
 	dead, live := (l+1)%3, (l+2)%3
 	deadName := c.Node(dead).Name()

@@ -18,11 +18,12 @@ import (
 
 // writeUntil writes rows through a node until stop is closed and counts the acknowledged writes.
 func writeUntil(t *testing.T, c *clustertest.Cluster, node int, acked *atomic.Int64, stop <-chan struct{}) {
+	pace := time.Tick(4 * time.Millisecond) // leaves the processors to parallel tests
 	for i := 0; ; i++ {
 		select {
 		case <-stop:
 			return
-		default:
+		case <-pace:
 		}
 		switch err := c.Node(node).Update(t.Context(), put(fmt.Sprintf("w%d-%d", node, i), i)); model.CodeOf(err) {
 		case "":

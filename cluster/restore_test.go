@@ -149,6 +149,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 					during.Add(1)
 				case model.Unknown:
 					unknown.Add(1)
+				case model.Unavailable: // nothing was done
 				default:
 					t.Errorf("node %d: %v", i%3, err)
 					return

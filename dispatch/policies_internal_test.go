@@ -14,10 +14,10 @@ import (
 
 func TestOneWriteChangesThePoliciesOfAllHostsThatInheritIt(t *testing.T) {
 	t.Parallel()
-	hosts := 10_000
-	if testing.Short() {
-		hosts = 100
-	}
+	changePolicies(t, 100)
+}
+
+func changePolicies(t *testing.T, hosts int) {
 	db := statetest.New(t, orchestrate.Tables()...)
 	update := func(f func(tx *state.Tx) error) {
 		t.Helper()

@@ -58,6 +58,11 @@ func StableLeader() Option {
 	})
 }
 
+// LongAttempts lets nodes wait long for one another's responses, for tests in which a late response must not count as none.
+func LongAttempts() Option {
+	return WithConfig(func(_ int, c *cluster.Config) { c.Timing.Attempt = 20 * time.Second })
+}
+
 // WithStore sets the store of the raft logs; see cluster.Config. It makes the files of storage.WAL small, so
 // that there are many.
 func WithStore(store string) Option {

@@ -78,6 +78,7 @@ files: [{name: conf, path: /etc/web.conf, mode: "644", owner: muster-web}]
 `
 
 func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, webApplication, "files/conf", "port ${port + 1}\nversion ${version}\n")
 	r.run("check --diff", 2, "would change /etc/web.conf: missing", "+port 81", "skipped package nginx")
 	r.expectMissing(".")
@@ -95,6 +96,7 @@ func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
 }
 
 func TestInvalidApplicationChangesNothing(t *testing.T) {
+	t.Parallel()
 	const two = "name: a\nfiles: [{name: first, path: /etc/first}, {name: conf, path: /etc/conf}]\n"
 	for _, c := range []struct {
 		doc, template, flags string
@@ -125,6 +127,7 @@ func TestInvalidApplicationChangesNothing(t *testing.T) {
 }
 
 func TestCheckFailsForWhatCannotBeChecked(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, "name: a\nfiles: [{name: a, path: /a}, {name: b, path: /b}]")
 	r.write(r.root, "a/inside", "")
 	r.run("check", 1, "failed /a: a directory is in its place", "would change /b")
@@ -141,6 +144,7 @@ handlers:
 `
 
 func TestHandlersRunOnceForEachChange(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b", "#!/bin/sh\ntest -e ready && echo b${n} >>log\n")
 	r.run("apply", 6, "failed /b: ended with status 1")
 	r.run("apply", 4)
@@ -155,6 +159,7 @@ func TestHandlersRunOnceForEachChange(t *testing.T) {
 }
 
 func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b", "#!/bin/sh\necho b >>log\ntest -e began && exit\n: >began\nexec sleep 120\n")
 	p := start(t, "apply", r.app, "--root", r.root)
 	poll.Until(t, "the second action", func() bool { _, err := os.Stat(filepath.Join(r.root, "began")); return err == nil })
@@ -167,6 +172,7 @@ func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
 }
 
 func TestApplyShowsAndStoresNoSecret(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, `name: db
 files: [{name: conf, path: /conf}, {name: show, path: /show, mode: "700"}]
 handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"}]}]
@@ -190,6 +196,7 @@ handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"
 }
 
 func TestApplyWritesATree(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, "name: site\ntrees: [{name: t, path: /srv/t, templates: ['*.conf']}]", "trees/t/d/a.conf", "${port}", "trees/t/a.js", "${port}")
 	r.run("apply --set port=80", 2)
 	r.expect("srv/t/d/a.conf", "80")
@@ -200,6 +207,7 @@ func TestApplyWritesATree(t *testing.T) {
 }
 
 func TestApplyKeepsAFileThatDiffersOnlyInTheTime(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, "name: a\nfiles: [{name: f, path: /f}]", "files/f", "${port} at ${.now?long?c}")
 	r.run("apply --set port=1", 2)
 	r.run("apply --set port=1", 0)

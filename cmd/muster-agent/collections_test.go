@@ -10,6 +10,7 @@ import (
 )
 
 func TestAgentHasEveryDefinedCollection(t *testing.T) {
+	t.Parallel()
 	all, closeAll, err := collections(t.TempDir(), t.TempDir(), managerFlags{}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -23,6 +24,7 @@ func TestAgentHasEveryDefinedCollection(t *testing.T) {
 }
 
 func TestEntriesAreAppliedWithoutAnOrchestrator(t *testing.T) {
+	t.Parallel()
 	r := newTrial(t, `name: shop
 resources:
 - {collection: ini, name: password, attributes: {path: /etc/shop.ini, key: password, value: "${pw}"}}

@@ -20,6 +20,7 @@ func writeConfig(t *testing.T, text string) string {
 }
 
 func TestFlagsWinOverTheConfiguration(t *testing.T) {
+	t.Parallel()
 	path := writeConfig(t, "bus: [amqps://a, amqps://b]\nname: web1\nstate: /srv/agent\n")
 	for args, urls := range map[string]list{"": {"amqps://a", "amqps://b"}, "--bus amqps://c": {"amqps://c"}} {
 		var f runFlags
@@ -33,6 +34,7 @@ func TestFlagsWinOverTheConfiguration(t *testing.T) {
 }
 
 func TestWrongConfigurationIsExplained(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		"name: a\nbuss: x":   `line 2: there is no setting "buss"`,
 		"name: [a, b]":       "line 1: give one value for name",
@@ -59,6 +61,7 @@ func FuzzAgentConfig(f *testing.F) {
 }
 
 func TestCredentialsFillInAndTheBusOutlivesThem(t *testing.T) {
+	t.Parallel()
 	dir, config := t.TempDir(), writeConfig(t, "name: web1")
 	for name, text := range map[string]string{"muster.bus": "amqps://a amqps://[::1]\n", "muster.token": "secret"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

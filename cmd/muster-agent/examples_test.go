@@ -12,6 +12,7 @@ func example(t *testing.T, name string) trial {
 }
 
 func TestExampleNginxRendersItsSettings(t *testing.T) {
+	t.Parallel()
 	r := example(t, "nginx")
 	r.run("apply", 2)
 	r.run("check", 0)
@@ -19,12 +20,14 @@ func TestExampleNginxRendersItsSettings(t *testing.T) {
 }
 
 func TestExampleBaseKeepsOtherKeysOfTheFile(t *testing.T) {
+	t.Parallel()
 	r := example(t, "base")
 	r.write(r.root, "etc/systemd/journald.conf", "[Journal]\nStorage=auto\n")
 	r.run("apply --set journal_size=1G", 2)
 	r.expect("etc/systemd/journald.conf", "[Journal]\nStorage=auto\nSystemMaxUse=1G\n")
 }
 
+// It is not parallel: a process that another test starts while the script is written makes the script "busy".
 func TestExamplePluginManagesOneAlias(t *testing.T) {
 	r := example(t, "mail-aliases")
 	script, err := os.ReadFile("../../examples/plugins/alias")

@@ -6,6 +6,7 @@ import (
 )
 
 func TestPauseRefusesBadInputAndDirectoryWithoutAgent(t *testing.T) {
+	t.Parallel()
 	for line, want := range map[string]string{
 		"pause --for 0s":   "between 1s and 30d",
 		"pause --for 721h": "between 1s and 30d",

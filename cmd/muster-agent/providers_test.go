@@ -6,6 +6,7 @@ import (
 )
 
 func TestProvidersAreShownWithReasons(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		args   string
 		status int

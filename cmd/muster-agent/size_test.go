@@ -36,6 +36,7 @@ func releaseBinary(tb testing.TB) (path string, size float64) {
 }
 
 func TestBinarySize(t *testing.T) {
+	t.Parallel()
 	exe, size := releaseBinary(t)
 	t.Logf("%.1f MB", size)
 	if size > binaryBudget {

@@ -10,6 +10,7 @@ import (
 )
 
 func TestDoctorBeforeEnrolmentChangesNothing(t *testing.T) {
+	t.Parallel()
 	o := agenttest.Start(t)
 	state := filepath.Join(t.TempDir(), "state")
 	ready := "token-file: " + o.TokenFile() + "\nbus: " + o.URL

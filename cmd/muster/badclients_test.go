@@ -1,3 +1,5 @@
+//go:build load
+
 package main
 
 import (
@@ -166,9 +168,6 @@ func (s *badClients) connectToAll(ctx context.Context, n *node, gossip string) {
 // TestUntrustedClientsOnEveryPort opens many connections to every port of the leader which send nothing, little or garbage.
 // Clients and other nodes must not notice, and a node must be able to restart.
 func TestUntrustedClientsOnEveryPort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: holds hundreds of connections to each port")
-	}
 	first := startNode(t, "n1")
 	pw := first.passwordFile()
 	token := first.joinToken(pw)

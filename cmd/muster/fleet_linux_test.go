@@ -1,3 +1,5 @@
+//go:build load
+
 package main
 
 import (
@@ -13,9 +15,6 @@ import (
 )
 
 func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: it runs 50 agents")
-	}
 	dir := filepath.Join(t.TempDir(), "dev")
 	_, info := startDev(t, dir, "--http", testPorts(t, 1)[0], "--simulate")
 	n := info.at(t, 0)

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // waitTimeout is the timeout of each wait, long enough for a busy machine.
@@ -47,6 +48,7 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GOGC", "100"); err != nil { // else each node reserves memory, which takes seconds under the race detector
 		panic(err)
 	}
+	testenv.Parallel(4)
 	os.Exit(m.Run())
 }
 
@@ -315,4 +317,11 @@ func answers(addr string) bool {
 	}
 	c.Close()
 	return true
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -1,3 +1,5 @@
+//go:build load
+
 package main
 
 import (
@@ -28,13 +30,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// manyWatchers returns the number of blocking queries: fewer with -short, which the race detector runs with.
-func manyWatchers() int {
-	if testing.Short() {
-		return 1_000
-	}
-	return 10_000
-}
+const watchers = 10_000 // blocking queries
 
 // watcherEnv makes the test binary send the queries. It contains the address, the token, the index and their number.
 const watcherEnv = "MUSTER_TEST_WATCHERS"
@@ -100,7 +96,6 @@ func (s *countingStore) Local() *state.View {
 // commits continue.
 func TestTenThousandWatchers(t *testing.T) {
 	var files syscall.Rlimit
-	watchers := manyWatchers()
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil || files.Cur < uint64(watchers)+2000 {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("only %d files may be open", files.Cur)
@@ -167,13 +162,6 @@ func TestTenThousandWatchers(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // putSettings creates settings of the organization, or new versions of them.
 func putSettings(tx *state.Tx, from, to int) error {
 	org, err := lookup.OrganizationByName(tx, "acme")
@@ -216,7 +204,7 @@ func startWatchers(t *testing.T, args ...string) <-chan string {
 	out, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	lines := make(chan string, manyWatchers())
+	lines := make(chan string, watchers)
 	go func() {
 		for scan := bufio.NewScanner(out); scan.Scan(); {
 			if strings.HasPrefix(scan.Text(), "woke") {

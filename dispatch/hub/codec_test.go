@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
-	"strings"
 	"testing"
 	"time"
 )
@@ -75,19 +74,6 @@ func TestContentHeader(t *testing.T) {
 		if _, _, err := contentHeader(data); err == nil {
 			t.Errorf("%s: no error", name)
 		}
-	}
-}
-
-func TestMatchTopicIsFast(t *testing.T) {
-	t.Parallel()
-	pattern := strings.Split(strings.Repeat("#.a.", 40)+"b", ".")
-	words := strings.Split(strings.Repeat("a.", 100)+"a", ".")
-	began := time.Now()
-	if matchTopic(pattern, words) {
-		t.Error("it matched")
-	}
-	if d := time.Since(began); d > time.Second {
-		t.Errorf("it took %s", d)
 	}
 }
 

@@ -68,12 +68,12 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	sh.treeEquals("twin", source)
 }
 
-func TestThousandsOfFilesAreImportedAndExported(t *testing.T) {
+func TestManyFilesAreImportedAndExported(t *testing.T) {
 	t.Parallel()
-	n := 5000
-	if testing.Short() {
-		n = 200
-	}
+	importAndExportFiles(t, 200)
+}
+
+func importAndExportFiles(t *testing.T, n int) {
 	sh := newShell(t)
 	doc, files := model.Application{Name: "many"}, fstest.MapFS{"definition.json": {Data: []byte(`{"name":"big"}`)}}
 	for i := range n {
