@@ -52,7 +52,7 @@ func fieldTables(t *testing.T) string {
 			case element.Kind() == reflect.Pointer:
 				element = element.Elem()
 			}
-			plain += map[reflect.Kind]string{reflect.String: "text", reflect.Bool: "true or false", reflect.Int: "number", reflect.Map: "object"}[element.Kind()]
+			plain += map[reflect.Kind]string{reflect.String: "string", reflect.Bool: "true or false", reflect.Int: "number", reflect.Map: "object"}[element.Kind()]
 			if element.Kind() == reflect.Struct {
 				if titles[element] == "" {
 					titles[element], todo = "`"+f.key+"`", append(todo, element)
