@@ -224,7 +224,7 @@ func (n *Node) stopRemoved(when time.Time) {
 		return
 	}
 	n.log.Error("this node was removed from its cluster, and stops", "removed", when, "data", n.cfg.DataDir)
-	n.fail(fmt.Errorf("%w at %s: delete its folder %s before it joins again", ErrRemoved, when.Format(time.RFC3339), n.cfg.DataDir))
+	n.fail(fmt.Errorf("%w at %s: delete its directory %s before it joins again", ErrRemoved, when.Format(time.RFC3339), n.cfg.DataDir))
 }
 
 var errNoMember = fmt.Errorf("%w: the other node is not a member of this cluster, as far as this node knows", errNotDone)

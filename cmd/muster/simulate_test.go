@@ -139,7 +139,7 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("machine sensor prints %s", out)
 	}
 	do("host", "create", "h2", "--platform", "cloud")
-	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "instance would be created: 1\n") {
+	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "machine would be created: 1\n") {
 		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
 	if out := do("host", "show", "h2"); !strings.Contains(out, "not-provisioned") {
