@@ -327,7 +327,7 @@ func (a *Agent) deliver(envelope []byte) error {
 }
 
 // handleResync raises the fence to the new epoch, then answers with the sync state. Orders of earlier epochs
-// are refused from then on; otherwise the answer could be wrong by the time it is read.
+// are refused from then on; otherwise the response could be wrong by the time it is read.
 func (a *Agent) handleResync(r wire.SyncRequest) error {
 	log := a.log.With("epoch", r.Epoch, "above", r.Above)
 	if r.Agent != a.identity.Agent {

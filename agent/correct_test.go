@@ -45,7 +45,7 @@ func (s *enforcing) reapply(n int) {
 	s.takeWork()
 }
 
-// policy returns the next policy, as an answer to the agent's first heartbeat.
+// policy returns the next policy, as a response to the agent's first heartbeat.
 func (s *enforcing) policy(edit func(*wire.Rules)) wire.Policy {
 	synctest.Wait()
 	rule := wire.Rule{Attempts: 3, Wait: 10 * time.Second}

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enrolRetry is how long an enrolling agent waits for an answer before it repeats its request: there may be no
+// enrolRetry is how long an enrolling agent waits for a response before it repeats its request: there may be no
 // leader.
 const enrolRetry = 10 * time.Second
 
@@ -41,7 +41,7 @@ type EnrolOptions struct {
 	again bool // only ask whether the agent is unknown and the machine may enrol
 }
 
-// Enrol makes the machine a member and stores its identity in s. It retries until it has an answer or ctx ends.
+// Enrol makes the machine a member and stores its identity in s. It retries until it has a response or ctx ends.
 // A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
 func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	pinned := &pin{digest: o.Token.CA}
@@ -109,15 +109,15 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
 	return nil
 }
 
-// requestMembership repeats the request over one connection until the answer arrives.
+// requestMembership repeats the request over one connection until the response arrives.
 func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *bus.Session) (*wire.Welcome, error) {
 	queue, err := bus.DeclareEnrolReplyQueue(ctx, session, o.Token.ID, s.AgentID())
 	if err != nil {
-		return nil, fmt.Errorf("declare the queue for the answer: %w", err)
+		return nil, fmt.Errorf("declare the queue for the response: %w", err)
 	}
 	answers, err := session.Consume(ctx, queue, 8)
 	if err != nil {
-		return nil, fmt.Errorf("wait for the answer: %w", err)
+		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
 	for {
 		e := wire.Enrol{Name: o.Name, SealingKey: s.Exchange.PublicKey().Bytes(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
@@ -135,12 +135,12 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 				timer.Stop()
 				return nil, ctx.Err()
 			case <-timer.C:
-				o.Log.Info("no answer to the enrolment yet; repeating the request")
+				o.Log.Info("no response to the enrolment yet; repeating the request")
 				waiting = false
 			case d, ok := <-answers:
 				if !ok {
 					timer.Stop()
-					return nil, errors.New("the bus closed the queue for the answer")
+					return nil, errors.New("the bus closed the queue for the response")
 				}
 				w, err := openEnrolAnswer(d.Body, s.AgentID(), o.Token)
 				if w != nil || isRefusal(err) {
@@ -148,7 +148,7 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 					_ = d.Ack() // the queue is deleted with this connection
 					return w, err
 				}
-				o.Log.Warn("dropped an answer to the enrolment", "error", err)
+				o.Log.Warn("dropped a response to the enrolment", "error", err)
 				_ = d.Ack()
 			}
 		}
@@ -160,8 +160,8 @@ func isRefusal(err error) bool {
 	return errors.As(err, &r)
 }
 
-// openEnrolAnswer verifies an answer with the key that the token pins. A refusal is a *RefusedError that ends
-// the connection; after any other error the answer is ignored.
+// openEnrolAnswer verifies a response with the key that the token pins. A refusal is a *RefusedError that ends
+// the connection; after any other error the response is ignored.
 func openEnrolAnswer(data []byte, agent string, token wire.EnrolToken) (*wire.Welcome, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {

@@ -265,7 +265,7 @@ func (ex *execution) changed(num int) bool {
 	return num >= 0 && num < len(ex.results) && ex.results[num].Changed
 }
 
-// maxDetails is the maximum size of the texts in a result in bytes. The output of later steps is left out.
+// maxDetails is the maximum size of the messages in a result in bytes. The output of later steps is left out.
 const maxDetails = 512 << 10
 
 // result returns the outcomes so far.

@@ -105,7 +105,7 @@ func (o *outbox) takeNotices() (*wire.Result, *wire.Fetch) {
 	return r, f
 }
 
-// requestSyncState makes the agent send its sync state once. The orchestrator repeats a request whose answer
+// requestSyncState makes the agent send its sync state once. The orchestrator repeats a request whose response
 // was lost.
 func (o *outbox) requestSyncState(r wire.SyncRequest) {
 	o.mu.Lock()
@@ -168,7 +168,7 @@ func (o *outbox) resetAttempts() {
 	o.attempts = map[uint64]attempt{}
 }
 
-// Report sends heartbeats, replies, alerts and answers over one connection until ctx ends or the connection
+// Report sends heartbeats, replies, alerts and responses over one connection until ctx ends or the connection
 // fails. When ctx ends, it sends a last heartbeat that the agent is leaving.
 func (a *Agent) Report(ctx context.Context, l publisher) error {
 	ctx, cancel := context.WithCancelCause(ctx)

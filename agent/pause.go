@@ -55,7 +55,7 @@ func describeLocalPause(dir string, boot func() (string, time.Duration)) string 
 	return heartbeatText(text)
 }
 
-// heartbeatText returns a text as one line that the orchestrator accepts in a heartbeat.
+// heartbeatText returns a string as one line that the orchestrator accepts in a heartbeat.
 func heartbeatText(text string) string {
 	text = strings.Join(strings.FieldsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }), " ")
 	return strings.ToValidUTF8(text[:min(len(text), wire.MaxProblem)], "")

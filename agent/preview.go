@@ -23,7 +23,7 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 	}
 	defer unlock()
 	_, applied := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
-	if len(applied.Attributes) > 0 { // the answer would tell whether a guess is right
+	if len(applied.Attributes) > 0 { // the response would tell whether a guess is right
 		return resource.Plan{}
 	}
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Limits on queries. A worker waits until its answer is sent, so these also bound the memory that answers take.
+// Limits on queries. A worker waits until its response is sent, so these also bound the memory that answers take.
 const (
 	queryWorkers = 2
 	queryBacklog = 8
@@ -34,7 +34,7 @@ type queries struct {
 	answers []*answer       // waiting to be sent
 }
 
-// answer is an answer waiting to be sent.
+// answer is a response waiting to be sent.
 type answer struct {
 	query    wire.Query
 	envelope []byte
@@ -97,7 +97,7 @@ func (s *queries) run(ctx context.Context) {
 	wg.Wait()
 }
 
-// handle answers one query and waits until the answer was sent or the query has expired.
+// handle answers one query and waits until the response was sent or the query has expired.
 func (s *queries) handle(ctx context.Context, q wire.Query) {
 	left := q.Expires.Sub(s.agent.clock.now())
 	if left <= 0 {
@@ -120,7 +120,7 @@ func (s *queries) remove(id string) {
 	delete(s.active, id)
 }
 
-// reply queues an answer. The returned channel is closed once it was sent or dropped.
+// reply queues a response. The returned channel is closed once it was sent or dropped.
 func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	out := &answer{query: q, done: make(chan struct{})}
 	sealed, err := wire.SealAnswer(q, a)
@@ -140,7 +140,7 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	return out.done
 }
 
-// sendAnswers sends the waiting answers. One that fails is kept for the next connection until it expires.
+// sendAnswers sends the waiting responses. One that fails is kept for the next connection until it expires.
 func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 	for {
 		s.mu.Lock()
@@ -155,7 +155,7 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 			err := l.Publish(pctx, wire.KindAnswer, next.envelope)
 			cancel()
 			if err != nil {
-				return fmt.Errorf("publish an answer: %w", err)
+				return fmt.Errorf("publish a response: %w", err)
 			}
 		}
 		s.mu.Lock()
@@ -262,7 +262,7 @@ func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage
 // errResourceBusy is returned while an order works on the resource.
 var errResourceBusy = errors.New("an order is working on it: try again later")
 
-// errorAnswer converts an error to an answer.
+// errorAnswer converts an error to a response.
 func errorAnswer(err error) wire.Answer {
 	code := wire.RefusedFailed
 	switch {

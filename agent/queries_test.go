@@ -35,7 +35,7 @@ func (c *FakeCollection) ReadContent(_ context.Context, id string, offset int64,
 	return resource.Part{Data: []byte(part), Size: int64(len(text)), End: len(part) == len(text), Tag: "t"}, nil
 }
 
-// newQuery returns a query and the key that opens its answer.
+// newQuery returns a query and the key that opens its response.
 func (s *testAgent) newQuery(id string, q wire.Question) (wire.Query, *ecdh.PrivateKey) {
 	s.t.Helper()
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
@@ -53,10 +53,10 @@ func (s *testAgent) sendQuery(q wire.Query) {
 	}
 }
 
-// waitForAnswer waits for the answer to a query and opens it.
+// waitForAnswer waits for the response to a query and opens it.
 func (s *testAgent) waitForAnswer(q wire.Query, key *ecdh.PrivateKey) wire.Answer {
 	s.t.Helper()
-	poll.Until(s.t, "the answer to "+q.ID, func() bool { return len(s.publisher.answers(q.ID)) > 0 })
+	poll.Until(s.t, "the response to "+q.ID, func() bool { return len(s.publisher.answers(q.ID)) > 0 })
 	a, err := wire.OpenAnswer(q, s.publisher.answers(q.ID)[0], key)
 	if err != nil {
 		s.t.Fatal(err)
@@ -80,7 +80,7 @@ func TestQueriesAreAnswered(t *testing.T) {
 	for i, c := range []struct {
 		q    wire.Question
 		code string
-		want string // in the answer's part, value or text
+		want string // in the response's part, value or text
 	}{
 		{file("/etc/motd", 0, 100), "", "hello"},
 		{file("/etc/motd", 1, 3), "", "ell"},
@@ -209,11 +209,11 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 		}
 	}
 	if n := len(s.publisher.answers(first.ID)); n != 1 {
-		t.Errorf("%d answers to one query", n)
+		t.Errorf("%d responses to one query", n)
 	}
-	// A repeated query is answered again: the first answer may have been lost.
+	// A repeated query is answered again: the first response may have been lost.
 	s.sendQuery(first)
-	poll.Until(t, "a second answer", func() bool { return len(s.publisher.answers(first.ID)) == 2 })
+	poll.Until(t, "a second response", func() bool { return len(s.publisher.answers(first.ID)) == 2 })
 }
 
 func TestAnswerIsSentAfterReconnect(t *testing.T) {
@@ -226,7 +226,7 @@ func TestAnswerIsSentAfterReconnect(t *testing.T) {
 	s.publisher.mu.Unlock()
 	q, key := s.newQuery("q", wire.Question{Subject: wire.SubjectFile, Name: "/a", Limit: 1})
 	s.sendQuery(q)
-	poll.Until(t, "a waiting answer", func() bool {
+	poll.Until(t, "a waiting response", func() bool {
 		s.agent.queries.mu.Lock()
 		defer s.agent.queries.mu.Unlock()
 		return len(s.agent.queries.answers) == 1

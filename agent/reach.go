@@ -70,7 +70,7 @@ func (l *link) failed() bool {
 	return l.failure != nil
 }
 
-// answer reports whether a signed answer names the nonce of the last test, which has then passed.
+// answer reports whether a signed response names the nonce of the last test, which has then passed.
 func (l *link) answer(nonce string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,5 +118,5 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	case l.failure != nil:
 		return l.failure
 	}
-	return errors.New("a new connection got no answer")
+	return errors.New("a new connection got no response")
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// resync sends a sync request and returns the answer.
+// resync sends a sync request and returns the response.
 func (s *testAgent) resync(epoch, above uint64) wire.SyncState {
 	s.t.Helper()
 	n := len(s.publisher.syncStates())
@@ -83,7 +83,7 @@ func TestSyncState(t *testing.T) {
 	s.send(next)
 	s.outcome(next.ID)
 	if s.files.actCount("run /late") != 0 || s.files.actCount("run /next") != 1 {
-		t.Errorf("after the answer an order of the old epoch ran %d times, and one of the new epoch %d times",
+		t.Errorf("after the response an order of the old epoch ran %d times, and one of the new epoch %d times",
 			s.files.actCount("run /late"), s.files.actCount("run /next"))
 	}
 }

@@ -279,7 +279,7 @@ func TestUnwatchedResourceRaisesNoAlert(t *testing.T) {
 	}
 }
 
-// failChecks makes every check fail with a text, or work if it is "".
+// failChecks makes every check fail with a message, or work if it is "".
 func (s *testAgent) failChecks(text string) {
 	s.files.mu.Lock()
 	s.files.hook = func(call, id string) error {

@@ -150,13 +150,13 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 	if err != nil {
 		return nil, err
 	}
-	answer := account.SessionDoc(view, row)
+	response := account.SessionDoc(view, row)
 	if doc.Cookie {
 		c.setCookie(sessionCookie, token, life)
 	} else {
-		answer.Token = token
+		response.Token = token
 	}
-	return answer, nil
+	return response, nil
 }
 
 // deleteSession deletes one of the caller's sessions; "current" names that of the request.

@@ -137,7 +137,7 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	case p.EditsHost() && !at.role.May(auth.Operate):
 		return nil, model.Errorf(model.Forbidden, "adopting this edits the host, which you may not: ask a member of its group users")
 	case req.Proposal == "" && !tx.IsDryRun():
-		return nil, model.Errorf(model.Invalid, "proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that answer")
+		return nil, model.Errorf(model.Invalid, "proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that response")
 	case req.Proposal != "" && req.Proposal != p.Proposal:
 		return nil, model.Errorf(model.Conflict, "the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
 	}

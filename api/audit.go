@@ -65,12 +65,12 @@ func trimOrganization(object string) string {
 }
 
 // object returns the path of the object that the request concerns. For a creation it ends with the new name.
-func (c *call) object(answer reply) string {
+func (c *call) object(response reply) string {
 	path := strings.Join(c.segs, "/")
 	if !c.endpoint.creates {
 		return path
 	}
-	for _, doc := range [][]byte{c.body, answer.body} {
+	for _, doc := range [][]byte{c.body, response.body} {
 		if name := documentName(doc); name != "" {
 			return path + "/" + name
 		}
@@ -93,12 +93,12 @@ func documentName(doc []byte) string {
 }
 
 // audit records a write in its transaction: in the organization's log if it has one, else in the site's.
-func (c *call) audit(tx *state.Tx, at scope, answer reply) error {
+func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	orgID := ""
 	if at.org != nil && !c.endpoint.siteLog {
 		orgID = at.org.ID
 	}
-	rec := c.record(at, c.object(answer))
+	rec := c.record(at, c.object(response))
 	rec.Read = c.showsSecret
 	if c.invitedTo != "" {
 		orgID, rec.Fullname, rec.Address = c.invitedTo, "", "" // the user may have declined
@@ -123,26 +123,26 @@ func (c *call) auditAfter() {
 	}
 }
 
-// readAndAudit reads an answer. If it shows secrets in clear, that is recorded before the answer is sent. If recording fails, the
+// readAndAudit reads a response. If it shows secrets in clear, that is recorded before the response is sent. If recording fails, the
 // secrets are masked.
 func (c *call) readAndAudit(view *state.View) (reply, error) {
-	answer, err := c.runRead(view)
-	if err != nil || !c.showsSecret || answer.status == http.StatusNotModified {
-		return answer, err
+	response, err := c.runRead(view)
+	if err != nil || !c.showsSecret || response.status == http.StatusNotModified {
+		return response, err
 	}
 	notRecorded := c.auditSecretRead(strings.Join(c.segs, "/"))
 	if notRecorded == nil {
-		return answer, nil
+		return response, nil
 	}
 	c.maskSecrets = true
-	answer, err = c.readOnce(view)
-	if err == nil && c.showsSecret { // some answers cannot be masked, such as a rendered file
+	response, err = c.readOnce(view)
+	if err == nil && c.showsSecret { // some responses cannot be masked, such as a rendered file
 		return reply{}, notRecorded
 	}
-	return answer, err
+	return response, err
 }
 
-// The timeouts for recording that secrets were read. Callers that accept stale answers do not want to wait for a leader.
+// The timeouts for recording that secrets were read. Callers that accept stale responses do not want to wait for a leader.
 const (
 	recordWithin = 10 * time.Second
 	recordStale  = 2 * time.Second

@@ -88,7 +88,7 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 			return
 		}
 		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" && seen.status < 300 && route.Section != "Documentation" {
-			t.Errorf("%s declares that its answers hold no secrets, and answered one: %s", route.Name, found)
+			t.Errorf("%s declares that its responses hold no secrets, and answered one: %s", route.Name, found)
 		}
 		user, _, _ := r.BasicAuth()
 		a.check(t, db.Local(), route, id, user, seen, r)
@@ -156,7 +156,7 @@ func recordsOf(t testing.TB, v *state.View, id string) (out []model.AuditRecord)
 	return out
 }
 
-// statusWriter records an answer's status.
+// statusWriter records a response's status.
 type statusWriter struct {
 	http.ResponseWriter
 	status int

@@ -53,7 +53,7 @@ type logQuery struct {
 	rng     state.LogRange
 	newest  bool // newest first
 	limited bool // the request has a limit
-	most    int  // items in the answer
+	most    int  // items in the response
 	text    []byte
 	epoch   uint64
 
@@ -110,7 +110,7 @@ func (c *call) logCursor(q *logQuery, r state.Reader) error {
 	}
 	n := numbers(text)
 	if len(n) != 2 || n[0] == 0 || n[1] > math.MaxInt64 {
-		return model.Errorf(model.Invalid, "cursor: give that of a record or of an answer, like 1700000000000-42, not %q", text)
+		return model.Errorf(model.Invalid, "cursor: give that of a record or of a response, like 1700000000000-42, not %q", text)
 	}
 	if n[0] != r.Epoch() {
 		return model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: read again without a cursor", n[0], r.Epoch())
@@ -173,7 +173,7 @@ func (c *call) listAudit(r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Without a limit, the answer has the newest records, oldest first.
+	// Without a limit, the response has the newest records, oldest first.
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
 	out, see := spec.AuditList{Items: []spec.AuditLog{}}, c.auditFilter(r, at)

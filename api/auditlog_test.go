@@ -288,7 +288,7 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 		look(path, s.raw("GET", path, "").body)
 	}
 	if looked < 30 {
-		t.Errorf("only %d texts were looked at", looked)
+		t.Errorf("only %d strings were looked at", looked)
 	}
 	look("the log", s.log.String())
 }
@@ -338,7 +338,7 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 			t.Errorf("after GET %s there are %d records of reading, want %d", step.path, got, step.want)
 		}
 	}
-	// The answer to a write shows what the caller did not send.
+	// The response to a write shows what the caller did not send.
 	for body, want := range map[string]bool{`{"value": "hunter3"}`: false, `{"schema": {"secret": true, "type": "string"}}`: true} {
 		s.do("PUT", orgSettings+"s", body)
 		if log := s.logOf("acme"); log[len(log)-1].Read != want {

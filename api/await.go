@@ -55,7 +55,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 	}
 }
 
-// awaitReplayedRollout waits for the rollout of a write whose answer is sent again, since the client did not get the first one.
+// awaitReplayedRollout waits for the rollout of a write whose response is sent again, since the client did not get the first one.
 func (c *call) awaitReplayedRollout(id string, index uint64) {
 	c.setRolloutHeader(id)
 	if id != "" && c.wait > 0 && c.endpoint.after == nil {

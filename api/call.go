@@ -29,7 +29,7 @@ type call struct {
 
 	// Set by one step of an endpoint for the next.
 	passwordHash string         // hash of the password in the body
-	waitFor      string         // id of the host or the deletion that the answer waits for
+	waitFor      string         // id of the host or the deletion that the response waits for
 	webhook      *webhookRun    // recorded, and run after the transaction
 	invitedTo    string         // id of the organization whose invitation the caller answers
 	tree         *filetree.Tree // unpacked from the body
@@ -55,20 +55,20 @@ func (s *Server) serve(g *gin.Context) {
 	c.header.Set("Cache-Control", "no-store")
 	c.header.Set("X-Content-Type-Options", "nosniff")
 	c.header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // a frame would show secrets, given the cookie
-	c.header.Set(gzhttp.HeaderNoCompression, "1")                                         // removed if the answer holds no secret
+	c.header.Set(gzhttp.HeaderNoCompression, "1")                                         // removed if the response holds no secret
 	if s.origins.allow(c.header, c.req) {
 		g.Status(http.StatusNoContent)
 		g.Writer.WriteHeaderNow()
 		return
 	}
-	answer, err := c.recovered()
-	if err == nil && !answer.sent {
-		if c.compressible(answer) {
+	response, err := c.recovered()
+	if err == nil && !response.sent {
+		if c.compressible(response) {
 			c.header.Del(gzhttp.HeaderNoCompression)
 		}
-		c.chargeBytes(len(answer.body))
-		if err = c.holdLarge(len(answer.body)); err == nil {
-			err = answer.send(g.Writer)
+		c.chargeBytes(len(response.body))
+		if err = c.holdLarge(len(response.body)); err == nil {
+			err = response.send(g.Writer)
 		}
 	}
 	if err != nil && !g.Writer.Written() {
@@ -96,19 +96,19 @@ func (c *call) log(status int) {
 }
 
 // recovered runs answer, and turns panics and timeouts into errors.
-func (c *call) recovered() (answer reply, err error) {
+func (c *call) recovered() (response reply, err error) {
 	defer func() {
 		if p := recover(); p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
 			panic(p)
 		} else if bad, ok := state.Unreadable(p); ok {
-			answer, err = reply{}, c.timeout(bad)
+			response, err = reply{}, c.timeout(bad)
 		} else if p != nil {
 			c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			answer, err = reply{}, model.Errorf(model.Internal, "panic")
+			response, err = reply{}, model.Errorf(model.Internal, "panic")
 		}
 	}()
-	answer, err = c.answer()
-	return answer, c.timeout(err)
+	response, err = c.answer()
+	return response, c.timeout(err)
 }
 
 // timeout adds a code to the error of an ended context. For a write, it is unknown whether it took effect.

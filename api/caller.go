@@ -59,7 +59,7 @@ func unauthenticated() error {
 
 // codeNeeded returns the error for a password without a one-time code, if the account needs one.
 func codeNeeded() error {
-	return model.Errorf(model.Unauthenticated, "a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the answer", spec.HeaderTOTP)
+	return model.Errorf(model.Unauthenticated, "a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
 }
 
 // authenticate identifies the caller, and returns the view for a reading endpoint. It uses this node's state; only credentials that

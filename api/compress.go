@@ -7,15 +7,15 @@ import (
 	"github.com/klauspost/compress/gzhttp"
 )
 
-// minCompressed is the smallest answer in bytes that is compressed. Smaller ones fit into one packet.
+// minCompressed is the smallest response in bytes that is compressed. Smaller ones fit into one packet.
 const minCompressed = 1400
 
-// compressHandler compresses the answers of h and decompresses request bodies, with gzip or zstd.
+// compressHandler compresses the responses of h and decompresses request bodies, with gzip or zstd.
 func compressHandler(h http.Handler) (http.Handler, error) {
 	wrap, err := gzhttp.NewWrapper(gzhttp.MinSize(minCompressed), gzhttp.SuffixETag("-gzip"), gzhttp.AllowCompressedRequests(true),
 		gzhttp.AcceptRequestEncodings(gzhttp.EncodingGzip|gzhttp.EncodingZstd), gzhttp.ContentTypeFilter(func(kind string) bool { return kind == kindJSON }))
 	if err != nil {
-		return nil, fmt.Errorf("compress answers: %w", err)
+		return nil, fmt.Errorf("compress responses: %w", err)
 	}
 	compressed := wrap(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -27,7 +27,7 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	}), nil
 }
 
-// compressible reports whether an answer may be compressed. If an answer held a secret and text that an attacker chose, its compressed
+// compressible reports whether a response may be compressed. If a response held a secret and text that an attacker chose, its compressed
 // size would reveal the secret (the attack BREACH). So only reads without secrets are compressed.
 func (c *call) compressible(r reply) bool {
 	return c.isRead() && r.status == http.StatusOK && !c.showsSecret && (c.endpoint.secrets == noSecrets || c.endpoint.secrets == marksSecrets)

@@ -70,7 +70,7 @@ func TestCompressedAnswers(t *testing.T) {
 	}
 	plain := s.raw("GET", hosts, "", "Accept-Encoding", "identity")
 	if plain.header.Get("Content-Encoding") != "" || plain.header.Get("Vary") != "Accept-Encoding" {
-		t.Errorf("headers of a plain answer: %v", plain.header)
+		t.Errorf("headers of a plain response: %v", plain.header)
 	}
 	for _, coding := range []string{"gzip", "zstd"} {
 		a := s.raw("GET", hosts, "", "Accept-Encoding", coding)
@@ -79,19 +79,19 @@ func TestCompressedAnswers(t *testing.T) {
 			t.Errorf("%s: %d bytes of %d, %v", coding, len(a.body), len(plain.body), a.header)
 		}
 		if a := s.raw("GET", hosts, "", "Accept-Encoding", coding, "If-None-Match", tag); a.status != 304 {
-			t.Errorf("%s: the tag of a compressed answer: %d", coding, a.status)
+			t.Errorf("%s: the tag of a compressed response: %d", coding, a.status)
 		}
 	}
 	big := "/organizations/acme/environments/Dev/hosts/web1"
 	s.raw("POST", big+"/settings/", `{"key": "k", "value": "`+strings.Repeat("x", 5000)+`"}`)
 	tag := s.raw("GET", big, "", "Accept-Encoding", "gzip").header.Get("ETag")
-	if a := s.raw("PUT", big, `{"description": "by the tag of a compressed answer"}`, "If-Match", tag); a.status != 200 || !strings.HasSuffix(tag, `-gzip"`) {
+	if a := s.raw("PUT", big, `{"description": "by the tag of a compressed response"}`, "If-Match", tag); a.status != 200 || !strings.HasSuffix(tag, `-gzip"`) {
 		t.Errorf("a write under %s: %d %s", tag, a.status, a.body)
 	}
 	if a := s.raw("PUT", big, `{"description": "late"}`, "If-Match", tag); a.status != 412 {
 		t.Errorf("a write under the tag of a version before: %d %s", a.status, a.body)
 	}
-	// Small answers, errors, answers to writes and answers with secrets are not compressed.
+	// Small responses, errors, responses to writes and responses with secrets are not compressed.
 	s.raw("POST", big+"/settings/", `{"key": "s", "value": "`+strings.Repeat("y", 5000)+`", "schema": {"secret": true}}`)
 	for _, path := range []string{"/flavors/debian?x", big, big + "/settings/", big + "/settings/s", hosts, "/organizations/nope" + strings.Repeat("x", 3000), "/organizations/acme"} {
 		if a := s.raw("GET", path, "", "Accept-Encoding", "gzip"); a.header.Get("Content-Encoding") != "" && !strings.HasPrefix(path, "/flavors") {

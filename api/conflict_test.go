@@ -57,7 +57,7 @@ func TestEndlessTemplates(t *testing.T) {
 	for name, template := range map[string]string{
 		"a loop":         "a\n<#list 1..2000000000 as x><#list 1..2000000000 as y></#list></#list>",
 		"output":         "a\n<#list 1..2000000000 as x>xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx</#list>",
-		"a text":         "a\n${'x'?left_pad(2000000000)}",
+		"a string":       "a\n${'x'?left_pad(2000000000)}",
 		"a doubling":     "a\n<#assign s = 'x'><#list 1..64 as i><#assign s = s + s></#list>",
 		"a list":         "a\n${(1..2000000000)?reverse?size}",
 		"recursion":      "<#macro m><@m/></#macro>\n<@m/>",
@@ -77,7 +77,7 @@ func TestEndlessTemplates(t *testing.T) {
 		if now := s.db.Local().Index(); now != before {
 			t.Errorf("%s: a preview moved the state", name)
 		}
-		if name != "a loop" && name != "a text" && name != "an expression" {
+		if name != "a loop" && name != "a string" && name != "an expression" {
 			continue // the renderer is the same, and rendering up to the limits takes long
 		}
 		upload, kind := form("file", template)

@@ -72,7 +72,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 	}
 	out := spec.ConsoleOutput{Cursor: c.query.Get("after")}
 	if len(out.Cursor) > maxCursor {
-		return nil, model.Errorf(model.Invalid, "after: give the cursor of an earlier answer")
+		return nil, model.Errorf(model.Invalid, "after: give the cursor of an earlier response")
 	}
 	waiting, cancel := c.waitContext(view, c.wait)
 	defer cancel()

@@ -26,7 +26,7 @@ func parseOrigins(all []string, cross *http.CrossOriginProtection) (origins, err
 }
 
 // allow sets the CORS headers for an allowed origin. Such pages authenticate with headers, not with cookies. done reports that the
-// request was a preflight, which needs no further answer.
+// request was a preflight, which needs no further response.
 func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	if len(o) == 0 {
 		return false

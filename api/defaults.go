@@ -57,7 +57,7 @@ func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution)
 func answerFileName(flavor model.Flavor, settings []model.Setting) (name string) {
 	for _, p := range flavor.Parameters {
 		if p.Key == model.FlavorConfig {
-			_ = json.Unmarshal(p.Value, &name) // it is a text
+			_ = json.Unmarshal(p.Value, &name) // it is a string
 		}
 	}
 	for _, s := range settings {

@@ -115,7 +115,7 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 	if t.Owner != string(model.LevelOrganization) {
 		need = auth.Design
 	}
-	answer := func(c *call, doc any, err error) (any, error) {
+	respond := func(c *call, doc any, err error) (any, error) {
 		c.showsSecret = c.showsSecret || err == nil && of.ShowsSecret(doc)
 		return doc, err
 	}
@@ -124,7 +124,7 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 		if to, ok := doc.(interface{ GetsEvents() bool }); ok && err == nil && to.GetsEvents() {
 			err = at.checkMayReadEvents()
 		}
-		return answer(c, doc, err)
+		return respond(c, doc, err)
 	}
 	return map[string]endpoint{
 		t.Route + ".list": reading(auth.Read, marksSecrets, withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
@@ -134,7 +134,7 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 		})),
 		t.Route + ".show": reading(auth.Read, marksSecrets, withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
 			doc, err := of.Get(r, at.org.ID, at.ownerID, c.params[t.Param], at.secret)
-			return answer(c, doc, err)
+			return respond(c, doc, err)
 		})),
 		t.Route + ".create": creating(need, marksSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
 			doc, err := of.CreateJSON(tx, at.org.ID, at.ownerID, c.body, at.secret)

@@ -39,7 +39,7 @@ func markEnvironmentDeleted(_ *call, tx *state.Tx, at scope) error {
 	return orchestrate.MarkEnvironmentDeleted(tx, at.org.ID, at.env.ID)
 }
 
-// awaitDeletion waits until the leader has deleted what was marked. If that takes too long, a header says so. The answer is the same,
+// awaitDeletion waits until the leader has deleted what was marked. If that takes too long, a header says so. The response is the same,
 // since the object cannot be found any more.
 func (c *call) awaitDeletion() {
 	if c.waitFor == "" {

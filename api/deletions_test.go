@@ -146,7 +146,7 @@ func TestDeletingManyHosts(t *testing.T) {
 		t.Fatalf("a dry run took %d hosts", all-n)
 	}
 	s.play([]exchange{{"DELETE", big, "", 204, ""}, {"GET", big, "", 404, ""}, {"DELETE", big, "", 404, ""}})
-	s.waitDeleted() // on a slow machine the answer comes before the last host is deleted
+	s.waitDeleted() // on a slow machine the response comes before the last host is deleted
 	if n := hosts(); n != all-many {
 		t.Errorf("%d hosts are left of %d", n, all-many)
 	}
@@ -308,7 +308,7 @@ func TestDeletionTooLargeForACommit(t *testing.T) {
 	}
 }
 
-// TestDeletionOutlivesRequest checks the answer to a deletion that takes longer than the request waits.
+// TestDeletionOutlivesRequest checks the response to a deletion that takes longer than the request waits.
 func TestDeletionOutlivesRequest(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Timeout = 4 * time.Second }).seed()

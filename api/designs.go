@@ -179,7 +179,7 @@ func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc vie
 		doc.Fields["system_packages"] = packages
 	}
 	for name, value := range meta {
-		doc.Fields[name], _ = json.Marshal(value) // they are texts
+		doc.Fields[name], _ = json.Marshal(value) // they are strings
 	}
 	return doc, hidden
 }

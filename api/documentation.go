@@ -31,9 +31,9 @@ func documentationEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			c.header.Set("Cache-Control", "no-cache")
-			answer := reply{status: http.StatusOK, kind: kindJSON, body: doc}
-			answer.tag = tagOf(0, answer)
-			return c.withNotModified(answer), nil
+			response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
+			response.tag = tagOf(0, response)
+			return c.withNotModified(response), nil
 		}},
 	}
 }

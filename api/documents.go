@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// Limits of one answer about the inventory.
+// Limits of one response about the inventory.
 const (
 	maxValueBytes    = 16 << 20
 	maxInventoryRows = 100_000
@@ -214,7 +214,7 @@ func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
 			return h, nil
 		}
 	}
-	// Not NotFound: a request could wait for that to change, and the time of the answer would reveal hidden hosts.
+	// Not NotFound: a request could wait for that to change, and the time of the response would reveal hidden hosts.
 	return nil, model.Errorf(model.Invalid, "other: there is no host %.100q in environment %.100q", hostName, envName)
 }
 
@@ -262,7 +262,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 // checkListSize ends the computation of a list that is too large, or that nobody waits for.
 func (c *call) checkListSize(rows, valueBytes int) error {
 	if rows > maxInventoryRows || valueBytes > maxValueBytes {
-		return model.Errorf(model.Invalid, "the answer would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each", maxInventoryRows, maxValueBytes>>20)
+		return model.Errorf(model.Invalid, "the response would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each", maxInventoryRows, maxValueBytes>>20)
 	}
 	return c.req.Context().Err()
 }

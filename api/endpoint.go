@@ -25,7 +25,7 @@ type endpoint struct {
 	site       bool // only for administrators of the site
 
 	body    bodyKind
-	secrets secrecy // whether answers can hold secrets; required
+	secrets secrecy // whether responses can hold secrets; required
 	audit   auditing
 
 	local        bool // uses this node's state, so it works without a leader
@@ -33,7 +33,7 @@ type endpoint struct {
 	takesCode    bool // accepts a one-time code with the password
 	webSocket    bool // stays open, so it counts as a waiting request
 	ownWait      bool // handles the parameter wait itself
-	answersLater bool // after makes the answer, so none is stored for the idempotency key
+	answersLater bool // after makes the response, so none is stored for the idempotency key
 	creates      bool // the path is a list; the audit log names the object added to it
 	copies       bool // copies what the caller can read, so its links are not checked
 	setsLinks    bool // the body is a setting, so the caller changed its link on purpose
@@ -52,17 +52,17 @@ type endpoint struct {
 	prepare func(c *call) error
 	// markDeleted replaces write if a deletion is too large for one transaction. The leader deletes in the background.
 	markDeleted func(c *call, tx *state.Tx, at scope) error
-	// after runs once write is committed, and returns the answer.
+	// after runs once write is committed, and returns the response.
 	after func(c *call) (any, error)
 }
 
-// secrecy says whether answers can hold secrets: passwords, tokens, values of secret settings.
+// secrecy says whether responses can hold secrets: passwords, tokens, values of secret settings.
 type secrecy int
 
 const (
 	undeclared   secrecy = iota
 	noSecrets            // never
-	marksSecrets         // the handler sets showsSecret in each answer that shows one
+	marksSecrets         // the handler sets showsSecret in each response that shows one
 	holdsSecrets         // always, or possibly
 )
 
@@ -89,7 +89,7 @@ func (e endpoint) missing(r spec.Route) string {
 	case e.read == nil && e.write == nil && e.run == nil:
 		return "has no handler"
 	case e.secrets == undeclared:
-		return "does not say whether its answers can hold secrets"
+		return "does not say whether its responses can hold secrets"
 	case e.run != nil && e.audit == unaudited && !isRead(r.Method):
 		return "does not say how it gets into the audit log"
 	}

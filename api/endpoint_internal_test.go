@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// A new endpoint must say whether its answers can hold secrets, and how it gets into the audit log if it is no transaction.
+// A new endpoint must say whether its responses can hold secrets, and how it gets into the audit log if it is no transaction.
 func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 	t.Parallel()
 	all := endpoints()
@@ -56,7 +56,7 @@ func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
 	}
 }
 
-// UndeclaredSecret returns a secret in the answer of an endpoint that declares none; "" if there is none.
+// UndeclaredSecret returns a secret in the response of an endpoint that declares none; "" if there is none.
 func UndeclaredSecret(route string, doc []byte) string {
 	rest := afterSecret(doc)
 	if rest == nil || endpoints()[route].secrets != noSecrets {

@@ -13,14 +13,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// tagOf returns the ETag of an answer: the epoch and a digest of the body. A row's version would not do, since documents are made of
+// tagOf returns the ETag of a response: the epoch and a digest of the body. A row's version would not do, since documents are made of
 // many rows and differ by caller.
 func tagOf(epoch uint64, r reply) string {
 	sum := sha256.Sum256(r.body)
 	return `"` + strconv.FormatUint(epoch, 10) + "-" + hex.EncodeToString(sum[:16]) + `"`
 }
 
-// tags returns the entity tags in a header. The ETag of a compressed answer ends with its encoding, which is removed here. Muster's tags
+// tags returns the entity tags in a header. The ETag of a compressed response ends with its encoding, which is removed here. Muster's tags
 // have no comma.
 func tags(h http.Header, name string) []string {
 	list := strings.FieldsFunc(strings.Join(h.Values(name), ","), func(r rune) bool { return r == ',' || r == ' ' })
@@ -30,18 +30,18 @@ func tags(h http.Header, name string) []string {
 	return list
 }
 
-// withNotModified answers 304 if the caller has the answer already.
-func (c *call) withNotModified(answer reply) reply {
-	if c.hasCurrent(answer) {
-		return reply{status: http.StatusNotModified, tag: answer.tag}
+// withNotModified returns 304 if the caller has the response already.
+func (c *call) withNotModified(response reply) reply {
+	if c.hasCurrent(response) {
+		return reply{status: http.StatusNotModified, tag: response.tag}
 	}
-	return answer
+	return response
 }
 
-// hasCurrent reports whether If-None-Match names the answer.
-func (c *call) hasCurrent(answer reply) bool {
+// hasCurrent reports whether If-None-Match names the response.
+func (c *call) hasCurrent(response reply) bool {
 	for _, tag := range tags(c.req.Header, "If-None-Match") {
-		if answer.tag != "" && (tag == "*" || strings.TrimPrefix(tag, "W/") == answer.tag) {
+		if response.tag != "" && (tag == "*" || strings.TrimPrefix(tag, "W/") == response.tag) {
 			return true
 		}
 	}
@@ -49,7 +49,7 @@ func (c *call) hasCurrent(answer reply) bool {
 }
 
 // checkConditions refuses a write if the object has changed since its sender read it (If-Match), and a PUT if there is one that must not
-// be (If-None-Match, mostly *). It compares with the answer to a GET of the same path, without a query or with masked secrets (obfuscate). The
+// be (If-None-Match, mostly *). It compares with the response to a GET of the same path, without a query or with masked secrets (obfuscate). The
 // transaction reads it, so it still holds when the write is committed.
 func (c *call) checkConditions(tx *state.Tx) error {
 	want, unwanted := tags(c.req.Header, "If-Match"), tags(c.req.Header, "If-None-Match")
@@ -79,11 +79,11 @@ func (c *call) checkConditions(tx *state.Tx) error {
 		if err != nil {
 			return err
 		}
-		answer, err := got.encode(value)
+		response, err := got.encode(value)
 		if err != nil {
 			return err
 		}
-		now := tagOf(tx.Epoch(), answer)
+		now := tagOf(tx.Epoch(), response)
 		if slices.ContainsFunc(unwanted, func(tag string) bool { return tag == "*" || strings.TrimPrefix(tag, "W/") == now }) {
 			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change it")
 		}

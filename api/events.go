@@ -50,7 +50,7 @@ func parseEventCursor(text string) (eventCursor, error) {
 	case len(n) == 3 && n[0] > 0 && n[2] <= allEvents:
 		return eventCursor{n[0], n[1], n[2]}, nil
 	}
-	return eventCursor{}, model.Errorf(model.Invalid, "after: give the cursor of an event or of an answer, like 1700000000000-42-1, or now, not %q", text)
+	return eventCursor{}, model.Errorf(model.Invalid, "after: give the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
 }
 
 func eventEndpoints() map[string]endpoint {
@@ -274,7 +274,7 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 		}
 		ws = state.NewWatchSet()
 		if docs, err = f.read(f.now(), ws); err != nil {
-			data, _ := json.Marshal(problem(err, c.id)) // texts and numbers
+			data, _ := json.Marshal(problem(err, c.id)) // strings and numbers
 			_, _ = fmt.Fprintf(c.writer, "event: error\ndata: %s\n\n", data)
 			_ = http.NewResponseController(c.writer).Flush() // the client may be gone
 			break

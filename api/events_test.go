@@ -67,11 +67,11 @@ func TestEventPages(t *testing.T) {
 			t.Errorf("after %s: %v", e.Cursor, rest.Items)
 		}
 	}
-	// So does the cursor of an answer.
+	// So does the cursor of a response.
 	a := s.do("GET", settings, "")
 	s.do("POST", settings, `{"key": "new", "value": 1}`)
 	if l := s.do("GET", acmeEvents+"?after="+a.at(), "").events(t); kinds(l.Items) != "setting.created" {
-		t.Errorf("after the answer: %+v", l)
+		t.Errorf("after the response: %+v", l)
 	}
 }
 

@@ -20,7 +20,7 @@ func TestExplain(t *testing.T) {
 		{"GET", inAcme + "/settings/big/explain", "", 200, `"value":9007199254740993`},
 		{"POST", inAcme + "/settings/", `{"key": "a", "link": "organizations/acme/settings/b"}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "b", "link": "organizations/acme/settings/a"}`, 400, `organizations/acme/settings/b -\u003e organizations/acme/settings/a -\u003e organizations/acme/settings/b`},
-		{"POST", inAcme + "/settings/", `{"key": "port2", "value": [1], "schema": {"type": "string"}}`, 400, "it is a list, and a text is required"},
+		{"POST", inAcme + "/settings/", `{"key": "port2", "value": [1], "schema": {"type": "string"}}`, 400, "it is a list, and a string is required"},
 	})
 	s.user("eve", "readonly", "acme")
 	a := s.raw("GET", ctx+"tls_key/explain", "", "Authorization", basicAuth("eve", "eve-password"))

@@ -72,7 +72,7 @@ func TestClusterErrors(t *testing.T) {
 		want         string
 	}{
 		{"reading without a leader", hang, nil, "GET", 503, "try again"},
-		{"writing without an answer", nil, hang, "POST", 504, "look before trying again"},
+		{"writing without a response", nil, hang, "POST", 504, "look before trying again"},
 		{"a lost leader", nil, lost, "POST", 504, "the leader was lost"},
 		{"a panic", nil, panics, "POST", 500, "its log says why"},
 		{"an error of ours", broken, nil, "GET", 500, "its log says why"},

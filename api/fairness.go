@@ -40,7 +40,7 @@ func (c *call) begin() error {
 	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
 }
 
-// take waits for a turn of a party at something shared, and keeps it until the answer is sent. what describes the request in the error.
+// take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the request in the error.
 func (c *call) take(of *limits.Turns, party, what string) error {
 	release, err := c.turn(of, party, what)
 	if err == nil {
@@ -54,12 +54,12 @@ func (c *call) turn(of *limits.Turns, party, what string) (release func(), err e
 	if err == nil || !errors.Is(err, limits.ErrBusy) && !errors.Is(err, context.DeadlineExceeded) {
 		return release, err
 	}
-	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the answers to some of them, and try again after the time in Retry-After", what)
+	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the responses to some of them, and try again after the time in Retry-After", what)
 	e.RetryAfter = time.Second
 	return nil, &statusError{http.StatusTooManyRequests, e}
 }
 
-// largeAnswer is the size in bytes above which an answer counts as a large content.
+// largeAnswer is the size in bytes above which a response counts as a large content.
 const largeAnswer = 1 << 20
 
 // holdContent waits until the request may hold a large content in memory.
@@ -71,7 +71,7 @@ func (c *call) holdContent() error {
 	return c.take(c.srv.shares.transfers, party, what)
 }
 
-// holdLarge waits until an answer may be sent, if it is large: its reader may be slow.
+// holdLarge waits until a response may be sent, if it is large: its reader may be slow.
 func (c *call) holdLarge(size int) error {
 	if size <= largeAnswer || len(c.turns) > 1 { // a turn besides that of the request is one for the content
 		return nil

@@ -42,7 +42,7 @@ func (hangingHooks) Run(ctx context.Context, _ *model.Webhook, _ string) (model.
 	return model.WebhookResult{}, nil, ctx.Err()
 }
 
-// busy checks the answer to a request for which there is no turn.
+// busy checks the response to a request for which there is no turn.
 func busy(t *testing.T, name string, a answer) {
 	t.Helper()
 	if a.status != http.StatusTooManyRequests || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "try again") {
@@ -144,7 +144,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	}
 }
 
-// TestWrongPasswordsAtOnceAreRefused checks the answers to many guesses at the same time, and that somebody who logged in before can still
+// TestWrongPasswordsAtOnceAreRefused checks the responses to many guesses at the same time, and that somebody who logged in before can still
 // log in.
 func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 	t.Parallel()

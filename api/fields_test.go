@@ -94,9 +94,9 @@ func mutated(doc map[string]any, above string) []mutant {
 			return m
 		}
 		values := map[string]any{
-			"null": nil, "a list": []any{}, "an object": map[string]any{}, "a text": "x", "no text": "", "a number": 7, "a large integer": json.Number("9007199254740993"),
+			"null": nil, "a list": []any{}, "an object": map[string]any{}, "a string": "x", "no text": "", "a number": 7, "a large integer": json.Number("9007199254740993"),
 			"a huge integer": json.Number("-123456789012345678901234567890"), "a fraction": 0.5, "true": true, "a list of null": []any{nil}, "a list of lists": []any{[]any{}},
-			"a list of texts": []any{"x", "x"}, "a list of objects": []any{map[string]any{}, map[string]any{}}, "an object of null": map[string]any{"name": nil, "": nil},
+			"a list of strings": []any{"x", "x"}, "a list of objects": []any{map[string]any{}, map[string]any{}}, "an object of null": map[string]any{"name": nil, "": nil},
 			"NUL": "a\x00b", "a long text": strings.Repeat("y", 70_000), "a climbing text": "../../etc/passwd",
 		}
 		for _, what := range slices.Sorted(maps.Keys(values)) {

@@ -73,17 +73,17 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := spec.HostList{
+	response := spec.HostList{
 		Count: len(hosts), Items: make([]model.HostSummary, len(hosts)), Cursor: c.nextCursor(r, next), Total: len(selection.Hosts),
 		All: selection.All, BareWords: selection.BareWords, Facets: facets, Warnings: selection.Warnings,
 	}
 	for i, h := range hosts {
-		answer.Items[i] = h.Summary
+		response.Items[i] = h.Summary
 	}
 	if key := c.query.Get("group"); key != "" {
-		answer.Groups, err = selection.GroupBy(key)
+		response.Groups, err = selection.GroupBy(key)
 	}
-	return answer, err
+	return response, err
 }
 
 func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
@@ -95,9 +95,9 @@ func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := selection.Drift(c.query.Get("group"), c.query.Get("resource"), req)
-	answer.Cursor = c.nextCursor(r, answer.Cursor)
-	return answer, err
+	response, err := selection.Drift(c.query.Get("group"), c.query.Get("resource"), req)
+	response.Cursor = c.nextCursor(r, response.Cursor)
+	return response, err
 }
 
 func searchObjects(c *call, r state.Reader, at scope) (any, error) {

@@ -142,7 +142,7 @@ func (w *hostileSite) send(method, path, body string, headers ...string) *httpte
 	return a
 }
 
-// problem returns the text of an error, "" if the answer is none.
+// problem returns the text of an error, "" if the response is none.
 func problem(a *httptest.ResponseRecorder) string {
 	var p spec.Problem
 	if json.Unmarshal(a.Body.Bytes(), &p) != nil {

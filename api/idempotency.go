@@ -20,14 +20,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxReplay is the largest answer in bytes that is stored for an idempotency key.
+// maxReplay is the largest response in bytes that is stored for an idempotency key.
 const maxReplay = 32 << 10
 
 // idempotencyKey is the key that a write was sent with. A write that is sent again with the same key is not repeated, but gets the stored
-// answer. The methods do nothing on nil, which is a write without a key.
+// response. The methods do nothing on nil, which is a write without a key.
 //
-// The key itself is not stored. The id of its row and the digest of the request are derived from it, and the answer is encrypted with it.
-// So neither a disk nor a snapshot reveals a token in an answer, or helps to guess a password in a request.
+// The key itself is not stored. The id of its row and the digest of the request are derived from it, and the response is encrypted with it.
+// So neither a disk nor a snapshot reveals a token in a response, or helps to guess a password in a request.
 type idempotencyKey struct {
 	row      string // id
 	secret   []byte // derived from the key
@@ -61,7 +61,7 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 	return &idempotencyKey{row: hex.EncodeToString(row[:]), secret: secret}, nil
 }
 
-// digest returns a keyed digest of texts.
+// digest returns a keyed digest of strings.
 func (k *idempotencyKey) digest(texts ...string) string {
 	mac := hmac.New(sha256.New, k.secret[32:])
 	for _, s := range texts {
@@ -87,7 +87,7 @@ func (k *idempotencyKey) used(r state.Reader) bool {
 	return ok
 }
 
-// replay returns the stored answer; false if no write was done with the key.
+// replay returns the stored response; false if no write was done with the key.
 func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	if k == nil {
 		return reply{}, false, nil
@@ -101,9 +101,9 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 		return reply{}, true, &statusError{http.StatusUnprocessableEntity, model.Errorf(model.Invalid,
 			"%s: another request was sent under this key: make a new key for each request, and repeat one only with the same method, path and body", spec.HeaderIdempotencyKey)}
 	case row.Large:
-		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its answer was not stored: read the result")
+		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its response was not stored: read the result")
 	}
-	answer := reply{status: row.Status}
+	response := reply{status: row.Status}
 	if len(row.Answer) > 0 {
 		if err := c.mayReplay(r, k, row); err != nil {
 			return reply{}, true, err
@@ -113,13 +113,13 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 			return reply{}, true, err
 		}
 		kind, body, _ := bytes.Cut(plain, []byte{0})
-		answer.kind, answer.body = string(kind), body
+		response.kind, response.body = string(kind), body
 	}
 	k.replayed, k.rollout = true, row.Rollout
-	return answer, true, nil
+	return response, true, nil
 }
 
-// mayReplay refuses the answer if its sender's rights have changed since, as the sender may not be allowed to see it any more. It does not
+// mayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to see it any more. It does not
 // matter whether the object was deleted or renamed.
 func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRow) error {
 	if row.Rights != "" && row.Rights == k.rights(r, c.caller, row.OrgID) {
@@ -128,28 +128,28 @@ func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRo
 	if _, err := c.scope(r); err != nil || row.Rights == "" {
 		return err
 	}
-	return model.Errorf(model.Conflict, "this request was done before; your groups have changed since, so its answer is not sent again: read the result")
+	return model.Errorf(model.Conflict, "this request was done before; your groups have changed since, so its response is not sent again: read the result")
 }
 
-// keep stores the answer and the sender's rights in the transaction of the write.
-func (k *idempotencyKey) keep(tx *state.Tx, answer reply, c *call, at scope) error {
+// keep stores the response and the sender's rights in the transaction of the write.
+func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) error {
 	if k == nil {
 		return nil
 	}
-	row := model.RequestRow{ID: k.row, Digest: k.request, Status: answer.status, Rollout: c.rolloutID(), Sender: c.caller.party()}
+	row := model.RequestRow{ID: k.row, Digest: k.request, Status: response.status, Rollout: c.rolloutID(), Sender: c.caller.party()}
 	if at.org != nil {
 		row.OrgID = at.org.ID
 	}
 	row.Rights = k.rights(tx, c.caller, row.OrgID)
 	switch {
-	case len(answer.body) > maxReplay, c.endpoint.answersLater:
+	case len(response.body) > maxReplay, c.endpoint.answersLater:
 		row.Large = true
-	case answer.kind != "":
+	case response.kind != "":
 		aead, err := k.aead()
 		if err != nil {
 			return err
 		}
-		row.Answer = aead.Seal(nil, nil, append(append([]byte(answer.kind), 0), answer.body...), []byte(k.request))
+		row.Answer = aead.Seal(nil, nil, append(append([]byte(response.kind), 0), response.body...), []byte(k.request))
 	}
 	return orchestrate.PutRequest(tx, row)
 }
@@ -174,7 +174,7 @@ func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string
 func (k *idempotencyKey) aead() (cipher.AEAD, error) {
 	block, err := aes.NewCipher(k.secret[:32])
 	if err != nil {
-		return nil, fmt.Errorf("the cipher of kept answers: %w", err)
+		return nil, fmt.Errorf("the cipher of kept responses: %w", err)
 	}
 	return cipher.NewGCMWithRandomNonce(block)
 }
@@ -186,7 +186,7 @@ func (k *idempotencyKey) open(sealed []byte) ([]byte, error) {
 	}
 	plain, err := aead.Open(nil, nil, sealed, []byte(k.request))
 	if err != nil {
-		return nil, fmt.Errorf("a kept answer does not open: %w", err)
+		return nil, fmt.Errorf("a kept response does not open: %w", err)
 	}
 	return plain, nil
 }

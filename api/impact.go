@@ -48,7 +48,7 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	})
 }
 
-// masked masks all values, since the answer only needs names.
+// masked masks all values, since the response only needs names.
 func masked(s lookup.Show) lookup.Show {
 	s.Obfuscate = true
 	return s

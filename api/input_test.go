@@ -42,7 +42,7 @@ func TestBadInput(t *testing.T) {
 		{"file in a directory's place", "POST", "/organizations/acme/applications/", `{"name": "bad", "files": [{"name": "f", "path": "/etc/"}]}`, 400, `path is "/etc/", which is a directory`},
 		{"file at the root", "PUT", "/organizations/acme/applications/web/files/site.conf", `{"path": "/"}`, 400, "which is a directory"},
 		{"id no machine has", "POST", "/organizations/acme/applications/", `{"name": "bad", "groups": [{"name": "g", "gid": 4294967295}]}`, 400, "from 0 to 4294967294"},
-		{"wrong kind in a file", "POST", "/organizations/acme/applications/", `{"name": "bad", "files": [{"name": "f", "path": "/f"}, {"name": "g", "mode": 644}]}`, 400, "files[1].mode must be a text, not a number"},
+		{"wrong kind in a file", "POST", "/organizations/acme/applications/", `{"name": "bad", "files": [{"name": "f", "path": "/f"}, {"name": "g", "mode": 644}]}`, 400, "files[1].mode must be a string, not a number"},
 		{"wrong kind of file", "POST", "/organizations/acme/applications/", `{"name": "bad", "files": [3]}`, 400, "files[0] must be an object, not a number"},
 		{"wrong delimiter", "POST", "/organizations/acme/applications/", `{"name": "bad", "files": [{"name": "f", "template": {"name": "t", "delimiter": 3}}]}`, 400, "files[0].template.delimiter must be an object, not a number"},
 		{"no administrator", "PUT", "/organizations/acme/groups/admin", `{"users": []}`, 409, "nobody could manage it"},

@@ -33,7 +33,7 @@ func (s *site) startRun(hosts ...string) string {
 	return run.ID
 }
 
-// answer records an answer of a host of acme. The answer to a run gives the host an agent, and also has its value as an error.
+// answer records a response of a host of acme. The response to a run gives the host an agent, and also has its value as an error.
 func (s *site) answer(run, host, command, value string) {
 	s.t.Helper()
 	s.update(func(tx *state.Tx) error {

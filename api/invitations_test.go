@@ -21,7 +21,7 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 		}
 		return a.body
 	}
-	// The same requests for a user and for a name that nobody has get the same answers.
+	// The same requests for a user and for a name that nobody has get the same responses.
 	const acme = "/organizations/acme"
 	invite := func(name string) string {
 		var seen strings.Builder

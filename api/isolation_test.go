@@ -48,7 +48,7 @@ func absent(name string) string {
 	}, name)
 }
 
-// pair is two requests that must have the same answer: for a hidden object, and for one that does not exist.
+// pair is two requests that must have the same response: for a hidden object, and for one that does not exist.
 type pair struct {
 	there, absent string // paths
 	name          string // name of the hidden object
@@ -132,7 +132,7 @@ func (w *twoOrganizations) varied(p testCaller, keys []string, k int) bool {
 	return k == 0
 }
 
-// knows returns why a caller may see the answer of a route, "" if it may not.
+// knows returns why a caller may see the response of a route, "" if it may not.
 func knows(p testCaller, r spec.Route) string {
 	switch {
 	case p.site && !strings.Contains(r.Pattern, "{org}") && !strings.HasPrefix(r.Pattern, "/account"):
@@ -149,7 +149,7 @@ func knows(p testCaller, r spec.Route) string {
 
 var requestID = regexp.MustCompile(`"requestId":"[^"]+"`)
 
-// seen returns what a caller sees of an answer, without the parts that depend on the request.
+// seen returns what a caller sees of a response, without the parts that depend on the request.
 func seen(a *httptest.ResponseRecorder, name string) string {
 	h := a.Header().Clone()
 	h.Del(spec.HeaderRequestID)
@@ -181,7 +181,7 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 }
 
 // TestOrganizationsAreIsolated calls every route as every caller, for objects that the caller may not see and for objects that do
-// not exist. The answers must have the same status, headers and body, except for the name.
+// not exist. The responses must have the same status, headers and body, except for the name.
 func TestOrganizationsAreIsolated(t *testing.T) {
 	t.Parallel()
 	w := newTwoOrganizations(t)
@@ -255,7 +255,7 @@ func (w *twoOrganizations) compare(r spec.Route, p testCaller, ask pair) {
 	}
 }
 
-// alone calls a route without names in its path. The answer must not show anything of another organization.
+// alone calls a route without names in its path. The response must not show anything of another organization.
 func (w *twoOrganizations) alone(r spec.Route, p testCaller) {
 	w.t.Helper()
 	values := map[string]string{}

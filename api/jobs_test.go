@@ -56,7 +56,7 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 	}
 }
 
-// With wait, the answer comes when the job's changes are processed.
+// With wait, the response comes when the job's changes are processed.
 func TestJobRunWaits(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().remembered()

@@ -31,7 +31,7 @@ type Login struct {
 
 // Mailer sends mail. It must be safe for concurrent use.
 type Mailer interface {
-	// Send sends a text to one address.
+	// Send sends a string to one address.
 	Send(ctx context.Context, to, subject, text string) error
 }
 

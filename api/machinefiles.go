@@ -19,7 +19,7 @@ import (
 // Agents asks the agents of machines, and changes nothing. Error codes: Conflict (the agent is disconnected, or the machine had an error),
 // NotFound, Forbidden, Invalid, TooLarge, Unavailable (timeout).
 type Agents interface {
-	// ReadFile reads a file of a host's machine from offset, up to the size of one answer.
+	// ReadFile reads a file of a host's machine from offset, up to the size of one response.
 	ReadFile(ctx context.Context, hostID, path string, offset int64) (FilePart, error)
 	// Sensor returns the current state of a resource of a host's machine, as JSON.
 	Sensor(ctx context.Context, hostID, collection, name string) (json.RawMessage, error)

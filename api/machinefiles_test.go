@@ -239,7 +239,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},
 	})
 	s.do("POST", web1+"/settings/", `{"key": "pw", "value": "s3cret", `+secretText+`}`)
-	for why, want := range map[string]string{"it has s3cret": "it has ********", strings.Repeat("x", 3<<20): "the answer of the agent is too long"} {
+	for why, want := range map[string]string{"it has s3cret": "it has ********", strings.Repeat("x", 3<<20): "the response of the agent is too long"} {
 		agents.why = why
 		s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, want}})
 	}

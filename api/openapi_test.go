@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// contract checks requests and answers with the OpenAPI document.
+// contract checks requests and responses with the OpenAPI document.
 type contract struct {
 	matcher    *spec.Matcher
 	paths      map[string]map[string]operation
@@ -97,7 +97,7 @@ func pointer(parts ...string) string {
 	return strings.ReplaceAll(b.String(), "}", "%7D")
 }
 
-// check returns how a request or its answer differs from the document.
+// check returns how a request or its response differs from the document.
 func (c *contract) check(method, path string, request []byte, a answer) error {
 	segs, err := spec.SplitPath(path)
 	if err != nil {
@@ -147,7 +147,7 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 	}
 	if content.Schema != nil && kind == "application/json" {
 		if err := c.judge(pointer("paths", at, m, "responses", status, "content", kind, "schema"), []byte(a.body)); err != nil {
-			return fmt.Errorf("the answer: %w", err)
+			return fmt.Errorf("the response: %w", err)
 		}
 	}
 	return nil
@@ -171,7 +171,7 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	}
 }
 
-// checked fails the test for each request or answer that differs from the OpenAPI document.
+// checked fails the test for each request or response that differs from the OpenAPI document.
 func checked(t testing.TB, next http.Handler) http.Handler {
 	c, err := readContract()
 	if err != nil {
@@ -206,7 +206,7 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 	})
 }
 
-// recorder records an answer.
+// recorder records a response.
 type recorder struct {
 	http.ResponseWriter
 	status int

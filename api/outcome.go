@@ -13,10 +13,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// text is an answer of type text/plain.
+// text is a response of type text/plain.
 type text string
 
-// raw is an answer of type application/octet-stream.
+// raw is a response of type application/octet-stream.
 type raw []byte
 
 // list returns the contract's envelope for lists (section 1.4). A nil slice becomes an empty list.
@@ -27,13 +27,13 @@ func list[T any](items []T) spec.List[T] {
 	return spec.List[T]{Count: len(items), Items: items}
 }
 
-// outcome is what the handler sets besides the answer's document.
+// outcome is what the handler sets besides the response's document.
 type outcome struct {
 	writer http.ResponseWriter
 	header http.Header
 
-	showsSecret bool     // the answer shows a secret in clear: it is recorded and not compressed
-	secretsOf   []string // ids of the organizations with secrets in the answer, if it concerns many
+	showsSecret bool     // the response shows a secret in clear: it is recorded and not compressed
+	secretsOf   []string // ids of the organizations with secrets in the response, if it concerns many
 	maskSecrets bool     // mask all secrets, since the audit log cannot be written
 
 	at      scope             // of the last read
@@ -46,23 +46,23 @@ type outcome struct {
 	summary      string     // message of the audit record, if the path does not say what was done
 }
 
-// reply is an encoded answer.
+// reply is an encoded response.
 type reply struct {
 	status int
-	kind   string // Content-Type; "" is an answer without a body
+	kind   string // Content-Type; "" is a response without a body
 	body   []byte
 	tag    string // ETag; "" is none
-	sent   bool   // the handler has already streamed the answer
+	sent   bool   // the handler has already streamed the response
 }
 
-// The content types of answers.
+// The content types of responses.
 const (
 	kindJSON = "application/json"
 	kindText = "text/plain; charset=utf-8"
 	kindRaw  = "application/octet-stream"
 )
 
-// encode returns the answer with its route's status.
+// encode returns the response with its route's status.
 func (c *call) encode(value any) (reply, error) {
 	if r, ok := value.(reply); ok {
 		return r, nil
@@ -86,7 +86,7 @@ func encode(status int, value any) (reply, error) {
 	return reply{status: status, kind: kindJSON, body: append(b, '\n')}, err
 }
 
-// send writes the answer.
+// send writes the response.
 func (r reply) send(w http.ResponseWriter) error {
 	h := w.Header()
 	if r.tag != "" {
@@ -104,7 +104,7 @@ func (r reply) send(w http.ResponseWriter) error {
 	return err
 }
 
-// setStateHeaders says which state the answer shows.
+// setStateHeaders says which state the response shows.
 func (c *call) setStateHeaders(epoch, index uint64) {
 	c.header.Set(spec.HeaderIndex, strconv.FormatUint(index, 10))
 	c.header.Set(spec.HeaderEpoch, strconv.FormatUint(epoch, 10))
@@ -159,7 +159,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error, requestID str
 		}
 		w.Header().Set("Retry-After", strconv.Itoa(int((after+time.Second-1)/time.Second)))
 	}
-	b, _ := json.Marshal(p)                                                                   // cannot fail: it has only texts and numbers
+	b, _ := json.Marshal(p)                                                                   // cannot fail: it has only strings and numbers
 	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w) // the client may have disconnected
 }
 

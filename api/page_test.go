@@ -113,7 +113,7 @@ func TestBadCursors(t *testing.T) {
 	}
 }
 
-// Changes are sorted by number, not as texts.
+// Changes are sorted by number, not as strings.
 func TestNumericCursors(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

@@ -44,7 +44,7 @@ func platformObjectEndpoints() map[string]endpoint {
 }
 
 // askPlatform runs ask before a write. The write returns its error, so that a repeated request with an
-// idempotency key gets its first answer.
+// idempotency key gets its first response.
 func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at scope) error) error {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {

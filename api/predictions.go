@@ -18,7 +18,7 @@ import (
 const (
 	previewTimeout = 25 * time.Second // for all agents together; they run their package managers
 	previewsAtOnce = 16
-	maxPredictions = 2 << 20 // bytes of the texts of one agent, which arrive compressed
+	maxPredictions = 2 << 20 // bytes of the strings of one agent, which arrive compressed
 )
 
 // Prediction says what a task would do to a machine, with the fields of model.PlanTask.
@@ -99,7 +99,7 @@ func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks
 		texts = append(texts, agents.Truncate(p.Detail, plan.MaxMasked), agents.Truncate(p.Error, plan.MaxMasked))
 	}
 	if size > maxPredictions {
-		return errors.New("the answer of the agent is too long")
+		return errors.New("the response of the agent is too long")
 	}
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {

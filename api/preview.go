@@ -24,7 +24,7 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
-	answer, err := c.readAndAudit(view)
-	answer.tag = "" // the answer depends on the request's body
-	return answer, err
+	response, err := c.readAndAudit(view)
+	response.tag = "" // the response depends on the request's body
+	return response, err
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// A valid request id from the client is used in the answer, the problem document and the log.
+// A valid request id from the client is used in the response, the problem document and the log.
 func TestRequestID(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -33,7 +33,7 @@ func TestRequestID(t *testing.T) {
 		}
 		var p spec.Problem
 		if err := json.Unmarshal([]byte(a.body), &p); err != nil || p.RequestID != got {
-			t.Errorf("%s: the problem document has %q, the answer %q: %v", c.name, p.RequestID, got, err)
+			t.Errorf("%s: the problem document has %q, the response %q: %v", c.name, p.RequestID, got, err)
 		}
 		if !strings.Contains(s.log.String(), `"id":"`+got+`"`) {
 			t.Errorf("%s: the log does not have %q", c.name, got)

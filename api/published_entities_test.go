@@ -293,7 +293,7 @@ func TestPublishedDefinitions(t *testing.T) {
 		{"DELETE", inAcme + "/webhooks/hook", "", 204, ""},
 		{"GET", inAcme + "/notifications/", "", 200, `"count":1`},
 		{"GET", inAcme + "/notifications/chat", "", 200, `"organization":"acme"`},
-		{"PUT", inAcme + "/notifications/chat", `{"value": "no JSON"}`, 400, `must be a text that contains JSON`},
+		{"PUT", inAcme + "/notifications/chat", `{"value": "no JSON"}`, 400, `must be a string that contains JSON`},
 		{"PUT", inAcme + "/notifications/chat", `{"value": "{}"}`, 200, `"version":2`},
 		{"PUT", inAcme + "/notifications/chat/_run", "", 409, "has no target"},
 		{"GET", inAcme + "/notifications/chat/deliveries/", "", 200, "has no target"},

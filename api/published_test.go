@@ -19,11 +19,11 @@ import (
 
 const web1 = "/organizations/acme/environments/Dev/hosts/web1"
 
-// exchange is a request as the published client sends it, and the expected answer.
+// exchange is a request as the published client sends it, and the expected response.
 type exchange struct {
 	method, path, body string
 	status             int
-	want               string // text in the answer; "" for any
+	want               string // text in the response; "" for any
 }
 
 func (s *site) play(exchanges []exchange) {

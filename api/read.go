@@ -13,14 +13,14 @@ import (
 )
 
 // runRead runs a reading endpoint on the view in which the caller was found. If the caller waits, it uses the first later view with another
-// answer.
+// response.
 func (c *call) runRead(view *state.View) (reply, error) {
 	at, given, err := c.position()
 	if err != nil {
 		return reply{}, err
 	}
 	if c.query.Has("wait") && !given {
-		return reply{}, model.Errorf(model.Invalid, "wait: give index too, the %s of the answer that you have", spec.HeaderIndex)
+		return reply{}, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have", spec.HeaderIndex)
 	}
 	if given {
 		if view, err = c.atLeast(view, at); err != nil {
@@ -30,8 +30,8 @@ func (c *call) runRead(view *state.View) (reply, error) {
 			return c.waitForNewer(view, at.index)
 		}
 	}
-	answer, err := c.readOnce(view)
-	return c.withNotModified(answer), err
+	response, err := c.readOnce(view)
+	return c.withNotModified(response), err
 }
 
 // atLeast returns a view of the same epoch that is at least as new as the caller's index.
@@ -61,12 +61,12 @@ func (c *call) checkEpoch(view *state.View, epoch uint64) error {
 }
 
 // missingError is a handler's NotFound error: the object may still be created, so a request can wait for it. Errors of scope are
-// not wrapped. They also hide what the caller may not see, and the time of the answer would reveal which it is.
+// not wrapped. They also hide what the caller may not see, and the time of the response would reveal which it is.
 type missingError struct{ error }
 
 func (e missingError) Unwrap() error { return e.error }
 
-// readOnce checks credentials and rights, and reads the answer, all from one view.
+// readOnce checks credentials and rights, and reads the response, all from one view.
 func (c *call) readOnce(view *state.View) (reply, error) {
 	view = view.WithAdmission(c.admit)
 	defer c.endComputation()
@@ -89,14 +89,14 @@ func (c *call) readOnce(view *state.View) (reply, error) {
 	if value, err = c.page(view.Epoch(), value); err != nil {
 		return reply{}, err
 	}
-	answer, err := c.encode(value)
-	if err == nil && answer.status == http.StatusOK && answer.kind != "" {
-		answer.tag = tagOf(view.Epoch(), answer)
+	response, err := c.encode(value)
+	if err == nil && response.status == http.StatusOK && response.kind != "" {
+		response.tag = tagOf(view.Epoch(), response)
 	}
-	return answer, err
+	return response, err
 }
 
-// sameAnswer reports whether two answers look the same to the caller.
+// sameAnswer reports whether two responses look the same to the caller.
 func sameAnswer(a reply, aErr error, b reply, bErr error) bool {
 	if aErr != nil && bErr != nil {
 		return isMissing(aErr) && isMissing(bErr) && aErr.Error() == bErr.Error()
@@ -106,7 +106,7 @@ func sameAnswer(a reply, aErr error, b reply, bErr error) bool {
 
 func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 
-// waitForNewer returns an answer once the data that it shows has changed since index, at the latest after c.wait. Changes that the caller
+// waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait. Changes that the caller
 // cannot see do not end the wait. If-None-Match says what the caller has already.
 func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 	began, first := time.Now(), view
@@ -115,13 +115,13 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 	ws := state.NewWatchSetSince(index)
-	answer, err := c.readOnce(view.Watched(ws))
+	response, err := c.readOnce(view.Watched(ws))
 	news := ws.Changed()
 	if news { // the change may be newer than the view
 		ws = state.NewWatchSet()
-		answer, err = c.readOnce(now().Watched(ws))
+		response, err = c.readOnce(now().Watched(ws))
 	}
-	for news = news && !c.hasCurrent(answer); !news && (err == nil || isMissing(err)); {
+	for news = news && !c.hasCurrent(response); !news && (err == nil || isMissing(err)); {
 		ended := ctx.Err()
 		if ended == nil && !ws.Changed() {
 			ended = ws.Wait(ctx)
@@ -133,11 +133,11 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 			return reply{}, c.checkEpoch(view, first.Epoch())
 		}
 		ws = state.NewWatchSet()
-		had, hadErr := answer, err
-		answer, err = c.readOnce(view.Watched(ws))
-		news = ended != nil || !sameAnswer(had, hadErr, answer, err)
+		had, hadErr := response, err
+		response, err = c.readOnce(view.Watched(ws))
+		news = ended != nil || !sameAnswer(had, hadErr, response, err)
 	}
-	return c.withNotModified(answer), err
+	return c.withNotModified(response), err
 }
 
 // waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or session expires.

@@ -31,12 +31,12 @@ func (s *site) soon(got <-chan answer) answer {
 	case a := <-got:
 		return a
 	case <-time.After(time.Minute):
-		s.t.Fatal("no answer came")
+		s.t.Fatal("no response came")
 		return answer{}
 	}
 }
 
-// at returns the state of an answer as a value for the parameter index.
+// at returns the state of a response as a value for the parameter index.
 func (a answer) at() string {
 	return a.header.Get(spec.HeaderEpoch) + "-" + a.header.Get(spec.HeaderIndex)
 }
@@ -45,7 +45,7 @@ func (a answer) index(t *testing.T) uint64 {
 	t.Helper()
 	n, err := strconv.ParseUint(a.header.Get(spec.HeaderIndex), 10, 64)
 	if err != nil {
-		t.Fatalf("the answer %d has no index: %v", a.status, err)
+		t.Fatalf("the response %d has no index: %v", a.status, err)
 	}
 	return n
 }
@@ -115,7 +115,7 @@ func TestBlockingReadReturnsNewerAtOnce(t *testing.T) {
 	if a := s.do("GET", settings+"a?wait=5m&index="+before, ""); a.index(t) < w.index(t) {
 		t.Errorf("at %d, though written at %d", a.index(t), w.index(t))
 	}
-	// After a timeout, the answer has the same content and the current index.
+	// After a timeout, the response has the same content and the current index.
 	a := s.do("GET", settings+"a", "")
 	s.do("POST", "/organizations/", `{"name": "x"}`)
 	end := s.do("GET", settings+"a?wait=20ms&index="+a.at(), "")
@@ -386,7 +386,7 @@ func TestStaleReads(t *testing.T) {
 	}
 }
 
-// Every answer to an authenticated caller has epoch and index. For a write, they are those of its commit.
+// Every response to an authenticated caller has epoch and index. For a write, they are those of its commit.
 func TestEpochAndIndexHeaders(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -401,6 +401,6 @@ func TestEpochAndIndexHeaders(t *testing.T) {
 	}
 	before := s.db.Local().Index()
 	if w := s.do("POST", settings, `{"key": "a", "value": 1}`); w.index(t) != before+1 || w.index(t) != s.db.Local().Index() {
-		t.Errorf("the write has index %d, and its answer %d", s.db.Local().Index(), w.index(t))
+		t.Errorf("the write has index %d, and its response %d", s.db.Local().Index(), w.index(t))
 	}
 }

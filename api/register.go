@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// register stores a registration until it is confirmed. If the name is taken, the answer and its time are the same; only the mail says so.
+// register stores a registration until it is confirmed. If the name is taken, the response and its time are the same; only the mail says so.
 func register(c *call, _ *state.View, _ scope) (any, error) {
 	if !c.srv.cfg.Login.Register {
 		return nil, model.Errorf(model.Forbidden, "registration is disabled on this server: ask its administrator for an account")

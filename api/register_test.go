@@ -66,7 +66,7 @@ func TestRegistrationByMail(t *testing.T) {
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 || strings.Contains(a.body, `"admin":true`) {
 		t.Errorf("the account: %d %s", a.status, a.body)
 	}
-	// Only the mail says that a name is taken, not the answer.
+	// Only the mail says that a name is taken, not the response.
 	again := anonymous("POST", "/account/_register", anna)
 	if again.status != first.status || again.body != first.body || !strings.Contains(p.last(), "taken already") || strings.Contains(p.last(), "this token") {
 		t.Errorf("a name that is taken: %d %s, letter %q", again.status, again.body, p.last())

@@ -18,7 +18,7 @@ import (
 // request is what the client sent.
 type request struct {
 	req     *http.Request
-	id      string     // request id, in the answer and in the log
+	id      string     // request id, in the response and in the log
 	address netip.Addr // of the client, behind trusted proxies
 
 	route    spec.Route
@@ -178,7 +178,7 @@ func (r *request) position() (position, bool, error) {
 	case len(n) == 2 && n[0] > 0:
 		return position{n[0], n[1]}, true, nil
 	}
-	return position{}, false, model.Errorf(model.Invalid, "index: give EPOCH-INDEX or INDEX, as %s and %s of an answer say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
+	return position{}, false, model.Errorf(model.Invalid, "index: give EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
 }
 
 // numbers parses numbers that are joined by "-"; nil if the text is anything else.

@@ -51,7 +51,7 @@ func mayWork() map[string][]string {
 }
 
 // TestGroupsAtEveryLevel tries every write as a member of every group at the organization, the environment and the host, and
-// expects what the contract says. It also checks that callers who may not see secrets get none in any answer.
+// expects what the contract says. It also checks that callers who may not see secrets get none in any response.
 func TestGroupsAtEveryLevel(t *testing.T) {
 	t.Parallel()
 	w := newHostileSite(t)
@@ -146,9 +146,9 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 		}
 	}
 	if shown == 0 || shownOfOrg < 10 && !testing.Short() || shownOfOrg == 0 {
-		t.Error("no answer had a secret, so the test checks nothing")
+		t.Error("no response had a secret, so the test checks nothing")
 	}
-	t.Logf("%d requests of %d members, %d answers with a secret that the caller may see", tries, len(members), shown)
+	t.Logf("%d requests of %d members, %d responses with a secret that the caller may see", tries, len(members), shown)
 }
 
 // auditedReads returns how many files of machines a request has read. The audit record of each is a commit, also in a dry run.

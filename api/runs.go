@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// How many hosts without an answer the progress of a run names.
+// How many hosts without a response the progress of a run names.
 const (
 	maxWaitingHosts  = 1000
 	maxWaitingOnline = 100
@@ -144,7 +144,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	}
 	after, err := strconv.Atoi(cmp.Or(c.query.Get("after"), "0"))
 	if err != nil || after < 0 {
-		return nil, model.Errorf(model.Invalid, "after: give the field next of an earlier answer")
+		return nil, model.Errorf(model.Invalid, "after: give the field next of an earlier response")
 	}
 	out := spec.RunProgress{Run: describeRun(r, at, run), Answers: c.runAnswers(r, at, run, after), Waiting: []spec.WaitingHost{}, Next: run.Batches}
 	var online []spec.WaitingHost
@@ -163,7 +163,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	return out, nil
 }
 
-// runAnswers returns the answers of visible hosts, from a batch on.
+// runAnswers returns the responses of visible hosts, from a batch on.
 func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
 	answers, room := []spec.RunAnswer{}, 0
 	if c.flag("values", false) {

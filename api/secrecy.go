@@ -66,9 +66,9 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	return at.grants.role(envID, hostID), nil
 }
 
-// sees returns what the caller may see of settings. Everything that shows values, or texts in which some may be, asks it.
+// sees returns what the caller may see of settings. Everything that shows values, or strings in which some may be, asks it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
-	// An answer without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
+	// A response without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
 	return at.sees(r, c.maskSecrets || c.endpoint.secrets != noSecrets && c.flag("obfuscate", false))
 }
 

@@ -27,7 +27,7 @@ func (s *site) upload(who, path, content string) answer {
 	return a
 }
 
-// carryOut ends all open changes as an agent does: programs print a text, and what follows a failure is skipped. With fail, the first program
+// carryOut ends all open changes as an agent does: programs print a string, and what follows a failure is skipped. With fail, the first program
 // fails.
 func (s *site) carryOut(printed string, fail bool) {
 	s.t.Helper()
@@ -59,7 +59,7 @@ func (s *site) carryOut(printed string, fail bool) {
 
 const secretText = `"schema": {"type": "string", "secret": true}`
 
-// A program can print any file of its machine, so its texts are shown only to those who may see the secrets in these files.
+// A program can print any file of its machine, so its output is shown only to those who may see the secrets in these files.
 func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -135,7 +135,7 @@ func transcript(t *testing.T, secret string) []string {
 	}
 	// Which of the files differs, or which text it has, depends on the secret.
 	var same []string
-	var noise strings.Builder // a text that cannot be compressed
+	var noise strings.Builder // a string that cannot be compressed
 	for sum := sha256.Sum256(nil); noise.Len() < 20000; sum = sha256.Sum256(sum[:]) {
 		noise.WriteString(base64.StdEncoding.EncodeToString(sum[:]))
 	}
@@ -177,7 +177,7 @@ func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 	t.Parallel()
 	one, other := transcript(t, "alpha-secret"), transcript(t, "bravo-hi")
 	if len(one) != len(other) || len(one) < 50 {
-		t.Fatalf("%d and %d answers", len(one), len(other))
+		t.Fatalf("%d and %d responses", len(one), len(other))
 	}
 	for i := range one {
 		if one[i] != other[i] {

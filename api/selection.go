@@ -56,7 +56,7 @@ func (g grants) mayEverywhere(action auth.Action) bool {
 func checkingSelectors(write writeFunc) writeFunc {
 	isRule := func(row *model.SelectorRow) bool { return row != nil && len(row.Document.Labels) > 0 }
 	return func(c *call, tx *state.Tx, at scope) (any, error) {
-		answer, err := write(c, tx, at)
+		response, err := write(c, tx, at)
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +65,7 @@ func checkingSelectors(write writeFunc) writeFunc {
 				return nil, model.Errorf(model.Forbidden, "a rule reads and labels all hosts, which needs the group users or admin everywhere: ask an administrator of the organization")
 			}
 		}
-		return answer, c.fleet(tx, at).CheckSelectors(tx, c.fleetAccess(tx, at))
+		return response, c.fleet(tx, at).CheckSelectors(tx, c.fleetAccess(tx, at))
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package api is Muster's REST API. It has one wrapper around every handler, one mapping of errors to answers, and the route
+// Package api is Muster's REST API. It has one wrapper around every handler, one mapping of errors to responses, and the route
 // table of api/spec. It reaches the cluster and the message bus through the small interfaces below. See DESIGN.md.
 package api
 
@@ -66,10 +66,10 @@ type Cluster interface {
 type Config struct {
 	Store   Store
 	Log     *slog.Logger
-	Cluster Cluster                         // nil: the cluster's routes answer 501
+	Cluster Cluster                         // nil: the cluster's routes return 501
 	Ready   func(ctx context.Context) error // nil: always ready
 	Leads   func() bool                     // whether this node is the active leader; nil: never
-	// Snapshots saves and restores the whole state; nil: its routes answer 501.
+	// Snapshots saves and restores the whole state; nil: its routes return 501.
 	Snapshots Snapshots
 	Timeout   time.Duration // for one request; default 30 s
 	Root      string        // prefix of the API's paths; default "/api"
@@ -83,7 +83,7 @@ type Config struct {
 	Stop context.Context
 
 	// EnrolToken creates an enrolment token for a number of agents, and returns the
-	// text for the agents; nil: the route answers 501.
+	// text for the agents; nil: the route returns 501.
 	EnrolToken func(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error)
 	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is none.
 	InstallLine func(r *http.Request, token string) (line string, warnings []string)
@@ -99,13 +99,13 @@ type Config struct {
 	// Fleet caches the summaries of hosts; nil: the server has its own.
 	Fleet *fleet.Index
 
-	// Hooks runs webhooks for callers; nil: the route answers 503.
+	// Hooks runs webhooks for callers; nil: the route returns 503.
 	Hooks Hooks
 
-	// Agents asks the agents of machines; nil: the routes answer 501.
+	// Agents asks the agents of machines; nil: the routes return 501.
 	Agents Agents
 
-	// AgentBinary finds the binaries for upgrades of agents; nil: the route answers 501.
+	// AgentBinary finds the binaries for upgrades of agents; nil: the route returns 501.
 	AgentBinary orchestrate.FindAgentBinary
 
 	// Origins are the web pages on other hosts that may use the API, like https://console.example.org; default none.
@@ -122,7 +122,7 @@ type Config struct {
 	// Limits bounds what callers may use of this node. The zero value means limits.Default.
 	Limits limits.Limits
 
-	// Views computes views. With the zero value they answer 501.
+	// Views computes views. With the zero value they return 501.
 	Views views.Runner
 }
 

@@ -54,7 +54,7 @@ func settingEndpoints() map[string]endpoint {
 			if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
 				return nil, err
 			}
-			// The answer also has settings that were not sent. Concurrent writes to them are no conflict.
+			// The response also has settings that were not sent. Concurrent writes to them are no conflict.
 			return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
 		})),
 	}
@@ -65,7 +65,7 @@ func settingEndpoints() map[string]endpoint {
 	return all
 }
 
-// setting returns the answer to a change of a setting. Callers who may not see secret values get a mask.
+// setting returns the response to a change of a setting. Callers who may not see secret values get a mask.
 func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (any, error) {
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err

@@ -154,21 +154,21 @@ func (s *site) call(c *client.Client, op client.Op, out any) {
 	}
 }
 
-// answer is an HTTP answer.
+// answer is an HTTP response.
 type answer struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// errors returns the error texts.
+// errors returns the error messages.
 func (a answer) errors(t testing.TB) string {
 	t.Helper()
 	var p struct {
 		Error []string `json:"error"`
 	}
 	if err := json.Unmarshal([]byte(a.body), &p); err != nil || len(p.Error) == 0 {
-		t.Fatalf("the answer %d %q is no error body: %v", a.status, a.body, err)
+		t.Fatalf("the response %d %q is no error body: %v", a.status, a.body, err)
 	}
 	return strings.Join(p.Error, ", ")
 }

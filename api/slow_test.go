@@ -69,7 +69,7 @@ func servePipes(t *testing.T) *pipes {
 	return ln
 }
 
-// drip sends a text in pieces until it is complete or refused, and returns how long that took.
+// drip sends a string in pieces until it is complete or refused, and returns how long that took.
 func drip(c net.Conn, text string, piece int, every time.Duration) time.Duration {
 	start := time.Now()
 	for len(text) > 0 {
@@ -95,7 +95,7 @@ func TestSlowHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close()                               //nolint:errcheck // a test's
-		go func() { _, _ = io.Copy(io.Discard, c) }() // the answer is ignored, but must be read, since the pipe has no buffer
+		go func() { _, _ = io.Copy(io.Discard, c) }() // the response is ignored, but must be read, since the pipe has no buffer
 		if took := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000), 1, time.Second); took > 15*time.Second {
 			t.Errorf("the server listened for %s", took)
 		}

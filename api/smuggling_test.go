@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// onTheWire sends raw bytes, and returns the statuses of all answers until the server closes the connection.
+// onTheWire sends raw bytes, and returns the statuses of all responses until the server closes the connection.
 func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 	s.t.Helper()
 	conn, err := net.Dial("tcp", s.server.Listener.Addr().String())
@@ -44,7 +44,7 @@ func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 			}
 			return statuses, bodies
 		}
-		b, _ := io.ReadAll(resp.Body) // an answer may be incomplete
+		b, _ := io.ReadAll(resp.Body) // a response may be incomplete
 		statuses, bodies = append(statuses, resp.StatusCode), append(bodies, string(b))
 		end()
 	}
@@ -63,7 +63,7 @@ func TestRequestSmuggling(t *testing.T) {
 	before := s.db.Local().Index()
 	for name, c := range map[string]struct {
 		text  string
-		first int // status, 0 for no answer
+		first int // status, 0 for no response
 		most  int // answers
 		want  string
 	}{
@@ -109,7 +109,7 @@ func TestRequestSmuggling(t *testing.T) {
 			statuses, bodies := s.onTheWire(c.text)
 			got := append(statuses, 0)[0]
 			if got != c.first && !(c.first == 400 && got == 0 && strings.Contains(name, "chunk")) || len(statuses) > c.most || !strings.Contains(strings.Join(bodies, "\n"), c.want) {
-				t.Errorf("%v %.300q, want %d, at most %d answers, and %q", statuses, bodies, c.first, c.most, c.want)
+				t.Errorf("%v %.300q, want %d, at most %d responses, and %q", statuses, bodies, c.first, c.most, c.want)
 			}
 			for _, status := range statuses {
 				if status < 400 || status == 500 {

@@ -60,7 +60,7 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 	return reply{sent: true}, nil
 }
 
-// streamWriter writes an answer without a total timeout, as long as the client keeps reading.
+// streamWriter writes a response without a total timeout, as long as the client keeps reading.
 type streamWriter struct {
 	c     *call
 	name  string // file name for the download

@@ -85,12 +85,12 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 
 // newEnrolToken returns the document of a token with its secret text and the line that installs an agent.
 func (c *call) newEnrolToken(r state.Reader, at scope, row *model.EnrolToken, token string) spec.EnrolToken {
-	answer := enrolToken(r, at, row)
-	answer.Token = token
+	response := enrolToken(r, at, row)
+	response.Token = token
 	if c.srv.cfg.InstallLine != nil {
-		answer.Line, answer.Warnings = c.srv.cfg.InstallLine(c.req, token)
+		response.Line, response.Warnings = c.srv.cfg.InstallLine(c.req, token)
 	}
-	return answer
+	return response
 }
 
 func enrolToken(r state.Reader, at scope, t *model.EnrolToken) spec.EnrolToken {

@@ -284,7 +284,7 @@ func TestExportSealsSecrets(t *testing.T) {
 		`{"passphrase": "short"}`:                                       "at least 12",
 		`{"recipients": ["` + id.String() + `"]}`:                       "no age public key",
 		`{"passphrase": "` + passphrase + `", "recipients": ["age1x"]}`: "not both",
-		`{"passphrase": 1}`:                                             "must be a text",
+		`{"passphrase": 1}`:                                             "must be a string",
 	} {
 		if a := s.raw("POST", inAcme+"/_export", body); a.status != 400 || !strings.Contains(a.body, want) || strings.Contains(a.body, id.String()) {
 			t.Errorf("export %s: %d %s", body, a.status, a.body)

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// The statuses, envelopes and texts that the published client needs (contract sections 1.4 and 1.5).
+// The statuses, envelopes and messages that the published client needs (contract sections 1.4 and 1.5).
 func TestPublishedClientFormats(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

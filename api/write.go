@@ -34,7 +34,7 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 			return reply{}, err
 		}
 	}
-	var answer reply
+	var response reply
 	var epoch uint64
 	mark := false // only mark as deleted, since the deletion is too large for one transaction
 	once := func(tx *state.Tx) (err error) {
@@ -43,7 +43,7 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		defer c.endComputation()
 		epoch = tx.Epoch()
 		if err = c.caller.checkStillValid(tx); err == nil {
-			answer, err = c.writeOnce(tx, key, mark)
+			response, err = c.writeOnce(tx, key, mark)
 		}
 		return err
 	}
@@ -63,13 +63,13 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	if key != nil && key.replayed {
 		c.header.Set(spec.HeaderReplayed, "true")
 		c.awaitReplayedRollout(key.rollout, index)
-		return answer, nil
+		return response, nil
 	}
 	c.setRolloutHeader(c.rolloutID())
 	for _, warning := range c.warnings {
 		c.header.Add(spec.HeaderWarning, warning)
 	}
-	return c.afterWrite(answer, index)
+	return c.afterWrite(response, index)
 }
 
 // mayDefer reports whether a write failed that may fit a commit without its changes.
@@ -77,8 +77,8 @@ func (c *call) mayDefer(err error) bool {
 	return model.CodeOf(err) == model.TooLarge && c.rollout != nil && !c.deferChanges
 }
 
-// afterWrite waits for what the write caused, and returns the answer.
-func (c *call) afterWrite(answer reply, index uint64) (reply, error) {
+// afterWrite waits for what the write caused, and returns the response.
+func (c *call) afterWrite(response reply, index uint64) (reply, error) {
 	if c.endpoint.markDeleted != nil {
 		c.awaitDeletion()
 	}
@@ -92,7 +92,7 @@ func (c *call) afterWrite(answer reply, index uint64) (reply, error) {
 	if c.wait > 0 {
 		c.awaitRollout(c.rolloutID(), index)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // checkMayWrite checks that the caller may do the write, or has done it with the same idempotency key. If this node's state says no, it
@@ -113,26 +113,26 @@ func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
 
 // writeOnce is one attempt of the transaction.
 func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, error) {
-	if answer, done, err := c.replay(tx, key); done || err != nil {
-		return answer, err
+	if response, done, err := c.replay(tx, key); done || err != nil {
+		return response, err
 	}
 	c.showsSecret = false
 	at, value, err := c.checkedWrite(tx, func(c *call, tx *state.Tx, at scope) (any, error) { return c.writeOrMark(tx, at, mark) })
 	if err != nil {
 		return reply{}, err
 	}
-	answer, err := c.encode(value)
+	response, err := c.encode(value)
 	if err != nil {
 		return reply{}, err
 	}
-	if err := c.audit(tx, at, answer); err != nil {
+	if err := c.audit(tx, at, response); err != nil {
 		return reply{}, err
 	}
 	c.warnings = changeWarnings(tx, at)
-	return answer, key.keep(tx, answer, c, at)
+	return response, key.keep(tx, response, c, at)
 }
 
-// maxWarnings is how many warnings the header of an answer has.
+// maxWarnings is how many warnings the header of a response has.
 const maxWarnings = 3
 
 // changeWarnings returns the first warnings of the changes that a write has queued on hosts which the caller may read.

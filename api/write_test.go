@@ -91,7 +91,7 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 	}
 }
 
-// A stored answer is not sent again if its sender's rights have changed.
+// A stored response is not sent again if its sender's rights have changed.
 func TestReplayNeedsRights(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -113,7 +113,7 @@ func TestReplayNeedsRights(t *testing.T) {
 		}, 403},
 		{"shut out of the environment", "users", "acme", "POST", inDev + "/settings/", secret("k4"), func(who string) { s.join(who, "no access", "acme/Dev") }, 404},
 		{"no administrator any more", "admin", "acme", "POST", "/organizations/acme/access", "", func(who string) { s.group("acme", "admin", "admin"); s.join(who, "users", "acme") }, 403},
-		{"removed, of what had no answer", "users", "acme", "DELETE", inDev + "/settings/k0", "", func(string) { s.group("acme", "users") }, 204},
+		{"removed, of what had no response", "users", "acme", "DELETE", inDev + "/settings/k0", "", func(string) { s.group("acme", "users") }, 204},
 	} {
 		who, key := "sender"+string(rune('a'+i)), aKey+string(rune('a'+i))
 		s.user(who, c.group, c.where)
@@ -128,7 +128,7 @@ func TestReplayNeedsRights(t *testing.T) {
 			t.Errorf("%s: %d %s, again %d %s, want %d", c.name, first.status, first.body, again.status, again.body, c.status)
 		}
 		if c.status >= 300 && (strings.Contains(again.body, "s3cret") || strings.Contains(again.body, "secretKey") || again.header.Get(spec.HeaderReplayed) != "") {
-			t.Errorf("%s shows the answer: %s", c.name, again.body)
+			t.Errorf("%s shows the response: %s", c.name, again.body)
 		}
 	}
 	// Renaming or deleting the object does not change the sender's rights.
@@ -184,7 +184,7 @@ func TestConcurrentReplays(t *testing.T) {
 	}
 }
 
-// The stored data of a request reveals neither the answer nor the request.
+// The stored data of a request reveals neither the response nor the request.
 func TestStoredAnswersHoldNoSecret(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -210,7 +210,7 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 	if found == 0 {
 		t.Error("nothing is kept")
 	}
-	// A large answer is not stored, and the second request gets an error that says so.
+	// A large response is not stored, and the second request gets an error that says so.
 	many := `{"newOrUpdatedSettings": [{"key": "big", "value": "` + strings.Repeat("x", 40<<10) + `"}]}`
 	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 200 {
 		t.Fatalf("%d", a.status)

@@ -19,7 +19,7 @@ import (
 )
 
 // runAsNode is the environment variable that makes the test binary run a single node, for faults that may end
-// the process. It holds store, address and folder.
+// the process. It holds store, address and directory.
 const runAsNode = "MUSTER_TEST_AS_NODE"
 
 // Exit statuses of such a node.
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runNode runs a node until it is known how it handles its folder.
+// runNode runs a node until it is known how it handles its directory.
 func runNode(args []string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), clustertest.Timeout)
 	defer cancel()
@@ -218,7 +218,7 @@ func startFlipped(t *testing.T, store, addr, dir string) (code int, said string)
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// flipAfter changes the digit after a text in the newest snapshot's metadata.
+// flipAfter changes the digit after a string in the newest snapshot's metadata.
 func flipAfter(t *testing.T, dir, key string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "raft", "snapshots", "*", "meta"))

@@ -55,7 +55,7 @@ func (b *peerBook) list() (out []peerAddr) {
 	return out
 }
 
-// record is the content of DATA/node.json: the member that this folder belongs to, and how it was created. It
+// record is the content of DATA/node.json: the member that this directory belongs to, and how it was created. It
 // is written after everything that it refers to.
 type record struct {
 	Node      string     `json:"node"`
@@ -131,13 +131,13 @@ type identity struct {
 	fresh     bool          // created by this start
 }
 
-// prepare reads the identity of the member that the data folder belongs to, or creates it.
+// prepare reads the identity of the member that the data directory belongs to, or creates it.
 func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) {
 	path, pkiDir := recordPath(cfg.DataDir), filepath.Join(cfg.DataDir, "pki")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err == nil {
-			return nil, fmt.Errorf("the data folder %s has a raft log but no node.json: put that file back, or give the node an empty folder", cfg.DataDir)
+			return nil, fmt.Errorf("the data directory %s has a raft log but no node.json: put that file back, or give the node an empty directory", cfg.DataDir)
 		}
 		b, err := newIdentity(ctx, cfg, self, pkiDir)
 		if err != nil {
@@ -156,10 +156,10 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 		return nil, fmt.Errorf("%s is damaged: %s: %w", path, storage.RepairAdvice, err)
 	}
 	if b.Node != cfg.Name {
-		return nil, fmt.Errorf("the data folder %s belongs to the node %q: start it under that name, or give %q a folder of its own", cfg.DataDir, b.Node, cfg.Name)
+		return nil, fmt.Errorf("the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own", cfg.DataDir, b.Node, cfg.Name)
 	}
 	if b.Schema > cfg.Schema {
-		return nil, fmt.Errorf("the data folder %s has schema %d, and this software supports schemas up to %d: start %s",
+		return nil, fmt.Errorf("the data directory %s has schema %d, and this software supports schemas up to %d: start %s",
 			cfg.DataDir, b.Schema, cfg.Schema, orLater(b.Version))
 	}
 	if b.id, err = pki.Load(pkiDir); err != nil {
@@ -220,7 +220,7 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 }
 
 // Forget deletes the log, snapshots and certificates of a stopped node, so that it can join a cluster. Other
-// files in the folder are kept. It fails while a server uses the folder.
+// files in the directory are kept. It fails while a server uses the directory.
 func Forget(dir string) error {
 	lock, err := storage.Lock(dir)
 	if err != nil {
@@ -232,7 +232,7 @@ func Forget(dir string) error {
 func forget(dir string) error {
 	for _, name := range []string{"raft", "node.json", "pki"} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("emptying the data folder: %w", err)
+			return fmt.Errorf("emptying the data directory: %w", err)
 		}
 	}
 	return nil

@@ -117,7 +117,7 @@ func (v testClient) dial(n *cluster.Node, k transport.Kind) net.Conn {
 	return c
 }
 
-// isRefused reports whether a connection was closed without an answer.
+// isRefused reports whether a connection was closed without a response.
 func (v testClient) isRefused(n *cluster.Node, k transport.Kind) bool {
 	v.t.Helper()
 	one := make([]byte, 1)
@@ -157,7 +157,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	member := newTestClient(t, load(removed))
 	for _, op := range []byte{'i', 'h', 't'} {
 		if op != 'h' && !member.call(leader, op) {
-			t.Fatalf("a member gets no answer to %q", op)
+			t.Fatalf("a member gets no response to %q", op)
 		}
 	}
 	long := member.dial(leader, transport.Hub)
@@ -213,12 +213,12 @@ func TestOnlyMembersAreServed(t *testing.T) {
 			}
 			for _, op := range []byte("cqtihxmr") {
 				if v.call(n, op) {
-					t.Errorf("%s gets an answer to %q from %s", name, string(rune(op)), n.Name())
+					t.Errorf("%s gets a response to %q from %s", name, string(rune(op)), n.Name())
 				}
 			}
 		}
 	}
-	// After a restart from its folder it is refused and stops again.
+	// After a restart from its directory it is refused and stops again.
 	c.Kill(removed)
 	c.Restart(removed)
 	select {

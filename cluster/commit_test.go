@@ -144,7 +144,7 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 	var mu sync.Mutex
 	outcomes := map[string]model.Code{}
 	sum := map[model.Code]int{}
-	// More than can be in flight. The deadline must leave time for the leader's answer on a busy machine.
+	// More than can be in flight. The deadline must leave time for the leader's response on a busy machine.
 	for round := 0; sum[model.Unavailable] < 10 && round < 5; round++ {
 		for i := range 64 {
 			wg.Go(func() {
@@ -176,7 +176,7 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 	}
 }
 
-// The answer to an applied commit is lost, so it is sent again.
+// The response to an applied commit is lost, so it is sent again.
 func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
@@ -196,7 +196,7 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 	}
 }
 
-// The leader dies between the commit and its answer.
+// The leader dies between the commit and its response.
 func TestRepeatedCommitTakesEffectOnceAfterLeaderChange(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)

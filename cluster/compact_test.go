@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// snapshotIndex returns the index of the newest snapshot in a node's folder, or 0.
+// snapshotIndex returns the index of the newest snapshot in a node's directory, or 0.
 func snapshotIndex(t *testing.T, dir string) (newest uint64) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "raft", "snapshots", "*", "meta"))

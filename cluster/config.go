@@ -47,7 +47,7 @@ type Config struct {
 	Listener      net.Listener  // serves the cluster port instead of binding ClusterAddr
 	Transport     transport.Options
 	Schema        int              // the highest supported schema; 0: state.Schema; for tests
-	Detail        func() string    // returns a text for Status; may be nil
+	Detail        func() string    // returns a string for Status; may be nil
 	Warnings      func() []string  // returns what an administrator should look after on this node; may be nil
 	Now           func() time.Time // the machine's clock; nil: time.Now
 	Disk          Disk             // when the disk counts as nearly full
@@ -60,7 +60,7 @@ type Disk struct {
 	Space   func(dir string) (free, total int64, err error) // free and total bytes of the disk; nil: storage.DiskSpace
 }
 
-// Bootstrap configures how a node with an empty folder becomes a member. The zero value creates a cluster of
+// Bootstrap configures how a node with an empty directory becomes a member. The zero value creates a cluster of
 // one node.
 type Bootstrap struct {
 	// Expect is the number of nodes that create a cluster together. Each has the same Secret (16 bytes or
@@ -128,7 +128,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, err
 	}
 	if c.DataDir == "" {
-		return c, errors.New("no data folder is given")
+		return c, errors.New("no data directory is given")
 	}
 	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
 		return c, errors.New("a node either creates a cluster with others or joins one: give an expected number or a join token, not both")

@@ -11,7 +11,7 @@ func (n *Node) diskChecker() func(context.Context) {
 	w, logged := n.disk.Disk, ""
 	return func(ctx context.Context) {
 		if free, total, err := n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
-			n.log.Debug("the free space of the data folder is not known", "error", err)
+			n.log.Debug("the free space of the data directory is not known", "error", err)
 		} else if full, changed := w.Check(free, total); full != "" && changed {
 			n.log.Error("make room: "+full, "data", n.cfg.DataDir)
 		} else if changed {

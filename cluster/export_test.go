@@ -13,7 +13,7 @@ import (
 // Fault reports whether an attempt to commit fails, by its number from 0.
 type Fault func(try int) bool
 
-// UpdateWithFaults is like Update. If before returns true, an attempt is not made; if after does, its answer is
+// UpdateWithFaults is like Update. If before returns true, an attempt is not made; if after does, its response is
 // lost.
 func (n *Node) UpdateWithFaults(ctx context.Context, before, after Fault, fn func(*state.Tx) error) error {
 	ctx, cancel := n.deadline(ctx)
@@ -131,7 +131,7 @@ func PauseApply(n *Node) (release func()) { return n.store.Batch().Abort }
 // Request encodes a request without a body.
 func Request(op byte) []byte { return frame{id: 7, timeout: time.Minute, op: op}.encode(nil) }
 
-// ReadOK reads an answer and reports whether it is not an error.
+// ReadOK reads a response and reports whether it is not an error.
 func ReadOK(r io.Reader) bool {
 	f, err := readFrame(r)
 	return err == nil && f.op == opOK

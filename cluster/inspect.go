@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Folder is the data folder of a stopped node, opened for reading.
-type Folder struct {
+// Directory is the data directory of a stopped node, opened for reading.
+type DataDir struct {
 	dir       string
 	given     []state.TableDef
 	tables    *state.Tables
@@ -24,8 +24,8 @@ type Folder struct {
 	remove    func() error  // deletes it
 }
 
-// OpenFolder opens the folder of a stopped node. It fails while a server uses the folder.
-func OpenFolder(dir string, given []state.TableDef) (*Folder, error) {
+// OpenDataDir opens the directory of a stopped node. It fails while a server uses the directory.
+func OpenDataDir(dir string, given []state.TableDef) (*DataDir, error) {
 	all, err := tables(given)
 	if err != nil {
 		return nil, err
@@ -34,13 +34,13 @@ func OpenFolder(dir string, given []state.TableDef) (*Folder, error) {
 		return nil, err
 	}
 	raftDir := filepath.Join(dir, "raft")
-	f := &Folder{dir: dir, given: given, tables: all, snapshots: storage.ReadSnapshots(raftDir)}
+	f := &DataDir{dir: dir, given: given, tables: all, snapshots: storage.ReadSnapshots(raftDir)}
 	f.logs, f.remove, err = storage.OpenCopy(raftDir)
 	return f, err
 }
 
 // Close deletes the copy of the log.
-func (f *Folder) Close() error { return f.remove() }
+func (f *DataDir) Close() error { return f.remove() }
 
 // LogLine describes one entry of the log. It contains the sizes of values, not the values.
 type LogLine struct {
@@ -78,7 +78,7 @@ type WriteLine struct {
 // Log calls each for the entries between two indexes until each fails. 0 means the beginning or the end of the
 // log. It continues after damaged entries. A range of entries that a snapshot has replaced, for example in a
 // restore, is reported as one line.
-func (f *Folder) Log(from, to uint64, each func(LogLine) error) error {
+func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 	first, err := f.logs.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
@@ -113,18 +113,18 @@ func (f *Folder) Log(from, to uint64, each func(LogLine) error) error {
 }
 
 // absent reports whether the log has no entry with that index, which is not necessarily damage.
-func (f *Folder) absent(i uint64) bool {
+func (f *DataDir) absent(i uint64) bool {
 	_, err := f.entry(i)
 	return errors.Is(err, raft.ErrLogNotFound)
 }
 
-func (f *Folder) entry(i uint64) (*raft.Log, error) {
+func (f *DataDir) entry(i uint64) (*raft.Log, error) {
 	var e raft.Log
 	err := storage.Guard(f.dir, func() error { return f.logs.GetLog(i, &e) })
 	return &e, err
 }
 
-func (f *Folder) line(i uint64) LogLine {
+func (f *DataDir) line(i uint64) LogLine {
 	e, err := f.entry(i)
 	if err != nil {
 		return LogLine{Index: i, Kind: "damaged", Damage: err.Error()}
@@ -178,7 +178,7 @@ func commitLine(c *state.Commit) CommitLine {
 
 // State rebuilds the node's state from its newest intact snapshot and the log after it, up to the first damaged
 // entry. Notes list what was skipped. The last entries may never have been committed.
-func (f *Folder) State() (view *state.View, notes []string, err error) {
+func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	var stopped error
 	machine, store, err := newMachine(f.given, state.Options{}, slog.New(slog.DiscardHandler), func(err error) { stopped = err })
 	if err != nil {
@@ -208,7 +208,7 @@ func (f *Folder) State() (view *state.View, notes []string, err error) {
 }
 
 // replay applies the log from an index on. It returns why it stopped early, or "".
-func (f *Folder) replay(apply func(*raft.Log) error, next uint64) string {
+func (f *DataDir) replay(apply func(*raft.Log) error, next uint64) string {
 	first, err1 := f.logs.FirstIndex()
 	last, err2 := f.logs.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {
@@ -230,4 +230,4 @@ func (f *Folder) replay(apply func(*raft.Log) error, next uint64) string {
 }
 
 // Secret reports whether the values of a table are secret.
-func (f *Folder) Secret(table string) bool { return f.tables.Secret(table) }
+func (f *DataDir) Secret(table string) bool { return f.tables.Secret(table) }

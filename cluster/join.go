@@ -124,7 +124,7 @@ func (n *Node) serveJoin(ctx context.Context) {
 				ans = &joinAnswer{Code: model.CodeOf(err), Error: err.Error()}
 			}
 			if err := json.NewEncoder(c).Encode(ans); err != nil {
-				n.log.Warn("a joining node did not get its answer", "member", req.Member.Name, "error", err)
+				n.log.Warn("a joining node did not get its response", "member", req.Member.Name, "error", err)
 			}
 		})
 	}

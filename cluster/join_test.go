@@ -82,7 +82,7 @@ func TestWrongTokensAreRefused(t *testing.T) {
 	if m := c.Node(0).Members(); len(m) != 1 {
 		t.Errorf("members %+v", m)
 	}
-	// The name of a voter is refused. The same folder can then be used with another name.
+	// The name of a voter is refused. The same directory can then be used with another name.
 	dir := t.TempDir()
 	_, err := open(t, cluster.Config{Name: "node-0", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: good}})
 	if err == nil || !strings.Contains(err.Error(), "choose another name") {
@@ -187,7 +187,7 @@ func TestBusCertificateIsPinned(t *testing.T) {
 	_ = conn.Close()
 }
 
-func TestDataFolderIsLocked(t *testing.T) {
+func TestDataDirectoryIsLocked(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	n, err := open(t, cluster.Config{Name: "alfa", DataDir: dir})
@@ -209,14 +209,14 @@ func TestDataFolderIsLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil || !strings.Contains(err.Error(), `"alfa"`) {
-		t.Errorf("another name on the folder: %v", err)
+		t.Errorf("another name on the directory: %v", err)
 	}
 	if _, err := open(t, cluster.Config{Name: "alfa", DataDir: dir}); err != nil {
 		t.Errorf("the same again: %v", err)
 	}
 }
 
-func TestFailedFirstStartLeavesEmptyFolder(t *testing.T) {
+func TestFailedFirstStartLeavesEmptyDirectory(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1)
 	dir := t.TempDir()
@@ -291,13 +291,13 @@ func TestForgetThenJoin(t *testing.T) {
 	}
 }
 
-func TestUnwritableDataFolder(t *testing.T) {
+func TestUnwritableDataDirectory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, err := open(t, cluster.Config{Name: "alfa", DataDir: filepath.Join(file, "data")})
-	if err == nil || !strings.Contains(err.Error(), "data folder") {
+	if err == nil || !strings.Contains(err.Error(), "data directory") {
 		t.Errorf("got %v", err)
 	}
 	for _, name := range []string{"", "Alfa", "a b", "-a", strings.Repeat("a", 64), "a/b"} {

@@ -36,7 +36,7 @@ type keyStore struct {
 	missingIDs atomic.Pointer[[]string] // ids that the state refers to and this node lacks, as of the last check
 }
 
-// ClusterKeyPath returns the path of the cluster keys in a node's data folder.
+// ClusterKeyPath returns the path of the cluster keys in a node's data directory.
 func ClusterKeyPath(dataDir string) string { return filepath.Join(dataDir, "pki", clusterKeyFile) }
 
 // loadKeys reads the file. A new node has none.
@@ -72,8 +72,8 @@ func (k *keyStore) add(keys ...*seal.Key) error {
 	return nil
 }
 
-// ImportKeys adds keys to the data folder of a stopped node and returns the ids of the new ones. It renames a
-// damaged key file to one that ends in .damaged. It fails while a server uses the folder.
+// ImportKeys adds keys to the data directory of a stopped node and returns the ids of the new ones. It renames a
+// damaged key file to one that ends in .damaged. It fails while a server uses the directory.
 func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) {
 	lock, err := storage.Lock(dataDir)
 	if err != nil {

@@ -73,7 +73,7 @@ func update(t *testing.T, n *cluster.Node, fn func(tx *state.Tx) error) {
 	}
 }
 
-// filesWithSecret returns the files below a folder that contain the secret in plain text.
+// filesWithSecret returns the files below a directory that contain the secret in plain text.
 func filesWithSecret(t *testing.T, dir string) (shown []string) {
 	t.Helper()
 	files := 0

@@ -333,7 +333,7 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 		return fmt.Errorf("waiting for the writes in progress: %w", err)
 	}
 	defer resume()
-	var sent chan error // the answer to the request, once it was sent
+	var sent chan error // the response to the request, once it was sent
 	for n.raft.State() == raft.Leader {
 		if sent == nil && next.LastIndex >= n.raft.LastIndex() {
 			sent = make(chan error, 1)

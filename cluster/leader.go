@@ -143,8 +143,8 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 }
 
 // QueryLeader calls Config.HandleQuery on the leader, which may be this node. It retries if the leader or the
-// connection is lost, so the query must not change anything. Query and answer must be smaller than 1 MiB. It
-// returns the errors of HandleQuery that have a code, and Unavailable if there is no answer before the
+// connection is lost, so the query must not change anything. Query and response must be smaller than 1 MiB. It
+// returns the errors of HandleQuery that have a code, and Unavailable if there is no response before the
 // deadline.
 func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error) {
 	ctx, cancel := n.deadline(ctx)

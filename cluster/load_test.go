@@ -114,7 +114,7 @@ func (l *load) read(id, node int, h *history) {
 	h.add(id, operation{kind: opRead}, l.injector.read(v, h.object), call)
 }
 
-// checkTime records the leader's time in an answer and compares it with what clients had seen before the
+// checkTime records the leader's time in a response and compares it with what clients had seen before the
 // request.
 func (l *load) checkTime(before int64, now time.Time) {
 	if back := before - now.UnixNano(); time.Duration(back) > clockLimit {

@@ -69,7 +69,7 @@ func (n *Node) Remove(ctx context.Context, name string, force bool) error {
 	return err
 }
 
-// Leave removes this node from its cluster, like Remove. Shut it down afterwards; its data folder can no longer be
+// Leave removes this node from its cluster, like Remove. Shut it down afterwards; its data directory can no longer be
 // used.
 func (n *Node) Leave(ctx context.Context, force bool) error {
 	n.leaving.Store(true)
@@ -249,7 +249,7 @@ func (n *Node) authorize(p transport.Peer) error {
 }
 
 // authorizeInbound authorizes a node that connects to this one. On a forward connection each request is
-// authorized instead, so that the answer can contain the reason.
+// authorized instead, so that the response can contain the reason.
 func (n *Node) authorizeInbound(k transport.Kind, p transport.Peer) error {
 	if k == transport.Forward || !n.authorizing.Load() {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Requests between nodes, and the two kinds of answers.
+// Requests between nodes, and the two kinds of responses.
 const (
 	opCommit      = 'c' // a commit -> its result; leader only
 	opReadIndex   = 'q' // the sender's term -> readIndex; leader only
@@ -24,7 +24,7 @@ const (
 	opForceRemove = 'X' // likewise, even if no majority remains
 	opTransfer    = 'm' // a name or nothing -> nothing: transfers the leadership; leader only
 	opRenew       = 'r' // a certificate request -> the certificate, both DER; leader only
-	opQuery       = 'a' // a query for Config.HandleQuery -> its answer; leader only
+	opQuery       = 'a' // a query for Config.HandleQuery -> its response; leader only
 	opKeys        = 'k' // JSON ids of cluster keys -> those that the node has
 	opOK          = '+'
 	opErr         = '-'
@@ -38,12 +38,12 @@ const (
 
 var errFrame = errors.New("malformed message")
 
-// frame is a request or an answer: length of the body, id, timeout in milliseconds, op, body, and a CRC-32C of
+// frame is a request or a response: length of the body, id, timeout in milliseconds, op, body, and a CRC-32C of
 // all that. TLS protects the bytes on the network, the checksum those in memory before and after: otherwise a
 // commit that was corrupted there would get into the log of every node.
 type frame struct {
 	id      uint64
-	timeout time.Duration // how long the sender waits; 0 in an answer
+	timeout time.Duration // how long the sender waits; 0 in a response
 	op      byte
 	body    []byte
 }
@@ -145,7 +145,7 @@ func decodeResult(b []byte) (state.Result, error) {
 	}, nil
 }
 
-// readIndex is the leader's answer to opReadIndex.
+// readIndex is the leader's response to opReadIndex.
 type readIndex struct {
 	index uint64
 	nanos int64

@@ -38,7 +38,7 @@ type Node struct {
 	self     peerAddr
 	record   savedRecord // content of node.json
 
-	lock      io.Closer        // of the data folder
+	lock      io.Closer        // of the data directory
 	disk      *storage.Storage // nil until it is open
 	store     *state.Store
 	raft      *raft.Raft
@@ -80,9 +80,9 @@ type Node struct {
 	wg          sync.WaitGroup
 }
 
-// Open starts a node. It locks the data folder, opens the port, joins or creates a cluster if the folder does
+// Open starts a node. It locks the data directory, opens the port, joins or creates a cluster if the directory does
 // not belong to a member yet, and starts raft. The context bounds joining. Open returns before there is a
-// leader; see WaitReady. If it fails, an empty folder stays empty.
+// leader; see WaitReady. If it fails, an empty directory stays empty.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {

@@ -44,7 +44,7 @@ func (a *queryHandler) config(_ int, cfg *cluster.Config) {
 	}
 }
 
-// Each node is asked. The answers and errors come from the leader.
+// Each node is asked. The responses and errors come from the leader.
 func TestQueryLeader(t *testing.T) {
 	t.Parallel()
 	a := &queryHandler{err: map[string]error{}, gate: map[string]chan struct{}{}, asked: make(chan string, 100)}
@@ -63,14 +63,14 @@ func TestQueryLeader(t *testing.T) {
 			t.Errorf("%s: %v", n.Name(), err)
 		}
 	}
-	// Without an answer, the call ends with its deadline.
+	// Without a response, the call ends with its deadline.
 	a.mu.Lock()
 	a.gate[c.Leader().Name()] = make(chan struct{})
 	a.mu.Unlock()
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if _, err := c.Node(c.FollowerIndex()).QueryLeader(ctx, nil); model.CodeOf(err) != model.Unavailable {
-		t.Errorf("without an answer: %v", err)
+		t.Errorf("without a response: %v", err)
 	}
 }
 

@@ -31,7 +31,7 @@ type fakeEntry struct {
 	done   chan struct{}
 }
 
-// Error waits for the answer.
+// Error waits for the response.
 func (e *fakeEntry) Error() error { <-e.done; return nil }
 
 func (e *fakeEntry) Response() any { return state.Result{} }

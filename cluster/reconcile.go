@@ -179,7 +179,7 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 		m, ok := state.Get[Member](n.Local(), n.cfg.Name)
 		switch {
 		case !n.HasLeader():
-			n.announceAddress(ctx) // the answer may be that this node was removed
+			n.announceAddress(ctx) // the response may be that this node was removed
 			pause = min(pause, n.cfg.Timing.Attempt)
 		case ok:
 			if now := n.info().member(m.Joined); *now != *m {

@@ -29,18 +29,18 @@ type Recovered struct {
 	Dropped []string  `json:"dropped"` // names of the removed members
 }
 
-// Recover makes the stopped node of a data folder the only member of its cluster, after a majority was
+// Recover makes the stopped node of a data directory the only member of its cluster, after a majority was
 // permanently lost. ClusterAdvertise is the node's new address; "" keeps the old one. Everything in the node's
 // log is kept, whether acknowledged or not; data that only other nodes had is lost. A new epoch starts. The
-// other members lose their rows and stop with ErrRemoved when they contact this node; their folders must never
-// be used again. Recover fails and changes nothing if a server uses the folder or the folder is damaged.
+// other members lose their rows and stop with ErrRemoved when they contact this node; their directories must never
+// be used again. Recover fails and changes nothing if a server uses the directory or the directory is damaged.
 func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "node.json")); err != nil {
-		return nil, fmt.Errorf("%s is not the folder of a member of a cluster: %w", cfg.DataDir, err)
+		return nil, fmt.Errorf("%s is not the directory of a member of a cluster: %w", cfg.DataDir, err)
 	}
 	lock, err := storage.Lock(cfg.DataDir)
 	if err != nil {
@@ -48,19 +48,19 @@ func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 	}
 	var out *Recovered
 	err = storage.Guard(cfg.DataDir, func() error {
-		out, err = recoverFolder(ctx, cfg)
+		out, err = recoverDataDir(ctx, cfg)
 		return err
 	})
 	return out, errors.Join(err, lock.Close())
 }
 
-func recoverFolder(ctx context.Context, cfg Config) (_ *Recovered, err error) {
+func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	boot, err := prepare(ctx, cfg, peerAddr{Name: cfg.Name})
 	if err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err != nil {
-		return nil, fmt.Errorf("the folder has no raft log, so there is nothing to recover: %w", err)
+		return nil, fmt.Errorf("the directory has no raft log, so there is nothing to recover: %w", err)
 	}
 	quiet := hclog.NewNullLogger()
 	r := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: boot.keys}

@@ -50,8 +50,8 @@ func TestRecover(t *testing.T) {
 		t.Errorf("under another name: %v", err)
 	}
 	other.DataDir = t.TempDir()
-	if _, err := cluster.Recover(t.Context(), other); err == nil || !strings.Contains(err.Error(), "not the folder of a member") {
-		t.Errorf("of an empty folder: %v", err)
+	if _, err := cluster.Recover(t.Context(), other); err == nil || !strings.Contains(err.Error(), "not the directory of a member") {
+		t.Errorf("of an empty directory: %v", err)
 	}
 	got, err := cluster.Recover(t.Context(), cfg)
 	if err != nil {
@@ -96,7 +96,7 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// Recover detects the log store of a folder.
+// Recover detects the log store of a directory.
 func TestRecoverKeepsLogStore(t *testing.T) {
 	t.Parallel()
 	stores(t, func(t *testing.T, store string) {
@@ -116,7 +116,7 @@ func TestRecoverKeepsLogStore(t *testing.T) {
 }
 
 // One bit of the log is flipped. Recover must change nothing.
-func TestRecoverRefusesDamagedFolder(t *testing.T) {
+func TestRecoverRefusesDamagedDirectory(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.WithStore(storage.Bolt))
 	for i := range 5 {
@@ -157,7 +157,7 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	before := snapshotNames(t, dir)
 	cfg := cluster.Config{Name: "node-1", DataDir: dir, Tables: clustertest.Tables()}
 	_, err = cluster.Recover(t.Context(), cfg)
-	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), key) || !strings.Contains(err.Error(), "muster cluster key import") || strings.Contains(err.Error(), "empty its data folder") {
+	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), key) || !strings.Contains(err.Error(), "muster cluster key import") || strings.Contains(err.Error(), "empty its data directory") {
 		t.Fatalf("without the key: %v", err)
 	}
 	other := &seal.Keyring{}
@@ -169,7 +169,7 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 		t.Fatalf("with another key: %v", err)
 	}
 	if after := snapshotNames(t, dir); after != before {
-		t.Errorf("a refusal changed the folder: %s, before %s", after, before)
+		t.Errorf("a refusal changed the directory: %s, before %s", after, before)
 	}
 	if err := os.WriteFile(path, text[:len(text)-5], 0o600); err != nil { // a damaged file is renamed
 		t.Fatal(err)
@@ -195,7 +195,7 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	update(t, c.Node(1), putNote("b", "acme"))
 }
 
-// snapshotNames returns the names in a node's snapshot folder.
+// snapshotNames returns the names in a node's snapshot directory.
 func snapshotNames(t *testing.T, dir string) string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "raft", "snapshots", "*"))

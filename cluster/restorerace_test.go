@@ -70,7 +70,7 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 	// A restore leaves a gap in the log, which is not damage.
 	l := c.LeaderIndex()
 	c.Kill(l)
-	f, err := cluster.OpenFolder(c.DataDir(l), clustertest.Tables())
+	f, err := cluster.OpenDataDir(c.DataDir(l), clustertest.Tables())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func sealedForCluster[T any](state.Reader, *T) string { return state.DomainClust
 // Member is the row of a node that belongs to the cluster. It is written before the node gets a vote.
 type Member struct {
 	Name        string    `json:"name"`
-	Instance    string    `json:"instance"` // random id of its data folder; distinguishes it from earlier nodes with the same name
+	Instance    string    `json:"instance"` // random id of its data directory; distinguishes it from earlier nodes with the same name
 	ClusterAddr string    `json:"clusterAddr"`
 	APIAddr     string    `json:"apiAddr,omitempty"`
 	GossipAddr  string    `json:"gossipAddr,omitempty"`

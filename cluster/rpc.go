@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/cluster/transport"
 )
 
-// Outcomes of a request without an answer. errNotDone: nothing was done, so the request can be repeated.
+// Outcomes of a request without a response. errNotDone: nothing was done, so the request can be repeated.
 // errUnknown: it may have been done, or may still be.
 var (
 	errNotDone = errors.New("not done")
@@ -25,7 +25,7 @@ var (
 // handler answers the requests of other nodes. It must be safe for concurrent use.
 type handler func(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error)
 
-// rpc exchanges requests and answers with other nodes. Each connection carries many at a time.
+// rpc exchanges requests and responses with other nodes. Each connection carries many at a time.
 type rpc struct {
 	mux    *transport.Mux
 	handle handler
@@ -113,7 +113,7 @@ func (r *rpc) serveConn(c net.Conn) {
 	}
 }
 
-// call sends a request to the node at addr and waits for the answer or the end of ctx. The deadline is sent
+// call sends a request to the node at addr and waits for the response or the end of ctx. The deadline is sent
 // along. An error wraps errNotDone or errUnknown.
 func (r *rpc) call(ctx context.Context, addr string, op byte, body []byte) ([]byte, error) {
 	l, err := r.link(ctx, linkKey{addr: addr, commit: op == opCommit, large: op == opCommit && len(body) > largeCommit})
@@ -152,7 +152,7 @@ func (r *rpc) link(ctx context.Context, key linkKey) (*link, error) {
 	}
 }
 
-// dial connects a link and reads answers until the connection breaks.
+// dial connects a link and reads responses until the connection breaks.
 func (r *rpc) dial(addr string, l *link) {
 	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
 	c, err := r.mux.Dial(ctx, addr, transport.Forward)
@@ -227,7 +227,7 @@ func (l *link) fail(err error) {
 	}
 }
 
-// timeoutOf returns the timeout for the other node. It is a little less than the caller's, so that the answer
+// timeoutOf returns the timeout for the other node. It is a little less than the caller's, so that the response
 // "not proposed in time" arrives before the caller gives up.
 func timeoutOf(ctx context.Context) time.Duration {
 	const longest = math.MaxUint32 * time.Millisecond
@@ -252,7 +252,7 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	case f := <-wait:
 		return answerOf(f)
 	case <-l.dead:
-		select { // the answer may have arrived with the last bytes
+		select { // the response may have arrived with the last bytes
 		case f := <-wait:
 			return answerOf(f)
 		default:
@@ -279,7 +279,7 @@ func answerOf(f frame) ([]byte, error) {
 
 const (
 	writeTimeout = 3 * time.Second // after which a connection is closed if the peer reads nothing
-	maxUnsent    = 64 << 20        // bytes queued for one connection: far more than the bounded requests and answers need
+	maxUnsent    = 64 << 20        // bytes queued for one connection: far more than the bounded requests and responses need
 )
 
 // sender writes frames to a connection. Frames that arrive during a write are sent together in the next one.

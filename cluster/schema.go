@@ -39,7 +39,7 @@ func (n *Node) commonSchema(r state.Reader) uint32 {
 }
 
 // recordSchema writes the cluster's schema to node.json, so that older software refuses to start with this
-// folder.
+// directory.
 func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 	err := n.updateRecord(func(r *record) {
 		if raised := int(state.SchemaOf(v)); raised > r.Schema { // at the start the state may be older than node.json

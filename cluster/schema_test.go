@@ -60,7 +60,7 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 	c.Kill(2)
 	_, err := open(t, cluster.Config{Name: "node-2", DataDir: c.DataDir(2), Schema: int(state.Schema), Version: "1.0.0"})
 	if err == nil || !strings.Contains(err.Error(), "version 2.0.0 or later") || !strings.Contains(err.Error(), "schema 2") {
-		t.Errorf("an older node on a folder of the raised schema: %v", err)
+		t.Errorf("an older node on a directory of the raised schema: %v", err)
 	}
 	token, err := c.Leader().CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {

@@ -67,7 +67,7 @@ func (n *Node) info() info {
 	}
 	var err error
 	if in.DiskFree, in.DiskTotal, err = n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
-		n.log.Debug("the free space of the data folder is not known", "error", err)
+		n.log.Debug("the free space of the data directory is not known", "error", err)
 	}
 	if gone := n.goneLeader.Load(); gone != nil {
 		in.GoneLeader = *gone

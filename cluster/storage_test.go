@@ -138,7 +138,7 @@ func TestDamagedVoteIsRefused(t *testing.T) {
 	})
 }
 
-// flipAll flips a bit at a distance from each occurrence of a key in the files below a folder, since some
+// flipAll flips a bit at a distance from each occurrence of a key in the files below a directory, since some
 // occurrences are in unused pages.
 func flipAll(t *testing.T, dir, key string, at int) (n int) {
 	t.Helper()

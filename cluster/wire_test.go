@@ -143,7 +143,7 @@ func TestRPC(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-stuck; cancel() }()
 	if _, err := a.call(ctx, addr, 's', nil); !errors.Is(err, errUnknown) {
-		t.Errorf("no answer: %v", err)
+		t.Errorf("no response: %v", err)
 	}
 	if out, err := a.call(t.Context(), addr, 'e', nil); err != nil || string(out) != "alfa:" {
 		t.Errorf("after that: %q, %v", out, err)
@@ -153,7 +153,7 @@ func TestRPC(t *testing.T) {
 	}
 }
 
-// A reader that arrives while a request is in progress must not use its answer, which may be older than a write
+// A reader that arrives while a request is in progress must not use its response, which may be older than a write
 // acknowledged before the reader arrived.
 func TestReadersShareOnlyLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package deploy serves the agent's installation script and packages. Its folder also holds what the packages are built from.
+// Package deploy serves the agent's installation script and packages. Its directory also holds what the packages are built from.
 package deploy
 
 import (
@@ -31,7 +31,7 @@ const downloadTimeout = 20 * time.Minute
 
 // Installer installs agents from one node.
 type Installer struct {
-	Dir  string   // folder of the agent's packages, with the file SHA256SUMS
+	Dir  string   // directory of the agent's packages, with the file SHA256SUMS
 	Node string   // URL below which machines find /agent/
 	Bus  []string // URLs of the bus
 	// Hubs says that Bus lists the hubs of the current members. The script then asks for them, so that it stays the same when members change.

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Binaries reads the agent's binaries from a folder of this node. They are not part of the state. It is safe for concurrent use.
+// Binaries reads the agent's binaries from a directory of this node. They are not part of the state. It is safe for concurrent use.
 type Binaries struct {
 	dir string
 
@@ -38,13 +38,13 @@ func NewBinaries(dir string) *Binaries { return &Binaries{dir: dir, hashed: map[
 func (b *Binaries) Find(architecture string) (version, digest string, err error) {
 	f, h, err := b.open(architecture)
 	if err != nil {
-		return "", "", model.Errorf(model.Conflict, "this node has no agent for the host's processor %q: install the server's package on all nodes, or name the folder of the binaries with --agent-packages", architecture)
+		return "", "", model.Errorf(model.Conflict, "this node has no agent for the host's processor %q: install the server's package on all nodes, or name the directory of the binaries with --agent-packages", architecture)
 	}
 	defer f.Close()
 	text, err := os.ReadFile(filepath.Join(b.dir, "VERSION"))
 	words := strings.Fields(string(text))
 	if err != nil || len(words) != 1 {
-		return "", "", model.Errorf(model.Conflict, "the version of this node's agent is unknown: write it to the file VERSION in the folder of --agent-packages")
+		return "", "", model.Errorf(model.Conflict, "the version of this node's agent is unknown: write it to the file VERSION in the directory of --agent-packages")
 	}
 	return words[0], h.digest, nil
 }

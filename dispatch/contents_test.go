@@ -44,7 +44,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 				return c
 			}
 		}
-		t.Fatal("no answer")
+		t.Fatal("no response")
 		return wire.Contents{}
 	}
 	catalog := fetch(wire.Missing{Digest: o.Catalogs[0].Digest})

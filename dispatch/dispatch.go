@@ -42,7 +42,7 @@ type Config struct {
 	Log   *slog.Logger
 	// Limits bounds what agents may send. The zero value means limits.Default.
 	Limits limits.Limits
-	// AgentPackages is the folder of the binaries for upgrades of agents.
+	// AgentPackages is the directory of the binaries for upgrades of agents.
 	AgentPackages string
 	// Documents says which versions of inventory documents are kept. The zero value means inventory.DefaultRetention.
 	Documents inventory.Retention

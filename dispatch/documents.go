@@ -15,13 +15,13 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// Limits of the answers in one commit. Values that do not fit are stored before it.
+// Limits of the responses in one commit. Values that do not fit are stored before it.
 const (
 	answersPerCommit = 200
 	bytesPerCommit   = 1 << 20
 )
 
-// answerQueues holds the answers to inventory commands until they are committed. Organizations take turns.
+// answerQueues holds the responses to inventory commands until they are committed. Organizations take turns.
 type answerQueues struct {
 	// What an agent may cause without a run: requests for its native documents, and their bytes.
 	nativeRequests, nativeBytes *limits.Rates
@@ -51,7 +51,7 @@ func newAnswerQueues() *answerQueues {
 	}
 }
 
-// add queues an answer. If the organization has a backlog, it returns a channel on which the caller should wait before it takes the
+// add queues a response. If the organization has a backlog, it returns a channel on which the caller should wait before it takes the
 // next message. Otherwise it returns nil.
 func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
 	q.mu.Lock()
@@ -95,7 +95,7 @@ func (q *answerQueues) take() map[string]*answerBatch {
 	return taken
 }
 
-// runAnswers commits the queued answers. Those that it fails to commit are requested again.
+// runAnswers commits the queued responses. Those that it fails to commit are requested again.
 func (d *Dispatcher) runAnswers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		taken := d.answers.take()
@@ -113,7 +113,7 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 	return nil
 }
 
-// recordAnswers commits answers. If they do not fit one commit, or one is invalid, it commits each half.
+// recordAnswers commits responses. If they do not fit one commit, or one is invalid, it commits each half.
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
 	room := int64(orchestrate.QuotaOf(view, orgID).Bytes) - state.StoredBytes(view, orgID)
@@ -123,15 +123,15 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("answers to inventory commands not recorded yet", "error", err)
 	case len(answers) == 1:
-		d.log.Log(ctx, d.levelFor(answers[0].HostID), "the answer to an inventory command cannot be recorded", "host", answers[0].HostID, "error", err)
+		d.log.Log(ctx, d.levelFor(answers[0].HostID), "the response to an inventory command cannot be recorded", "host", answers[0].HostID, "error", err)
 	default:
 		d.recordAnswers(ctx, orgID, answers[:len(answers)/2])
 		d.recordAnswers(ctx, orgID, answers[len(answers)/2:])
 	}
 }
 
-// onDocument queues the answer to an inventory command. The message is acknowledged before the commit: the request is repeated
-// until its answer is in the state.
+// onDocument queues the response to an inventory command. The message is acknowledged before the commit: the request is repeated
+// until its response is in the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
 	a, err := d.openDocument(data, &doc)

@@ -49,7 +49,7 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 			return []dispatch.Hub{r.makeHub("h2", func(ctx context.Context) (net.Conn, error) {
 				select {
 				case <-hang:
-					return nil, errors.New("no answer")
+					return nil, errors.New("no response")
 				default:
 				}
 				c, err := r.dialTrusted(ctx)

@@ -276,7 +276,7 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	return a, nil
 }
 
-// maxPresenceText is the maximum length of a text in a heartbeat.
+// maxPresenceText is the maximum length of a string in a heartbeat.
 const maxPresenceText = 100
 
 // onPresence handles a heartbeat. If later is true, done is called once the message is recorded.
@@ -322,7 +322,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	var a *model.Agent
 	var seq uint64
 	var order string
-	var record, recordOutcome func(tx *state.Tx) error // recordOutcome omits the texts
+	var record, recordOutcome func(tx *state.Tx) error // recordOutcome omits the messages
 	recorded := false                                  // it is a repetition
 	switch kind {
 	case wire.KindResult:

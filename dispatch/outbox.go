@@ -184,7 +184,7 @@ func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, 
 	return wrote, failed
 }
 
-// affectsAllHosts reports whether an error has a cause beyond one host: no leader, no answer, or the end of
+// affectsAllHosts reports whether an error has a cause beyond one host: no leader, no response, or the end of
 // the term.
 func affectsAllHosts(ctx context.Context, err error) bool {
 	code := model.CodeOf(err)

@@ -25,7 +25,7 @@ const (
 // answer them.
 var ErrStopped = errors.New("this node is no longer the leader")
 
-// pendingQueries are the queries without an answer. They are not stored, because their callers wait for them.
+// pendingQueries are the queries without a response. They are not stored, because their callers wait for them.
 type pendingQueries struct {
 	mu       sync.Mutex
 	byID     map[string]*pendingQuery
@@ -39,7 +39,7 @@ type pendingQuery struct {
 	orgID  string
 	query  wire.Query
 	key    *ecdh.PrivateKey
-	answer chan wire.Answer // buffered; later answers are dropped
+	answer chan wire.Answer // buffered; later responses are dropped
 }
 
 // newPendingQueries returns room for so many queries.
@@ -78,7 +78,7 @@ func (s *pendingQueries) get(id string) *pendingQuery {
 
 // Query sends a question to the agent of a host and waits for the answer until ctx ends. ctx must have a
 // deadline, which the agent gets too. Errors: Conflict if the host has no agent, or the agent is down, too
-// old or had an error; the error of the agent; Unavailable without an answer in time or with too many pending
+// old or had an error; the error of the agent; Unavailable without a response in time or with too many pending
 // queries; ErrStopped.
 func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) (wire.Answer, error) {
 	view := d.cfg.Store.Local().WithTime(time.Now()) // the agent needs the current time, not that of the last commit
@@ -169,7 +169,7 @@ func (d *Dispatcher) reachable(r state.Reader, hostID string) (*model.Agent, err
 	return a, nil
 }
 
-// refusalError converts the error code of an answer to an error.
+// refusalError converts the error code of a response to an error.
 func refusalError(a wire.Answer) error {
 	code := model.Conflict // the machine returned an error, or the agent does not know the subject
 	switch a.Code {
@@ -189,7 +189,7 @@ func refusalError(a wire.Answer) error {
 	return model.Errorf(code, "the agent answered: %s", a.Text)
 }
 
-// onAnswer passes an answer to the caller that waits for it. It sends no receipt, because the agent does not
+// onAnswer passes a response to the caller that waits for it. It sends no receipt, because the agent does not
 // repeat answers.
 func (d *Dispatcher) onAnswer(l *link, data []byte) error {
 	var s wire.SealedAnswer

@@ -30,6 +30,6 @@ func TestUnansweredQueriesOfOneOrganizationBlockNoOther(t *testing.T) {
 		done()
 	}
 	if _, err := ask("busy", 0); err != nil {
-		t.Errorf("after all answers: %v", err)
+		t.Errorf("after all responses: %v", err)
 	}
 }

@@ -91,7 +91,7 @@ func TestQueryIsAnswered(t *testing.T) {
 	if q.Issued.Before(began) { // with the time of the last commit it could expire on the way
 		t.Errorf("sent at %v, issued %v", began, q.Issued)
 	}
-	again := a.nextQuery(ds) // repeated, since there is no answer yet
+	again := a.nextQuery(ds) // repeated, since there is no response yet
 	if again.ID != q.ID {
 		t.Errorf("the repeated query has id %s, want %s", q.ID, again.ID)
 	}

@@ -265,7 +265,7 @@ func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 	return s
 }
 
-// enrol enrols the agent and returns the verified answer.
+// enrol enrols the agent and returns the verified response.
 func (a *FakeAgent) enrol(tok wire.EnrolToken, name string) (w wire.Welcome, refusal string) {
 	t := a.r.t
 	t.Helper()

@@ -97,7 +97,7 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	return due, more
 }
 
-// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the answer.
+// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the response.
 func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID string) *model.Agent {
 	reason := "the host no longer has an agent"
 	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(hostID)); ok {

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Finding is a problem that a check found. Its texts hold no secret.
+// Finding is a problem that a check found. Its messages hold no secret.
 type Finding struct {
 	Setting string // key of the setting to change, or name of the file; "" if there is none
 	Problem string // such as `the pool "fast" does not exist`

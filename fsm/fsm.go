@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ErrStopped is the answer to every entry after one that this node could not apply.
+// ErrStopped is the response to every entry after one that this node could not apply.
 var ErrStopped = errors.New("the state machine has stopped")
 
 // Options configure an FSM. All fields are required.
@@ -42,8 +42,8 @@ func New(o Options) *FSM { return &FSM{st: o.Store, log: o.Log, fatal: o.Fatal} 
 // Apply applies one entry; see ApplyBatch.
 func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries, whose changes become visible together. The answer to a command is a state.Result, or an
-// error if the FSM has stopped. The answer to any other entry is nil.
+// ApplyBatch applies entries, whose changes become visible together. The response to a command is a state.Result, or an
+// error if the FSM has stopped. The response to any other entry is nil.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	if f.stopped != nil {

@@ -252,7 +252,7 @@ func (s *search) describe(command session) string {
 		text = "`sudo " + text[1:]
 	}
 	if text += " by " + s.whoRan(command); command.unverified {
-		text = "unverified, from syslog: " + text // first, since long texts are cut
+		text = "unverified, from syslog: " + text // first, since long strings are cut
 	}
 	return text
 }

@@ -22,13 +22,13 @@ import (
 
 // Machine is a real or simulated machine. Its methods may be called concurrently.
 type Machine interface {
-	// Facts returns texts and numbers by the names in docs/reference/inventory.md.
+	// Facts returns strings and numbers by the names in docs/reference/inventory.md.
 	Facts() map[string]any
 	// Packages returns the versions of the installed packages by name. Spaces separate several versions.
 	Packages(ctx context.Context) (map[string]string, error)
-	// PackagesStamp cheaply returns a text that changes when packages do.
+	// PackagesStamp cheaply returns a string that changes when packages do.
 	PackagesStamp() string
-	// Plugins returns the plugin folder.
+	// Plugins returns the plugin directory.
 	Plugins() fs.FS
 	// Execute runs a plugin's command line until it ends, ctx ends, or it has printed more than wire.MaxDocument.
 	Execute(ctx context.Context, argv []string) (sys.Result, error)
@@ -41,10 +41,10 @@ type FactsStamper interface {
 }
 
 const (
-	pollInterval  = 5 * time.Second // of the plugin folder and the packages' stamp
+	pollInterval  = 5 * time.Second // of the plugin directory and the packages' stamp
 	factsInterval = time.Minute
 	maxRunning    = 12 // requests at once; others are dropped, and the orchestrator repeats them
-	// Answers are kept for repeated requests, up to a number and a time.
+	// Responses are kept for repeated requests, up to a number and a time.
 	maxKept  = 8
 	keepTime = 2 * time.Minute
 	// announcedDigits is the length of the digests in heartbeats.
@@ -237,7 +237,7 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 	return d
 }
 
-// loadCommands reads the plugin folder, and logs each of its problems once.
+// loadCommands reads the plugin directory, and logs each of its problems once.
 func (v *Inventory) loadCommands() Commands {
 	c := Load(v.machine.Plugins())
 	v.mu.Lock()

@@ -181,14 +181,14 @@ func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 		select {
 		case first = <-v.Documents():
 		case <-ctx.Done():
-			t.Fatal("no answer")
+			t.Fatal("no response")
 		}
 	}
 	if again := v.answer(ctx, wire.Collect{Run: "2", Command: "random", Known: first.Digest}); again.Digest != first.Digest || again.Value != nil {
-		t.Errorf("the second answer is %+v, want only the digest of %+v", again, first)
+		t.Errorf("the second response is %+v, want only the digest of %+v", again, first)
 	}
 	if next := v.answer(ctx, wire.Collect{Run: "3", Command: "random", Known: first.Digest}); next.Value == nil {
-		t.Error("the next run got the old answer")
+		t.Error("the next run got the old response")
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// AllowedFile is the file in the plugin folder that names the allowed commands. Without it, all plugins are allowed.
+// AllowedFile is the file in the plugin directory that names the allowed commands. Without it, all plugins are allowed.
 const AllowedFile = "allowed"
 
 const (
@@ -44,7 +44,7 @@ type Commands struct {
 	problemOf map[string]string // by the name of the command that it probably concerns
 }
 
-// Load reads the *.cfg files of a plugin folder, which need not exist. A bad file or section does not affect the others.
+// Load reads the *.cfg files of a plugin directory, which need not exist. A bad file or section does not affect the others.
 func Load(dir fs.FS) Commands {
 	c := Commands{Problems: []string{}, problemOf: map[string]string{}, Commands: []Plugin{
 		{Name: wire.CommandFacts, Description: "System, hardware and addresses", Format: "json", Allowed: true},
@@ -57,7 +57,7 @@ func Load(dir fs.FS) Commands {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			c.report("the plugin folder", "", err)
+			c.report("the plugin directory", "", err)
 		}
 		return c
 	}
@@ -188,7 +188,7 @@ func (c Commands) find(name string) (Plugin, error) {
 	case i >= 0 && c.Commands[i].Allowed:
 		return c.Commands[i], nil
 	case i >= 0:
-		return Plugin{}, fmt.Errorf("this machine does not allow %s: add it to the file %q in its plugin folder", c.Commands[i].Name, AllowedFile)
+		return Plugin{}, fmt.Errorf("this machine does not allow %s: add it to the file %q in its plugin directory", c.Commands[i].Name, AllowedFile)
 	case c.problemOf[name] != "":
 		return Plugin{}, errors.New(c.problemOf[name])
 	}
@@ -205,7 +205,7 @@ func (c Commands) find(name string) (Plugin, error) {
 	return Plugin{}, errors.New(text)
 }
 
-// statProtected fails for a file that others can change than root, the agent, and the folder's owner and group: they could run
+// statProtected fails for a file that others can change than root, the agent, and the directory's owner and group: they could run
 // commands as the agent's user.
 func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	info, err := fs.Stat(dir, name)

@@ -93,7 +93,7 @@ func (o *order) historyEntry() wire.HeldOrder {
 	return h
 }
 
-// truncate shortens a text to maxErrorText bytes.
+// truncate shortens a string to maxErrorText bytes.
 func truncate(s string) string {
 	if len(s) > maxErrorText {
 		s = s[:maxErrorText] + " ..."

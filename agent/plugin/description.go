@@ -53,7 +53,7 @@ func checkRange(name string, n, lowest, highest int) error {
 	return nil
 }
 
-// Description is the answer of a plugin to "describe". It is immutable.
+// Description is the response of a plugin to "describe". It is immutable.
 type Description struct {
 	Summary  string                     `json:"description"`
 	Schema   map[string]json.RawMessage `json:"schema"`
@@ -120,7 +120,7 @@ func (d *Description) compile() (err error) {
 		if json.Unmarshal(properties[name], p) != nil {
 			return fmt.Errorf("the property %s must be an object", name)
 		}
-		// Within allOf, a text does not pass for a number.
+		// Within allOf, a string does not pass for a number.
 		if p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])); err != nil {
 			return err
 		}
@@ -201,7 +201,7 @@ func encode(value any) []byte {
 	return data
 }
 
-// text returns a text as it is, and other values as JSON.
+// text returns a string as it is, and other values as JSON.
 func text(value any) string {
 	if s, ok := value.(string); ok {
 		return s

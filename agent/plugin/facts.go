@@ -71,7 +71,7 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 		case bool:
 			value = text(value)
 		default:
-			return nil, fmt.Errorf("%s must be a text, a number or a boolean", name)
+			return nil, fmt.Errorf("%s must be a string, a number or a boolean", name)
 		}
 		if spelled := text(value); len(spelled) > maxFactText || strings.ContainsFunc(spelled, unicode.IsControl) {
 			return nil, fmt.Errorf("%s must be one line of at most %d bytes", name, maxFactText)

@@ -107,7 +107,7 @@ func (p *Program) lastDescription() (*Description, sys.Info) {
 }
 
 func (p *Program) wrongAnswer(verb string, err error) error {
-	return fmt.Errorf("plugin %s gave a wrong answer to %s: %s", p.Name(), verb, oneLine(err.Error()))
+	return fmt.Errorf("plugin %s gave a wrong response to %s: %s", p.Name(), verb, oneLine(err.Error()))
 }
 
 // timeoutError is the error of a call that took too long.

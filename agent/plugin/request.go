@@ -60,7 +60,7 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 	return r, nil
 }
 
-// convert reads a text as JSON if the property cannot be a text: templates yield only texts.
+// convert reads a string as JSON if the property cannot be a string: templates yield only strings.
 func (p *property) convert(value any) any {
 	if s, ok := value.(string); ok && p.Type != nil && !strings.Contains(text(p.Type), "string") && json.Valid([]byte(s)) {
 		if object, err := parseObject([]byte(`{"v":`+s+`}`), maxState, maxDepth); err == nil && len(object) == 1 {

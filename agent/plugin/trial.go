@@ -68,7 +68,7 @@ func (t Trial) Run(ctx context.Context) error {
 	return t.applyAndRestore(ctx, c)
 }
 
-// readTwice tests that an answer does not change by itself.
+// readTwice tests that a response does not change by itself.
 func (t Trial) readTwice(d *Description, read func() (resource.State, error)) error {
 	first, err := read()
 	if err != nil {

@@ -23,7 +23,7 @@ func TestDecode(t *testing.T) {
 		`{"n":"a"}`:                  `attribute "n" cannot be a string: write a whole number`,
 		`{"n":1.5}`:                  `attribute "n" cannot be a number 1.5: write a whole number`,
 		`{"list":"a b"}`:             `attribute "list" cannot be a string: write a list`,
-		`{"name":["a"]}`:             `attribute "name" cannot be an array: write a text`,
+		`{"name":["a"]}`:             `attribute "name" cannot be an array: write a string`,
 		`{"name":1}`:                 `attribute "name" cannot be a number: write it in quotes`,
 		`{"list":[1]}`:               `attribute "list`,
 		`null`:                       "not a JSON object",

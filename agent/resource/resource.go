@@ -97,7 +97,7 @@ type Actor interface {
 // ErrOutcomeUnknown is returned by Actor.Done for an action whose effect cannot be observed.
 var ErrOutcomeUnknown = errors.New("the effect of the action cannot be observed")
 
-// Output is the output of an action. Collections keep only the beginning and the end of long texts.
+// Output is the output of an action. Collections keep only the beginning and the end of long strings.
 type Output struct {
 	ExitCode  int    `json:"exitCode"`
 	Stdout    string `json:"stdout,omitempty"`

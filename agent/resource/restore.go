@@ -84,7 +84,7 @@ type Release struct {
 	Applied json.RawMessage
 }
 
-// Change describes the other steps of the change that releases a resource. Its answers are the same in a dry run.
+// Change describes the other steps of the change that releases a resource. Its responses are the same in a dry run.
 type Change interface {
 	// Effect returns what the change does to a resource, or Stays if it does not release it.
 	Effect(ctx context.Context, collection, id string) Effect

@@ -317,7 +317,7 @@ func quote(argv []string) string {
 
 // run runs a program. Its error has the output, which is not shortened here: the orchestrator can mask only whole secrets.
 func (m *Machine) run(ctx context.Context, argv []string) error {
-	args, _ := json.Marshal(map[string]any{"argv": argv}) // texts can be encoded
+	args, _ := json.Marshal(map[string]any{"argv": argv}) // strings can be encoded
 	out, err := m.act(ctx, executables, argv[0], resource.Action{Verb: "run", Args: args})
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
 		err = &resource.ExitError{Code: exit.Code}

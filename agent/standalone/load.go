@@ -157,7 +157,7 @@ func (d *description) loadContents(dir string) error {
 	return nil
 }
 
-// loadTree reads the folder or archive of a tree.
+// loadTree reads the directory or archive of a tree.
 func (d *description) loadTree(dir string, t *model.Tree) error {
 	dir, name := filepath.Join(dir, archive.TreesFolder), archive.FileName(t.Name, "")
 	tree, err := filetree.Read(os.DirFS(dir), name)

@@ -61,7 +61,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	return diff
 }
 
-// mask replaces the secrets in a text.
+// mask replaces the secrets in a string.
 func (r *run) mask(text string) string { return plan.MaskTexts(r.rows, r.context.HostID, text)[0] }
 
 // print prints the outcome of a step.

@@ -29,7 +29,7 @@ import (
 type Options struct {
 	Path        string // of the application's document or folder; "-" is Stdin
 	Settings    []Setting
-	State       string // the agent's state directory; Apply writes only to its folder "standalone"
+	State       string // the agent's state directory; Apply writes only to its directory "standalone"
 	DryRun      bool   // change nothing, not even State
 	Diff        bool   // print how contents differ
 	Confined    bool   // the collections work below another root

@@ -219,7 +219,7 @@ func TestMountedFileIsWritten(t *testing.T) {
 	if err := unix.Mount(dir+"/outside", dir+"/hosts", "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
-	defer unix.Unmount(dir+"/hosts", unix.MNT_DETACH) //nolint:errcheck // the folder of the test goes away
+	defer unix.Unmount(dir+"/hosts", unix.MNT_DETACH) //nolint:errcheck // the directory of the test goes away
 	if err := m.WriteFile(dir+"/hosts", []byte("new"), sys.Attr{Perm: 0o600, UID: bob, GID: -1}); err != nil {
 		t.Fatal(err)
 	}

@@ -122,7 +122,7 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 }
 
 // Verify reports whether password matches the stored hash of user, in an attempt that was begun. An empty hash means that the user does
-// not exist: then a hash is computed, too, so that the answer takes the same time. Errors: *DelayError, or that of ctx.
+// not exist: then a hash is computed, too, so that the response takes the same time. Errors: *DelayError, or that of ctx.
 func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, password string) (bool, error) {
 	id := p.id(user, stored, password)
 	if stored != "" && p.recall(id) {

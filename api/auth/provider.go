@@ -44,7 +44,7 @@ type Subject struct {
 // Limits of requests to a provider.
 const (
 	providerWait   = 10 * time.Second // timeout of a request
-	providerAnswer = 1 << 20          // largest answer in bytes
+	providerAnswer = 1 << 20          // largest response in bytes
 )
 
 // NewProvider returns a provider. It checks the configuration, but does not connect yet. Error: Invalid.
@@ -68,7 +68,7 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	}}, nil
 }
 
-// limitedTransport limits the size of answers.
+// limitedTransport limits the size of responses.
 type limitedTransport struct{ http.RoundTripper }
 
 func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -123,7 +123,7 @@ func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, 
 }
 
 // Redeem returns who logged in, for the code with which the browser returned to redirect. Errors: Unauthenticated (the code or
-// the provider's answer does not belong to this login), Unavailable.
+// the provider's response does not belong to this login), Unavailable.
 func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (Subject, error) {
 	found, err := p.discover(ctx)
 	if err != nil {
@@ -166,5 +166,5 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 }
 
 func invalidAnswer(err error) error {
-	return &model.Error{Code: model.Unauthenticated, Err: err, Messages: []string{"the OpenID provider's answer does not belong to this login: start again"}}
+	return &model.Error{Code: model.Unauthenticated, Err: err, Messages: []string{"the OpenID provider's response does not belong to this login: start again"}}
 }

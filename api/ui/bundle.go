@@ -118,7 +118,7 @@ func newFile(name string, content []byte) *file {
 	})}
 }
 
-// contentType does not use package mime, whose answers depend on the operating system.
+// contentType does not use package mime, whose responses depend on the operating system.
 func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".html":

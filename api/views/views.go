@@ -32,7 +32,7 @@ const (
 
 // Job is the first value on a worker's standard input. Documents follow, all encoded by gob.
 type Job struct {
-	Views            map[string]model.View // to compile, by the folder that errors name
+	Views            map[string]model.View // to compile, by the directory that errors name
 	Query            string                // the view to compute; "" for none
 	StartKey, EndKey string                // JSON, or else a string; "" for no bound
 	Descending       bool

@@ -74,7 +74,7 @@ func WithStore(store string) Option {
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, net: &network{owner: map[string]int{}, cut: map[[2]int]bool{}, conns: map[*conn]struct{}{}}}
-	t.TempDir() // makes the test delete the folders after the nodes have stopped
+	t.TempDir() // makes the test delete the directories after the nodes have stopped
 	for _, o := range opts {
 		o(c)
 	}
@@ -296,11 +296,11 @@ func (c *Cluster) Kill(i int) {
 	}
 }
 
-// Restart starts a killed node with its old folder and address.
+// Restart starts a killed node with its old directory and address.
 func (c *Cluster) Restart(i int) { c.t.Helper(); c.start(i) }
 
-// RestartElsewhere starts a killed node with its old folder and a new address.
+// RestartElsewhere starts a killed node with its old directory and a new address.
 func (c *Cluster) RestartElsewhere(i int) { c.t.Helper(); c.nodes[i].addr = ""; c.start(i) }
 
-// DataDir returns a node's data folder.
+// DataDir returns a node's data directory.
 func (c *Cluster) DataDir(i int) string { return c.nodes[i].cfg.DataDir }

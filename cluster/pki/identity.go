@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	// ErrNotFound means that a folder contains no identity or no authority.
+	// ErrNotFound means that a directory contains no identity or no authority.
 	ErrNotFound = errors.New("no certificate found")
 	// ErrOtherCluster means that a server's authority is not the pinned one.
 	ErrOtherCluster = errors.New("the server belongs to another cluster than the token: its authority is not the pinned one")

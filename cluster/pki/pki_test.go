@@ -17,7 +17,7 @@ import (
 func TestIdentityIsSavedPrivately(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
 	if _, err := pki.Load(dir); !errors.Is(err, pki.ErrNotFound) {
-		t.Fatalf("Load of an empty folder: %v, want ErrNone", err)
+		t.Fatalf("Load of an empty directory: %v, want ErrNone", err)
 	}
 	ca, id := newCluster(t, "c1", "alfa")
 	if err := id.Save(dir); err != nil {

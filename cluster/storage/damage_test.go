@@ -15,7 +15,7 @@ import (
 
 const entriesInLog = 150
 
-// writeLog returns a raft folder whose log fills several files of WAL.
+// writeLog returns a raft directory whose log fills several files of WAL.
 func writeLog(t *testing.T, store string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "raft")
@@ -31,7 +31,7 @@ func writeLog(t *testing.T, store string) string {
 	return dir
 }
 
-// readLog opens a raft folder and reads all entries, as a node does that starts and then serves a new member.
+// readLog opens a raft directory and reads all entries, as a node does that starts and then serves a new member.
 func readLog(t *testing.T, dir, store string) error {
 	t.Helper()
 	return Guard(dir, func() error {
@@ -93,7 +93,7 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 	})
 }
 
-// ErrDamaged tells the operator to empty the data folder, so a log that is whole must not cause it.
+// ErrDamaged tells the operator to empty the data directory, so a log that is whole must not cause it.
 func TestLogThatIsInUseOrClosedIsNotDamaged(t *testing.T) {
 	bothStores(t, func(t *testing.T, store string) {
 		dir := writeLog(t, store)

@@ -30,27 +30,27 @@ func cutSum(b []byte) (text []byte, ok bool) {
 	return text, bytes.Equal(b[len(text):], sumLine(text))
 }
 
-// MakeDir creates a folder that only this user can read, unless it exists.
+// MakeDir creates a directory that only this user can read, unless it exists.
 func MakeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("the data folder cannot be created: give a folder that this user can write: %w", err)
+		return fmt.Errorf("the data directory cannot be created: give a directory that this user can write: %w", err)
 	}
 	return nil
 }
 
-// Lock locks a data folder until the result is closed or the process ends. It creates the folder if necessary.
-// If the folder is in use, the error contains the id of the other process.
+// Lock locks a data directory until the result is closed or the process ends. It creates the directory if necessary.
+// If the directory is in use, the error contains the id of the other process.
 func Lock(dir string) (io.Closer, error) {
 	if err := MakeDir(dir); err != nil {
 		return nil, err
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the data folder cannot be written: give a folder that this user can write: %w", err)
+		return nil, fmt.Errorf("the data directory cannot be written: give a directory that this user can write: %w", err)
 	}
 	if err := lockFile(f); err != nil {
 		text, _ := io.ReadAll(io.LimitReader(f, 32))
-		return nil, errors.Join(fmt.Errorf("the data folder %s is in use by another server (process %s): stop that one, or give this one a folder of its own: %w",
+		return nil, errors.Join(fmt.Errorf("the data directory %s is in use by another server (process %s): stop that one, or give this one a directory of its own: %w",
 			dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
 	err = f.Truncate(0)
@@ -58,24 +58,24 @@ func Lock(dir string) (io.Closer, error) {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("the data folder cannot be written: %w", err), f.Close())
+		return nil, errors.Join(fmt.Errorf("the data directory cannot be written: %w", err), f.Close())
 	}
-	return folderLock{f}, nil
+	return dirLock{f}, nil
 }
 
-type folderLock struct{ *os.File }
+type dirLock struct{ *os.File }
 
-func (l folderLock) Close() error { return errors.Join(unlockFile(l.File), l.File.Close()) }
+func (l dirLock) Close() error { return errors.Join(unlockFile(l.File), l.File.Close()) }
 
-// Unlocked returns an error if a server uses a folder. It writes nothing.
+// Unlocked returns an error if a server uses a directory. It writes nothing.
 func Unlocked(dir string) error {
 	f, err := os.Open(filepath.Join(dir, "lock"))
 	if err != nil {
-		return nil //nolint:nilerr // a copy of a folder has no lock
+		return nil //nolint:nilerr // a copy of a directory has no lock
 	}
 	defer func() { _ = f.Close() }()
 	if err := lockFile(f); err != nil {
-		return fmt.Errorf("a server runs on %s: stop it first, or use a copy of the folder: %w", dir, err)
+		return fmt.Errorf("a server runs on %s: stop it first, or use a copy of the directory: %w", dir, err)
 	}
 	return unlockFile(f)
 }
@@ -83,7 +83,7 @@ func Unlocked(dir string) error {
 // WriteFile atomically and durably writes a file that only this user can read.
 func WriteFile(path string, data []byte) error {
 	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("the data folder cannot be written: %w", err)
+		return fmt.Errorf("the data directory cannot be written: %w", err)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func WriteFile(path string, data []byte) error {
 // Remove deletes a file if it exists.
 func Remove(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("the data folder cannot be written: %w", err)
+		return fmt.Errorf("the data directory cannot be written: %w", err)
 	}
 	return nil
 }

@@ -9,13 +9,13 @@ import (
 )
 
 // A process that is just being started has a copy of all open files for a moment.
-func TestUnlockedFolderCanBeLockedDuringProcessStart(t *testing.T) {
+func TestUnlockedDirectoryCanBeLockedDuringProcessStart(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := Lock(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	inherited, err := unix.Dup(int(lock.(folderLock).Fd()))
+	inherited, err := unix.Dup(int(lock.(dirLock).Fd()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,19 +28,19 @@ import (
 // The stores of the raft log, for Options.Store.
 const (
 	Bolt = "boltdb" // one file, log.db
-	WAL  = "wal"    // append-only files in the folder wal
+	WAL  = "wal"    // append-only files in the directory wal
 )
 
-// RepairAdvice says how to repair a node with a damaged folder.
-const RepairAdvice = "on another member run `muster cluster remove` for this node, empty its data folder and let it join again; " +
-	"a node that was alone needs a copy of its folder"
+// RepairAdvice says how to repair a node with a damaged directory.
+const RepairAdvice = "on another member run `muster cluster remove` for this node, empty its data directory and let it join again; " +
+	"a node that was alone needs a copy of its directory"
 
 // ErrDamaged means that data on this node's disk was changed or lost.
 var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)
 
 // Options configure where and how a node stores its log.
 type Options struct {
-	Dir          string        // the node's raft folder
+	Dir          string        // the node's raft directory
 	Store        string        // Bolt or WAL
 	SegmentBytes int           // size of each file of WAL
 	SlowWrite    time.Duration // see DiskMonitor
@@ -62,7 +62,7 @@ func paths(dir string) map[string]string {
 	return map[string]string{Bolt: filepath.Join(dir, "log.db"), WAL: filepath.Join(dir, "wal")}
 }
 
-// StoreIn returns the store that wrote the log in a raft folder, or "" if there is none.
+// StoreIn returns the store that wrote the log in a raft directory, or "" if there is none.
 func StoreIn(dir string) string {
 	for kind, path := range paths(dir) {
 		if _, err := os.Stat(path); err == nil {
@@ -122,13 +122,13 @@ type Storage struct {
 	Disk      *DiskMonitor
 }
 
-// Open opens the log and the snapshots in a node's raft folder, which it creates if necessary. It fails if
+// Open opens the log and the snapshots in a node's raft directory, which it creates if necessary. It fails if
 // another store wrote the log, or if something was lost or changed. Run it within Guard.
 func Open(o Options) (*Storage, error) {
 	for other, path := range paths(o.Dir) {
 		if _, err := os.Stat(path); other != o.Store && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("the raft log in %s is kept by the store %q, and this node is configured to use %q: set raft-store to %q, "+
-				"or remove the node from its cluster, empty its data folder and let it join again", o.Dir, other, o.Store, other)
+				"or remove the node from its cluster, empty its data directory and let it join again", o.Dir, other, o.Store, other)
 		}
 	}
 	snapshots, err := OpenSnapshots(o.Dir)
@@ -337,7 +337,7 @@ func Guard(dir string, f func() error) (err error) {
 func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 	kind := StoreIn(dir)
 	if kind == "" {
-		return nil, nil, fmt.Errorf("%s holds no raft log: give the data folder of a node", dir)
+		return nil, nil, fmt.Errorf("%s holds no raft log: give the data directory of a node", dir)
 	}
 	tmp, err := os.MkdirTemp("", "muster-log-*")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// open opens a raft folder. failed receives the error that would stop the node.
+// open opens a raft directory. failed receives the error that would stop the node.
 func open(t *testing.T, dir, store string) (s *Storage, failed *error) {
 	t.Helper()
 	s, failed, err := tryOpen(dir, store)

@@ -26,7 +26,7 @@ const (
 	snapshotsKept = 2
 	metaFile      = "meta"
 	stateFile     = "state.bin"
-	tmpSuffix     = ".tmp"    // suffix of folders that are being written
+	tmpSuffix     = ".tmp"    // suffix of directories that are being written
 	flushEvery    = 512 << 10 // bytes after which writing to the disk starts, since a sync of the log waits for all pending writes
 )
 
@@ -37,7 +37,7 @@ type snapshotMeta struct {
 	Sum uint32 // CRC-32C of the state
 }
 
-// Snapshots stores raft's snapshots, each in its own folder below snapshots. Unlike raft's FileSnapshotStore,
+// Snapshots stores raft's snapshots, each in its own directory below snapshots. Unlike raft's FileSnapshotStore,
 // it protects the configuration with a checksum, does not delay the log for long, and uses a faster checksum.
 // It is safe for concurrent use.
 type Snapshots struct {
@@ -45,7 +45,7 @@ type Snapshots struct {
 	newest atomic.Pointer[position] // nil if there is none
 }
 
-// OpenSnapshots opens the snapshots in a node's raft folder and removes unfinished ones. It fails if the
+// OpenSnapshots opens the snapshots in a node's raft directory and removes unfinished ones. It fails if the
 // metadata of one is damaged.
 func OpenSnapshots(raftDir string) (*Snapshots, error) {
 	s := ReadSnapshots(raftDir)
@@ -88,7 +88,7 @@ func (s *Snapshots) Newest() (index uint64, written time.Time) {
 	return 0, time.Time{}
 }
 
-// ReadSnapshots returns the snapshots in a raft folder for reading only. It verifies nothing.
+// ReadSnapshots returns the snapshots in a raft directory for reading only. It verifies nothing.
 func ReadSnapshots(raftDir string) *Snapshots {
 	return &Snapshots{dir: filepath.Join(raftDir, "snapshots")}
 }
@@ -195,7 +195,7 @@ func openState(dir string) (*snapshotMeta, *os.File, error) {
 	return meta, f, nil
 }
 
-// VerifySnapshot verifies the state in the folder of a snapshot.
+// VerifySnapshot verifies the state in the directory of a snapshot.
 func VerifySnapshot(dir string) error {
 	_, f, err := openState(dir)
 	if err != nil {

@@ -107,14 +107,14 @@ func TestTwoSnapshotsAreKept(t *testing.T) {
 	if err := errors.Join(given.Cancel(), given.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if list := foldersIn(t, dir); len(list) != 3 {
+	if list := dirsIn(t, dir); len(list) != 3 {
 		t.Errorf("beside one that is being written, there are %v", list)
 	}
 	list, err := snapStore(t, dir).List()
 	if err != nil || len(list) != 2 || list[0].ID != ids[3] || list[1].ID != ids[2] {
 		t.Errorf("listed: %v, %v", list, err)
 	}
-	if list := foldersIn(t, dir); len(list) != 2 {
+	if list := dirsIn(t, dir); len(list) != 2 {
 		t.Errorf("after a start there are %v", list)
 	}
 	if _, err := s.Create(2, 300, 3, someConf, 1, nil); err == nil {
@@ -122,7 +122,7 @@ func TestTwoSnapshotsAreKept(t *testing.T) {
 	}
 }
 
-func foldersIn(t *testing.T, dir string) (names []string) {
+func dirsIn(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	all, err := os.ReadDir(filepath.Join(dir, "snapshots"))
 	if err != nil {

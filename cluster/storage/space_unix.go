@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DiskSpace returns the free bytes that this user can write, and the size of the disk under a folder.
+// DiskSpace returns the free bytes that this user can write, and the size of the disk under a directory.
 func DiskSpace(dir string) (free, total int64, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

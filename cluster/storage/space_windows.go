@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// DiskSpace returns the bytes of the disk under a folder: those that this user can still write, and all.
+// DiskSpace returns the bytes of the disk under a directory: those that this user can still write, and all.
 func DiskSpace(dir string) (free, total int64, err error) {
 	path, err := windows.UTF16PtrFromString(dir)
 	if err != nil {

@@ -111,7 +111,7 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 	})
 }
 
-// The peer answers each message, but nobody reads the answers, as after raft's reader has ended.
+// The peer answers each message, but nobody reads the responses, as after raft's reader has ended.
 func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 	newTransport := func() *raft.NetworkTransport {
 		tr, err := raft.NewTCPTransport("127.0.0.1:0", nil, 2, 5*time.Second, io.Discard)

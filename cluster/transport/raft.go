@@ -127,9 +127,9 @@ func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64) {
 	}
 }
 
-// pipeline works around a deadlock in raft's pipelined replication. Raft reads the answers in a goroutine that
-// ends at the first answer without success. If the sender is waiting for room in the pipeline at that moment,
-// it waits forever, and raft cannot be shut down. So this type takes the answers that nobody reads, until the
+// pipeline works around a deadlock in raft's pipelined replication. Raft reads the responses in a goroutine that
+// ends at the first response without success. If the sender is waiting for room in the pipeline at that moment,
+// it waits forever, and raft cannot be shut down. So this type takes the responses that nobody reads, until the
 // sender notices the end and closes the pipeline.
 //
 // It also reduces the messages of an idle leader. Raft sends a message after each CommitTimeout, so that
@@ -145,11 +145,11 @@ type pipeline struct {
 	// For the sender, which is one goroutine:
 	last struct{ entry, commit uint64 } // what the follower knows after the last message
 	sent time.Time
-	resp raft.AppendFuture // the answer to that message
+	resp raft.AppendFuture // the response to that message
 }
 
 const (
-	pipelineAnswers = 128                   // buffered answers; without a reader, each further message is delayed
+	pipelineAnswers = 128                   // buffered responses; without a reader, each further message is delayed
 	idleInterval    = 50 * time.Millisecond // between messages without news, like raft's default CommitTimeout; heartbeats are separate
 )
 
@@ -196,7 +196,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	return f, err
 }
 
-// Consumer returns the answers, in order.
+// Consumer returns the responses, in order.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.out }
 
 func (p *pipeline) Close() error {

@@ -58,7 +58,7 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 	fs.SetOutput(stderr)
 	fs.Usage = func() { fmt.Fprint(stderr, applyUsage); fs.PrintDefaults() }
 	var values, secrets list
-	fs.Var(&values, "set", "`KEY=VALUE` of a setting: a text, or a number, boolean, list or object in JSON; may be repeated")
+	fs.Var(&values, "set", "`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
 	fs.Var(&secrets, "secret", "`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
 	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
 	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
@@ -86,7 +86,7 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 	}
 	fs.Visit(func(f *flag.Flag) {
 		if f.Name == "root" && root == "" { // an unset variable must not turn a trial into the real thing
-			err = usageError("--root is empty: name a folder, or leave the flag out")
+			err = usageError("--root is empty: name a directory, or leave the flag out")
 		}
 	})
 	if err != nil {

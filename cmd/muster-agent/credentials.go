@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// credentialDirs returns the folders in which systemd keeps the credentials of this service and of the system.
+// credentialDirs returns the directories in which systemd keeps the credentials of this service and of the system.
 func credentialDirs() []string {
 	return append(filepath.SplitList(os.Getenv("CREDENTIALS_DIRECTORY")), "/run/credentials/@system", "/etc/credstore")
 }

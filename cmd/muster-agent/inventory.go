@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// defaultPluginDir is the plugin folder of an installed agent.
+// defaultPluginDir is the plugin directory of an installed agent.
 const defaultPluginDir = "/etc/muster-agent/plugins"
 
 func (f *runFlags) definePluginDir(fs *flag.FlagSet) {

@@ -65,7 +65,7 @@ A first start, as root:
   muster-agent run --bus amqps://muster.example.com:5671 \
       --token-file /root/web.token --state /var/lib/muster-agent
 
-A trial without root, confined to a folder:
+A trial without root, confined to a directory:
   muster-agent run --bus amqps://127.0.0.1:5671 --token-file t --state ./s --root ./machine
 
 Exit status: 0 stopped as asked; 1 failed, with the reason on standard error; 64 wrong usage.

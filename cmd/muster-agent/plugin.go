@@ -32,7 +32,7 @@ Usage:
   muster-agent plugin list
       List the plugins of this machine, and what is wrong with them.
   muster-agent plugin test NAME|FILE [--name RESOURCE] [--set KEY=VALUE ...] [--apply]
-      Call a plugin as the agent does, and check its answers. Only --apply changes the machine.
+      Call a plugin as the agent does, and check its responses. Only --apply changes the machine.
 
 Flags:
 `

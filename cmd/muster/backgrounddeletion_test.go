@@ -52,7 +52,7 @@ func untilDeletions(n *cluster.Node) func(ctx context.Context) error {
 	}
 }
 
-// rowsAbout returns how many rows of each table contain a text, and the number of all hosts.
+// rowsAbout returns how many rows of each table contain a string, and the number of all hosts.
 func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, hosts int) {
 	t.Helper()
 	rows = map[string]int{}

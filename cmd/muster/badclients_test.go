@@ -74,7 +74,7 @@ func slowly(text string) func(ctx context.Context, c net.Conn) {
 	}
 }
 
-// garbage sends random bytes, and reads the answer.
+// garbage sends random bytes, and reads the response.
 func garbage(head string) func(ctx context.Context, c net.Conn) {
 	return func(_ context.Context, c net.Conn) {
 		noise := make([]byte, 4096)
@@ -86,7 +86,7 @@ func garbage(head string) func(ctx context.Context, c net.Conn) {
 	}
 }
 
-// halfClosed sends a text, and closes its half of the connection. The server must close the other.
+// halfClosed sends a string, and closes its half of the connection. The server must close the other.
 func halfClosed(text string) func(ctx context.Context, c net.Conn) {
 	return func(ctx context.Context, c net.Conn) {
 		stop := context.AfterFunc(ctx, func() { c.Close() })
@@ -99,7 +99,7 @@ func halfClosed(text string) func(ctx context.Context, c net.Conn) {
 	}
 }
 
-// neverReading sends requests, and never reads an answer.
+// neverReading sends requests, and never reads a response.
 func neverReading(text string) func(ctx context.Context, c net.Conn) {
 	return func(ctx context.Context, c net.Conn) {
 		stop := context.AfterFunc(ctx, func() { c.Close() })

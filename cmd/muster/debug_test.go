@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/cluster/storage"
 )
 
-// digests returns the SHA-256 digests of all files below a folder.
+// digests returns the SHA-256 digests of all files below a directory.
 func digests(t *testing.T, dir string) map[string][32]byte {
 	t.Helper()
 	out := map[string][32]byte{}
@@ -34,7 +34,7 @@ func digests(t *testing.T, dir string) map[string][32]byte {
 	return out
 }
 
-// The folder of a stopped node is inspected. The output contains rows without secrets, the folder is not changed, and a
+// The directory of a stopped node is inspected. The output contains rows without secrets, the directory is not changed, and a
 // damaged entry does not end the output.
 func TestDebug(t *testing.T) {
 	t.Parallel()
@@ -91,7 +91,7 @@ func TestDebug(t *testing.T) {
 	testDebugDamaged(t, n.data)
 }
 
-// testDebugDamaged flips a bit in a log entry and inspects the folder again.
+// testDebugDamaged flips a bit in a log entry and inspects the directory again.
 func testDebugDamaged(t *testing.T, data string) {
 	t.Helper()
 	store, err := raftboltdb.NewBoltStore(filepath.Join(data, "cluster", "raft", "log.db"))
@@ -125,6 +125,6 @@ func testDebugDamaged(t *testing.T, data string) {
 		t.Errorf("the state of a damaged log: status %d, %s", code, errs)
 	}
 	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data directory") {
-		t.Errorf("of another folder: status %d, %s", code, errs)
+		t.Errorf("of another directory: status %d, %s", code, errs)
 	}
 }

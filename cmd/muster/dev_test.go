@@ -104,7 +104,7 @@ func TestDevOneNode(t *testing.T) {
 	}
 	testDevInstructions(t, p.stdout.String(), info)
 
-	// A second server with the same folder is refused, without an effect on the first.
+	// A second server with the same directory is refused, without an effect on the first.
 	second := begin(t, "dev", "--data", dir, "--http", "127.0.0.1:0")
 	if code := second.wait(); code != exitFailed || !strings.Contains(second.stderr.String(), "in use by another server") {
 		t.Errorf("a second one: status %d, %s", code, second.stderr.String())
@@ -159,7 +159,7 @@ func agentLine(t *testing.T, printed string) string {
 	return lines[0]
 }
 
-// startAgent runs the printed command with another name and the agent from the folder bin.
+// startAgent runs the printed command with another name and the agent from the directory bin.
 func startAgent(t *testing.T, printed, bin, name string) {
 	t.Helper()
 	line := strings.Replace(agentLine(t, printed), "--name web1", "--name "+name, 1)
@@ -267,7 +267,7 @@ func TestDevStopsDuringStart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
 	p := begin(t, "dev", "--nodes", "3", "--data", dir, "--http", "127.0.0.1:0")
-	poll.Until(t, "the first node's folder", func() bool {
+	poll.Until(t, "the first node's directory", func() bool {
 		_, err := os.Stat(filepath.Join(dir, "n1", "cluster", "node.json"))
 		return err == nil
 	})

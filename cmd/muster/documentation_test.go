@@ -86,7 +86,7 @@ func musterCommands(script string) (out []string) {
 	return out
 }
 
-// Each snippet of the configuration file starts a node. Only folders, ports and the node's own address are changed.
+// Each snippet of the configuration file starts a node. Only directories, ports and the node's own address are changed.
 func TestPrintedSettingsStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -118,7 +118,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 	}
 }
 
-// writeCertificate writes api.crt and api.key for 127.0.0.1 into a folder.
+// writeCertificate writes api.crt and api.key for 127.0.0.1 into a directory.
 func writeCertificate(t *testing.T, dir string) {
 	t.Helper()
 	server := httptest.NewTLSServer(nil)

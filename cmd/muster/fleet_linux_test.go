@@ -48,7 +48,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	for _, count := range []int{10, 30, 50} {
 		poll.Until(t, "the hosts to report their packages", func() bool { return len(names("web* state:in-sync package:nginx")) >= count })
 	}
-	want := names("web* document.packages.openssh-server:1:9.2p1-2") // the others have 1:10.0p1-7, which is less as a text
+	want := names("web* document.packages.openssh-server:1:9.2p1-2") // the others have 1:10.0p1-7, which is less as a string
 	if got := names("web* package.openssh-server<9.8"); !slices.Equal(got, want) || len(got) == 0 || len(got) == 50 {
 		t.Errorf("an older OpenSSH is on %v, want %v", got, want)
 	}

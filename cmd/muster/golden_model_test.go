@@ -213,7 +213,7 @@ func goldenDefinitions() []golden {
 		{`organizations|webhooks|update|acme|W|-j|{"name": "W", "serverName": "hook.invalid"}`, "hook.invalid"},
 		{`organizations|webhooks|show|acme|W`, "hook.invalid"},
 		{`organizations|webhooks|actions|impact|acme|W`, "ServerName: hook.invalid\n"},
-		{`organizations|webhooks|actions|run|acme|W`, "Error (409): [no answer from the webhook: "},
+		{`organizations|webhooks|actions|run|acme|W`, "Error (409): [no response from the webhook: "},
 		{`organizations|webhooks|delete|acme|W|--force`, ""},
 		{`organizations|webhooks|show|acme|W`, "Entity not found"},
 		{`organizations|notification-channels|add|acme|-j|{"channel": "C", "value": "{}"}`, "C"},
@@ -241,7 +241,7 @@ func goldenDefinitions() []golden {
 	return out
 }
 
-// goldenNotBuilt returns commands for routes that answer 501.
+// goldenNotBuilt returns commands for routes that return 501.
 func goldenNotBuilt() []golden {
 	out := once([][2]string{{`app-store|show|0`, "Unable to retrieve entity"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
 	for _, line := range []string{

@@ -57,7 +57,7 @@ type FarmCall struct {
 	Image  model.Image
 }
 
-// FarmAnswer is the answer of the farm.
+// FarmAnswer is the response of the farm.
 type FarmAnswer struct {
 	Machine    drivers.Machine
 	Console    drivers.Console

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// golden is one command of the published client, with arguments separated by |, and a text that its output must contain. ""
+// golden is one command of the published client, with arguments separated by |, and a string that its output must contain. ""
 // stands for no output.
 type golden struct {
 	line, want string

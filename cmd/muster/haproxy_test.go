@@ -25,7 +25,7 @@ import (
 )
 
 // haproxy starts HAProxy with the configuration of docs/how-to/cluster.md for these nodes, and returns its address. Without repeats it does
-// not repeat requests that got no answer.
+// not repeat requests that got no response.
 func haproxy(t *testing.T, all []*process, repeats bool) string {
 	t.Helper()
 	bin, err := exec.LookPath("haproxy")

@@ -95,7 +95,7 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 		t.Errorf("the status was %+v, it is %+v", before, after)
 	}
 	if strings.Contains(filesBelow(t, second.data), "before-join") {
-		t.Error("the old folder was not restored")
+		t.Error("the old directory was not restored")
 	}
 	if st := first.status(first.passwordFile()); len(st.Members) != 1 {
 		t.Errorf("the other cluster has members %+v", st.Members)
@@ -125,7 +125,7 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 	if err := os.Rename(cluster, aside); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(cluster, 0o700); err != nil { // the new node had only locked its folder
+	if err := os.Mkdir(cluster, 0o700); err != nil { // the new node had only locked its directory
 		t.Fatal(err)
 	}
 	n.start().waitLogin(pw)
@@ -134,12 +134,12 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 	}
 	n.stop()
 
-	// Killed after the join: a folder with node.json belongs to a member.
+	// Killed after the join: a directory with node.json belongs to a member.
 	if err := os.CopyFS(aside, os.DirFS(cluster)); err != nil {
 		t.Fatal(err)
 	}
 	n.start()
-	poll.Until(t, "an answer", func() bool { return c.Call(t.Context(), client.Op{Name: "cluster.show"}, nil) == nil })
+	poll.Until(t, "a response", func() bool { return c.Call(t.Context(), client.Op{Name: "cluster.show"}, nil) == nil })
 	for _, path := range []string{aside, pw} {
 		if _, err := os.Stat(path); !os.IsNotExist(err) {
 			t.Errorf("%s still exists: %v", path, err)
@@ -167,7 +167,7 @@ func mustRead(t *testing.T, path string) string {
 	return string(b)
 }
 
-func TestRemovedNodeJoinsAgainOnceTheNamedFolderIsDeleted(t *testing.T) {
+func TestRemovedNodeJoinsAgainOnceTheNamedDirectoryIsDeleted(t *testing.T) {
 	t.Parallel()
 	first := startNode(t, "n1")
 	pw := first.passwordFile()

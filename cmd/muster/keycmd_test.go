@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
-// The keys of a data folder are exported with a passphrase, and imported into the folder of a node that has lost its keys.
+// The keys of a data directory are exported with a passphrase, and imported into the directory of a node that has lost its keys.
 // Neither needs a running server.
 func TestKeyExportWithPassphrase(t *testing.T) {
 	t.Parallel()
@@ -41,11 +41,11 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		args []string
 		want string
 	}{
-		"short":                {[]string{"--passphrase-file", short}, "at least 12 characters"},
-		"a file and clear":     {[]string{"--passphrase-file", pass, "--clear"}, "not both"},
-		"file and descriptor":  {[]string{"--passphrase-file", pass, "--passphrase-fd", "9"}, "not both"},
-		"no descriptor":        {[]string{"--passphrase-fd", "987"}, "987"},
-		"a folder without one": {[]string{"--passphrase-file", pass, "--data", folder(nil)}, "no keys of a cluster"},
+		"short":                   {[]string{"--passphrase-file", short}, "at least 12 characters"},
+		"a file and clear":        {[]string{"--passphrase-file", pass, "--clear"}, "not both"},
+		"file and descriptor":     {[]string{"--passphrase-file", pass, "--passphrase-fd", "9"}, "not both"},
+		"no descriptor":           {[]string{"--passphrase-fd", "987"}, "987"},
+		"a directory without one": {[]string{"--passphrase-file", pass, "--data", folder(nil)}, "no keys of a cluster"},
 	} {
 		_, errs, code := muster(t, append([]string{"cluster", "key", "export", file, "--data", dir}, c.args...)...)
 		if code != exitUsage || !strings.Contains(errs, c.want) || strings.Contains(errs, word) {
@@ -80,6 +80,6 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		t.Errorf("the keys there: %v", err)
 	}
 	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file", pass); code != exitUsage || !strings.Contains(errs, "not the data directory") {
-		t.Errorf("into no data folder: status %d, %s", code, errs)
+		t.Errorf("into no data directory: status %d, %s", code, errs)
 	}
 }

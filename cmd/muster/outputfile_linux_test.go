@@ -59,7 +59,7 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 				t.Errorf("the pipe got %d bytes, a file %d", got, want)
 			}
 
-			// A link to a link to a file that does not exist yet, in a folder that is itself reached through a link.
+			// A link to a link to a file that does not exist yet, in a directory that is itself reached through a link.
 			for link, to := range map[string]string{"link": "via/link2", "via": "sub", "sub/link2": "../target"} {
 				if err := os.MkdirAll(filepath.Dir(path(link)), 0o700); err != nil {
 					t.Fatal(err)
@@ -76,7 +76,7 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 				t.Errorf("the link leads to %q, %v", to, err)
 			}
 			if _, errs, code := muster(t, line(dir)...); code != exitUsage || !strings.Contains(errs, "is a directory") {
-				t.Errorf("to a folder: status %d, %s", code, errs)
+				t.Errorf("to a directory: status %d, %s", code, errs)
 			}
 		})
 	}

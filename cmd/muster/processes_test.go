@@ -88,7 +88,7 @@ func (p *process) end(sig syscall.Signal) error {
 	}
 }
 
-// probe returns the HTTP status of a health endpoint, or 0 without an answer.
+// probe returns the HTTP status of a health endpoint, or 0 without a response.
 func (p *process) probe(path string) int {
 	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := c.Get("http://" + p.http + path)

@@ -299,7 +299,7 @@ func readSecret(path string) (string, error) {
 	return strings.TrimSuffix(string(b), "\n"), err
 }
 
-// textFile writes a file into a temporary folder and returns its path.
+// textFile writes a file into a temporary directory and returns its path.
 func textFile(t *testing.T, name, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

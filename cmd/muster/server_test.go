@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-func TestServerCreatesClusterInEmptyFolder(t *testing.T) {
+func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, "n1")
 	info, err := os.Stat(n.passwordFile())
@@ -60,8 +60,8 @@ func TestServerCreatesClusterInEmptyFolder(t *testing.T) {
 	}
 }
 
-// A second server with the same data folder and other ports must be refused, without an effect on the first.
-func TestSecondServerWithSameFolderIsRefused(t *testing.T) {
+// A second server with the same data directory and other ports must be refused, without an effect on the first.
+func TestSecondServerWithSameDirectoryIsRefused(t *testing.T) {
 	n := startNode(t, "n1")
 	other := newNode(t, "n1", "--data", n.data).start()
 	if code := other.wait(); code != exitFailed || !strings.Contains(other.stderr.String(), "in use by another server") {
@@ -72,7 +72,7 @@ func TestSecondServerWithSameFolderIsRefused(t *testing.T) {
 	}
 }
 
-func TestServerFailsWithoutDataFolder(t *testing.T) {
+func TestServerFailsWithoutDataDirectory(t *testing.T) {
 	file := textFile(t, "file", "")
 	n := newNode(t, "n1", "--data", filepath.Join(file, "data")).start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "--data") {
@@ -160,7 +160,7 @@ func testLeave(t *testing.T, n, stays *node, pw string) {
 	}
 	n.start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") || !strings.Contains(n.stderr.String(), "delete its directory") {
-		t.Errorf("the folder of a node that left: status %d", code)
+		t.Errorf("the directory of a node that left: status %d", code)
 	}
 }
 
@@ -222,7 +222,7 @@ func TestServerWithConfigFileOnly(t *testing.T) {
 func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
 	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
 	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1,127.0.0.1:2", "--token-file", secret).start()
-	poll.Until(t, "an answer", func() bool {
+	poll.Until(t, "a response", func() bool {
 		res, err := http.Get("http://" + n.http + "/readyz")
 		if err != nil {
 			return false
@@ -270,7 +270,7 @@ func TestSignalsStopServer(t *testing.T) {
 	}
 }
 
-// filesBelow returns the paths and sizes of all files below a folder.
+// filesBelow returns the paths and sizes of all files below a directory.
 func filesBelow(t *testing.T, dir string) string {
 	t.Helper()
 	var out []string

@@ -64,7 +64,7 @@ func TestSnapshotCommands(t *testing.T) {
 		}
 	}
 	if _, errs, code := muster(t, "cluster", "snapshot", "verify", t.TempDir()); code != exitUsage || !strings.Contains(errs, "raft/snapshots") {
-		t.Errorf("verify of a folder: status %d, %s", code, errs)
+		t.Errorf("verify of a directory: status %d, %s", code, errs)
 	}
 
 	fresh := startNode(t, "m1")

@@ -44,7 +44,7 @@ func TestTutorial(t *testing.T) {
 	t.Run("examples", func(t *testing.T) { t.Parallel(); runPage(t, "examples/README.md", 1) })
 }
 
-// runPage runs the commands of a page, which has at least least blocks of them, in a folder beside simulated machines.
+// runPage runs the commands of a page, which has at least least blocks of them, in a directory beside simulated machines.
 func runPage(t *testing.T, page string, least int) {
 	all := steps(t, page)
 	if len(all) < least {

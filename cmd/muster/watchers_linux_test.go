@@ -55,7 +55,7 @@ func TestWatcherProcess(t *testing.T) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-// watchOne sends one blocking query over its own connection and waits for the answer.
+// watchOne sends one blocking query over its own connection and waits for the response.
 func watchOne(addr, token, index string, i int, sent func()) (string, error) {
 	conn, err := net.Dial("tcp", addr)
 	if err == nil {

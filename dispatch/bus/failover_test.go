@@ -142,7 +142,7 @@ func TestCallTimesOut(t *testing.T) {
 	must(t, bus.Declare(t.Context(), s))
 	pause.pause()
 	if err := bus.DeclareAgentQueue(t.Context(), s, "late1"); err == nil {
-		t.Error("declared without an answer")
+		t.Error("declared without a response")
 	}
 	receiveClosed(t, s.Done())
 	if s.Err() == nil {

@@ -163,10 +163,10 @@ func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string
 	return conn, nil
 }
 
-// maxAnswer is the maximum size of the header of a proxy's answer in bytes.
+// maxAnswer is the maximum size of the header of a proxy's response in bytes.
 const maxAnswer = 16 << 10
 
-// tunnel sends a CONNECT request. It reads the answer byte by byte, since the bytes after the header belong
+// tunnel sends a CONNECT request. It reads the response byte by byte, since the bytes after the header belong
 // to the broker.
 func tunnel(conn net.Conn, via *url.URL, addr string) error {
 	request := "CONNECT " + addr + " HTTP/1.1\r\nHost: " + addr + "\r\n"
@@ -182,10 +182,10 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 	one := make([]byte, 1)
 	for !strings.HasSuffix(string(head[max(0, len(head)-4):]), "\r\n\r\n") {
 		if len(head) == maxAnswer {
-			return errors.New("its answer is too long")
+			return errors.New("its response is too long")
 		}
 		if _, err := conn.Read(one); err != nil {
-			return fmt.Errorf("its answer ended early: %w", err)
+			return fmt.Errorf("its response ended early: %w", err)
 		}
 		head = append(head, one[0])
 	}

@@ -50,7 +50,7 @@ func splice(a net.Conn, fromA io.Reader, addr string) {
 }
 
 // echo returns a server that begins with "hello ", since clients must not lose what follows the proxy's
-// answer immediately.
+// response immediately.
 func echo(t *testing.T) string {
 	return server(t, func(c net.Conn) {
 		_, _ = io.WriteString(c, "hello ")
@@ -120,8 +120,8 @@ func TestProxies(t *testing.T) {
 		{"connect, no password", "http://" + web, "407"},
 		{"socks5", "socks5://" + socks, ""},
 		{"not a proxy", "http://" + other, "does not speak HTTP"},
-		{"endless answer", "http://" + chatty, "too long"},
-		{"no answer", "http://" + mute, "deadline"},
+		{"endless response", "http://" + chatty, "too long"},
+		{"no response", "http://" + mute, "deadline"},
 		{"no server", "http://127.0.0.1:1", "refused"},
 		{"socks, no server", "socks5://127.0.0.1:1", "refused"},
 	} {

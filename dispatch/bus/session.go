@@ -101,7 +101,7 @@ func (s *Session) Blocked() (reason string, blocked bool) {
 // Close closes the connection. The broker requeues unacknowledged messages.
 func (s *Session) Close() error { return s.CloseWithin(min(s.timeout, 5*time.Second)) }
 
-// CloseWithin is Close with a limit on the wait for the broker's answer.
+// CloseWithin is Close with a limit on the wait for the broker's response.
 func (s *Session) CloseWithin(limit time.Duration) error {
 	err := s.conn.CloseDeadline(time.Now().Add(limit))
 	if errors.Is(err, amqp.ErrClosed) {
@@ -134,7 +134,7 @@ func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) erro
 		return err
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()
-		return fmt.Errorf("no answer from the broker: %w", ctx.Err())
+		return fmt.Errorf("no response from the broker: %w", ctx.Err())
 	}
 }
 
@@ -181,7 +181,7 @@ func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 		return s.pub, nil
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()
-		return nil, fmt.Errorf("no answer from the broker: %w", ctx.Err())
+		return nil, fmt.Errorf("no response from the broker: %w", ctx.Err())
 	}
 }
 
@@ -298,7 +298,7 @@ func (d Delivery) Nack(requeue bool) error {
 	return d.consumer.send(func(ch *amqp.Channel) error { return ch.Nack(d.tag, false, requeue) })
 }
 
-// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the answer to
+// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the response to
 // channel.close, and a broker answers those by closing the whole connection.
 type consumer struct {
 	ch *amqp.Channel
@@ -358,7 +358,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 		return nil, fmt.Errorf("consume %s: %w", queue, ctx.Err())
 	case <-timer.C:
 		go func() { _ = s.Close() }()
-		return nil, fmt.Errorf("consume %s: no answer from the broker in %s", queue, s.timeout)
+		return nil, fmt.Errorf("consume %s: no response from the broker in %s", queue, s.timeout)
 	}
 }
 

@@ -81,7 +81,7 @@ func RoutingKey(id string, t Topic) string { return agentPrefix + id + "." + str
 // EnrolUser returns the user name for a login with an enrolment token.
 func EnrolUser(tokenID string) string { return enrolPrefix + tokenID }
 
-// EnrolReplyQueue returns the name of the queue on which an agent waits for the answer to its enrolment.
+// EnrolReplyQueue returns the name of the queue on which an agent waits for the response to its enrolment.
 func EnrolReplyQueue(tokenID, agentID string) string {
 	return enrolPrefix + tokenID + "." + agentID
 }
@@ -223,7 +223,7 @@ func DeleteAgentQueue(ctx context.Context, s *Session, id string) error {
 	return nil
 }
 
-// DeclareEnrolReplyQueue declares the queue for the answer to an enrolment and returns its name. The queue is
+// DeclareEnrolReplyQueue declares the queue for the response to an enrolment and returns its name. The queue is
 // deleted when the session ends.
 func DeclareEnrolReplyQueue(ctx context.Context, s *Session, tokenID, agentID string) (string, error) {
 	name := EnrolReplyQueue(tokenID, agentID)

@@ -152,7 +152,7 @@ func (c *conn) end() {
 	}
 }
 
-// closeWith sends connection.close with an error and limits the time for the answer. It is safe for
+// closeWith sends connection.close with an error and limits the time for the response. It is safe for
 // concurrent use.
 func (c *conn) closeWith(e *amqpError) {
 	c.mu.Lock()
@@ -422,7 +422,7 @@ func (c *conn) handleConnection(f frame, d *decoder, closing bool) (closed bool,
 // openChannel handles the first method on a channel, which must be channel.open.
 func (c *conn) openChannel(number uint16, id methodID) error {
 	if id == channelCloseOK {
-		return nil // late answer to channel.close
+		return nil // late response to channel.close
 	}
 	if id != channelOpen {
 		return amqpErrorf(codeChannelError, "channel %d is not open", number)

@@ -284,7 +284,7 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 	wg.Wait()
 }
 
-// TestUnreadAnswersAreBounded asks for answers and never reads them.
+// TestUnreadAnswersAreBounded asks for responses and never reads them.
 func TestUnreadAnswersAreBounded(t *testing.T) {
 	t.Parallel()
 	bounds := patient()

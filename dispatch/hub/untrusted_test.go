@@ -31,7 +31,7 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 	t.Run("each", func(t *testing.T) {
 		for name, c := range map[string]struct {
 			send string
-			want string // part of the answer
+			want string // part of the response
 		}{
 			"http":             {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", header},
 			"old AMQP":         {"AMQP\x00\x01\x00\x00", header},

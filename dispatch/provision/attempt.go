@@ -279,7 +279,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	return answer, err
 }
 
-// resultOf converts a driver's answer. A machine that is gone or has failed is a final error.
+// resultOf converts a driver's response. A machine that is gone or has failed is a final error.
 func resultOf(m drivers.Machine) result {
 	answer := result{Handle: m.Handle, MachineStatus: orchestrate.MachineStatus{
 		State: stateOf(m.State), Gone: m.State == drivers.Gone, Reason: m.Reason, Properties: m.Properties,

@@ -153,7 +153,7 @@ func enrolLimit(r state.Reader, w *model.MachineWork, about drivers.Description,
 	return about.EnrolWithin, nil
 }
 
-// textOf returns a setting's value as a text.
+// textOf returns a setting's value as a string.
 func textOf(value json.RawMessage) string {
 	var text string
 	if json.Unmarshal(value, &text) != nil {

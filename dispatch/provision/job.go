@@ -29,7 +29,7 @@ type job struct {
 	cancel   context.CancelFunc
 	event    chan struct{} // signals that the platform has reported a change of the machine
 	progress *progress
-	previous drivers.Machine // the last answer of Create
+	previous drivers.Machine // the last response of Create
 
 	committing sync.Mutex // keeps progress and results in order
 }

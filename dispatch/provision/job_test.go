@@ -164,7 +164,7 @@ func (w *fixture) timeline() string {
 	return strings.Join(steps, ", ")
 }
 
-// want checks the states of host and instance, and a part of the instance's texts.
+// want checks the states of host and instance, and a part of the instance's strings.
 func (w *fixture) want(host model.HostState, machine model.InstanceState, part string) {
 	w.t.Helper()
 	if i := w.instance(); w.state() != host || i.State != machine || !strings.Contains(i.Waiting+i.Error+i.Reason, part) {

@@ -339,7 +339,7 @@ func TestProvision(t *testing.T) {
 // machine in the end.
 func TestNextLeaderContinuesCreation(t *testing.T) {
 	t.Parallel()
-	for _, when := range []string{"before the call is answered", "before the answer is committed", "before the second answer is committed"} {
+	for _, when := range []string{"before the call is answered", "before the response is committed", "before the second response is committed"} {
 		t.Run(when, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t)
@@ -351,7 +351,7 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 				case "before the call is answered":
 					w.fake.enter = func(string) { once.Do(kill) }
 				default:
-					nth := map[string]int{"before the answer is committed": 1, "before the second answer is committed": 2}[when]
+					nth := map[string]int{"before the response is committed": 1, "before the second response is committed": 2}[when]
 					w.fake.boots = drivers.Starting
 					first.commits = func() {
 						if commits++; commits == nth {

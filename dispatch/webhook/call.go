@@ -22,7 +22,7 @@ import (
 // Limits of a run, whose caller waits for it.
 const (
 	runTimeout    = 25 * time.Second // for all attempts
-	maxAnswer     = 256 << 10        // bytes of an answer with properties
+	maxAnswer     = 256 << 10        // bytes of a response with properties
 	maxPathLength = 200              // bytes of a JSONPath
 	maxMatches    = 100              // values per JSONPath
 )
@@ -38,8 +38,8 @@ func (s *Sender) Check(w *model.Webhook) error {
 	return err
 }
 
-// Run calls a webhook with its own method, body, headers and parameters, signed with the given id. Without an
-// answer, and after 429, 502, 503 or 504, it tries again with the same id. It returns the result of the last
+// Run calls a webhook with its own method, body, headers and parameters, signed with the given id. Without a
+// response, and after 429, 502, 503 or 504, it tries again with the same id. It returns the result of the last
 // attempt and a record of each. The error is Conflict if there was no connection, and Unknown if the request
 // may have been sent; it contains no secrets.
 func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
@@ -90,7 +90,7 @@ func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec 
 		if errors.As(err, &forbidden) || errors.Is(err, egress.ErrNoAddress) || isDialError(err) {
 			code = model.Conflict
 		}
-		return rec, nil, &model.Error{Code: code, Messages: []string{"no answer from the webhook: " + rec.Error}, Err: redactedError{err}}
+		return rec, nil, &model.Error{Code: code, Messages: []string{"no response from the webhook: " + rec.Error}, Err: redactedError{err}}
 	}
 	if rec.Status > 299 {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
@@ -175,7 +175,7 @@ func parsePath(text string) (e jp.Expr, err error) {
 	return e, nil
 }
 
-// result returns the status and the properties of an answer: one value, a list of several, or null.
+// result returns the status and the properties of a response: one value, a list of several, or null.
 func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.WebhookResult {
 	res := model.WebhookResult{ReturnCode: rec.Status, Properties: []model.PropertyResult{}}
 	var doc any

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// TestRun checks the request of a run and the properties of its answer.
+// TestRun checks the request of a run and the properties of its response.
 func TestRun(t *testing.T) {
 	t.Parallel()
 	var body string
@@ -92,7 +92,7 @@ func TestInvalidPathsAreRefused(t *testing.T) {
 	}
 }
 
-// FuzzPath checks that no JSONPath and no answer causes a panic.
+// FuzzPath checks that no JSONPath and no response causes a panic.
 func FuzzPath(f *testing.F) {
 	for _, text := range []string{"$.a", "$..a", "$[0:2]", "$['a','b']", "$[-1]", "@.x", "$.*", "$[?(@.a)]"} {
 		f.Add(text, `{"a": [{"a": 1}, {"b": [2]}], "b": null}`)

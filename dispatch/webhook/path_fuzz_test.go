@@ -7,7 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// FuzzAnswer extracts properties from arbitrary answers with arbitrary JSONPaths.
+// FuzzAnswer extracts properties from arbitrary responses with arbitrary JSONPaths.
 func FuzzAnswer(f *testing.F) {
 	f.Add("$.status", []byte(`{"status": "ok"}`))
 	f.Add("$..a[*]", []byte(`{"a": [1, {"a": [2]}], "b": 1e999}`))

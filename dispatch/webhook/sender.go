@@ -29,7 +29,7 @@ import (
 const (
 	sendTimeout = 15 * time.Second
 	dialTimeout = 5 * time.Second
-	maxDrain    = 64 << 10 // bytes of an answer that are read so that the connection can be used again
+	maxDrain    = 64 << 10 // bytes of a response that are read so that the connection can be used again
 	maxHeader   = 16 << 10
 )
 
@@ -165,7 +165,7 @@ func redact(err error) string {
 	}
 	text := err.Error()
 	if errors.Is(err, context.DeadlineExceeded) {
-		text = "no answer in time"
+		text = "no response in time"
 	}
 	if len(text) > 300 {
 		text = strings.ToValidUTF8(text[:300], "")

@@ -72,7 +72,7 @@ func TestAddresses(t *testing.T) {
 }
 
 // TestConnectsOnlyToCheckedAddresses checks that a name with a forbidden address is refused, and that each
-// name is resolved only once, since a second answer could differ.
+// name is resolved only once, since a second response could differ.
 func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	t.Parallel()
 	s := NewSender(nil)
@@ -110,7 +110,7 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	}
 }
 
-// TestAttempts checks the requests, and the records of various answers.
+// TestAttempts checks the requests, and the records of various responses.
 func TestAttempts(t *testing.T) {
 	t.Parallel()
 	inner := 0

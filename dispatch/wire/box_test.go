@@ -31,7 +31,7 @@ func TestBoxOpensOnlyForItsAgentAndKind(t *testing.T) {
 			t.Fatalf("another agent: %v", err)
 		}
 		if err := box(agent, orgPublic).Open(data, KindCollect, &got); !errors.Is(err, ErrSignature) {
-			t.Fatalf("an answer as a request: %v", err)
+			t.Fatalf("a response as a request: %v", err)
 		}
 		if _, err := NewBox("", org, append([]byte{1}, make([]byte, 31)...)); err == nil {
 			t.Fatal("the neutral point is accepted as a key")

@@ -13,7 +13,7 @@ const (
 )
 
 // Fetch requests contents that the steps of an order need and the agent lacks. It is repeated until they have arrived.
-// An unknown order is answered, too, with Closed: after a risky change the agent names a random one to get a fresh, signed answer.
+// An unknown order is answered, too, with Closed: after a risky change the agent names a random one to get a fresh, signed response.
 type Fetch struct {
 	Agent   string    `json:"agent"`
 	Order   string    `json:"order"`
@@ -56,7 +56,7 @@ func WholeContent(data []byte) Content {
 	return Content{Digest: Digest(data), Size: int64(len(data)), Data: data}
 }
 
-// CheckDigest returns ErrMalformed unless a text is a digest. Agents use digests as names of files.
+// CheckDigest returns ErrMalformed unless a string is a digest. Agents use digests as names of files.
 func CheckDigest(text string) error {
 	if !isSHA256(text) {
 		return fmt.Errorf("%w: %.80q is not a SHA-256 in hexadecimal", ErrMalformed, text)

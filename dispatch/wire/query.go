@@ -18,7 +18,7 @@ type Query struct {
 	Issued    time.Time `json:"issued"` // by the leader's clock
 	Expires   time.Time `json:"expires"`
 	Question  Question  `json:"question"`
-	AnswerKey []byte    `json:"answerKey"` // X25519 public key to encrypt the answer for; used for this query only
+	AnswerKey []byte    `json:"answerKey"` // X25519 public key to encrypt the response for; used for this query only
 }
 
 // Subject is what a question is about.
@@ -41,7 +41,7 @@ type Question struct {
 	Steps      []byte  `json:"steps,omitempty"`      // of a preview, from Compress
 }
 
-// MaxPart is the maximum part of a file in one answer, and MaxValue the maximum JSON value of a sensor, in bytes.
+// MaxPart is the maximum part of a file in one response, and MaxValue the maximum JSON value of a sensor, in bytes.
 const (
 	MaxPart  = 256 << 10
 	MaxValue = 64 << 10
@@ -76,12 +76,12 @@ type SealedAnswer struct {
 	Body  []byte `json:"body"`  // HPKE: encapsulated key and ciphertext of the Answer as JSON
 }
 
-// sealInfo binds an encrypted answer to its query.
+// sealInfo binds an encrypted response to its query.
 func sealInfo(agent, query string) []byte {
 	return []byte("muster-answer-v1\x00" + agent + "\x00" + query)
 }
 
-// SealAnswer encrypts an answer with the query's key, so that the broker cannot read it. It fails if the key
+// SealAnswer encrypts a response with the query's key, so that the broker cannot read it. It fails if the key
 // is invalid.
 func SealAnswer(q Query, a Answer) (SealedAnswer, error) {
 	text, err := json.Marshal(a)
@@ -107,7 +107,7 @@ func sealText(q Query, text []byte) (SealedAnswer, error) {
 	return SealedAnswer{Agent: q.Agent, Query: q.ID, Body: body}, nil
 }
 
-// OpenSealedAnswer verifies the signature of an encrypted answer with the agent's key. Errors wrap an error
+// OpenSealedAnswer verifies the signature of an encrypted response with the agent's key. Errors wrap an error
 // of Open.
 func OpenSealedAnswer(data []byte, pub ed25519.PublicKey) (SealedAnswer, error) {
 	var s SealedAnswer
@@ -120,7 +120,7 @@ func OpenSealedAnswer(data []byte, pub ed25519.PublicKey) (SealedAnswer, error) 
 	return s, nil
 }
 
-// OpenAnswer decrypts the answer to q with the private half of q.AnswerKey and validates it. Errors wrap
+// OpenAnswer decrypts the response to q with the private half of q.AnswerKey and validates it. Errors wrap
 // ErrMalformed.
 func OpenAnswer(q Query, s SealedAnswer, key *ecdh.PrivateKey) (Answer, error) {
 	var a Answer

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// testQuery returns a query and the key that opens its answer.
+// testQuery returns a query and the key that opens its response.
 func testQuery(t testing.TB, q Question) (Query, *ecdh.PrivateKey) {
 	t.Helper()
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
@@ -31,7 +31,7 @@ func TestAnswerRoundTrip(t *testing.T) {
 		}
 		message := mustSign(t, KindAnswer, testKey(1), s)
 		if strings.Contains(string(s.Body), "secret") || strings.Contains(string(message), "secret") {
-			t.Error("the message contains the answer in clear text")
+			t.Error("the message contains the response in clear text")
 		}
 		opened, err := OpenSealedAnswer(message, pubOf(testKey(1)))
 		if err != nil || opened.Query != q.ID {
@@ -43,7 +43,7 @@ func TestAnswerRoundTrip(t *testing.T) {
 		other := q
 		other.ID = "Q2"
 		if _, err := OpenAnswer(other, opened, key); !errors.Is(err, ErrMalformed) {
-			t.Errorf("the answer to another query was accepted: %v", err)
+			t.Errorf("the response to another query was accepted: %v", err)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func FuzzOpenAnswer(f *testing.F) {
 	})
 }
 
-// FuzzAnswerBody decrypts arbitrary answers of an agent.
+// FuzzAnswerBody decrypts arbitrary responses of an agent.
 func FuzzAnswerBody(f *testing.F) {
 	f.Add([]byte(`{"part":"eA==","end":true}`))
 	f.Add([]byte(`{"code":"busy","text":"x"}`))

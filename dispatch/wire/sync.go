@@ -79,7 +79,7 @@ func OutcomeOf(r StepResult) Outcome {
 	return OutcomeError
 }
 
-// Result returns a step's result with this outcome, without texts. It is false for OutcomePending and unknown letters.
+// Result returns a step's result with this outcome, without messages. It is false for OutcomePending and unknown letters.
 func (o Outcome) Result(step int) (r StepResult, ok bool) {
 	r = StepResult{Step: step}
 	switch o {

@@ -101,7 +101,7 @@ func (s Subject) create(t *testing.T) {
 	if first.Handle == "" || len(first.Handle) > 4096 {
 		t.Errorf("the driver calls the machine %q", first.Handle)
 	}
-	// The answer was lost, and another leader asks again, with and without what the first one heard.
+	// The response was lost, and another leader asks again, with and without what the first one heard.
 	for _, handle := range []string{"", first.Handle} {
 		again, err := s.Driver.Create(t.Context(), s.call("dt-create", handle), s.Spec("h1"))
 		if err != nil || again.Handle != first.Handle {
@@ -164,7 +164,7 @@ func (s Subject) power(t *testing.T, p drivers.Power) {
 		{drivers.Pause, drivers.Paused}, {drivers.Resume, drivers.Running}, {drivers.Stop, drivers.Stopped},
 		{drivers.Start, drivers.Running}, {drivers.Off, drivers.Stopped}, {drivers.Start, drivers.Running},
 	} {
-		for range 2 { // the answer to the first was lost
+		for range 2 { // the response to the first was lost
 			if err := p.Power(t.Context(), s.call("dt-power", m.Handle), step.a); err != nil {
 				t.Fatalf("%s: %v", step.a, err)
 			}

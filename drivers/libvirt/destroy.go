@@ -115,8 +115,8 @@ func (p *pool) parts(prefixes ...string) ([]virt.StorageVol, error) {
 func (p *pool) deleteParts(prefixes ...string) error {
 	all, err := p.parts(prefixes...)
 	for _, v := range all {
-		if strings.HasSuffix(v.Name, folderSuffix) {
-			if err := p.emptyFolder(v.Name); err != nil {
+		if strings.HasSuffix(v.Name, dirSuffix) {
+			if err := p.emptyDir(v.Name); err != nil {
 				return err
 			}
 		}
@@ -125,8 +125,8 @@ func (p *pool) deleteParts(prefixes ...string) error {
 	return err
 }
 
-func (p *pool) emptyFolder(name string) error {
-	return p.s.inFolder(p.path(name), func(inside *pool) error { return inside.deleteAll("") })
+func (p *pool) emptyDir(name string) error {
+	return p.s.inDir(p.path(name), func(inside *pool) error { return inside.deleteAll("") })
 }
 
 // expireMarkers deletes old markers of destroyed machines. What it misses is left for a later call.

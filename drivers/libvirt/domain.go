@@ -167,7 +167,7 @@ func diskPath(d libvirtxml.DomainDisk) string {
 	return d.Source.File.File
 }
 
-// mountPath returns the file or folder of a container's file system, or "".
+// mountPath returns the file or directory of a container's file system, or "".
 func mountPath(f libvirtxml.DomainFilesystem) string {
 	switch {
 	case f.Source != nil && f.Source.File != nil:

@@ -45,7 +45,7 @@ const (
 const maxReceived = 64 << 20
 
 // guard passes on only those packets that the one running call expects. A tenant chooses the peer, and go-libvirt
-// trusts it: it panics on a short packet, allocates lists and texts of any announced length, and deadlocks on a second reply.
+// trusts it: it panics on a short packet, allocates lists and strings of any announced length, and deadlocks on a second reply.
 type guard struct {
 	net.Conn
 	unread   []byte
@@ -158,7 +158,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 		return append(admitted, packet...)
 	}
 	// go-libvirt does not finish what it receives, and libvirtd 9.0 can crash if the connection closes too early.
-	// So the call ends only with libvirtd's answer to this packet.
+	// So the call ends only with libvirtd's response to this packet.
 	if !finished && g.replied && g.drained {
 		if _, err := g.Conn.Write(emptyPacket(g.expected)); err != nil {
 			g.Close()
@@ -172,7 +172,7 @@ func emptyPacket(h socket.Header) []byte {
 	return packet
 }
 
-// wellFormed reports whether the lists and texts in a packet are as long as they announce.
+// wellFormed reports whether the lists and strings in a packet are as long as they announce.
 func wellFormed(h socket.Header, payload []byte) bool {
 	x := xdrScanner{rest: payload}
 	switch {

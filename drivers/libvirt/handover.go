@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
-// folderSuffix ends the names of volumes that are folders.
-const folderSuffix = ".d"
+// dirSuffix ends the names of volumes that are directories.
+const dirSuffix = ".d"
 
 func (p *plan) usesSeed() bool {
 	auto := p.handover == "auto" && p.kernel == "" && slices.Contains(p.files, userDataFile)
@@ -64,7 +64,7 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 		doc.SysInfo = append(doc.SysInfo, libvirtxml.DomainSysInfo{FWCfg: firmware})
 		return write(p, prefix+"-")
 	}
-	folder := prefix + folderSuffix
+	folder := prefix + dirSuffix
 	doc.Devices.Filesystems = append(doc.Devices.Filesystems, libvirtxml.DomainFilesystem{
 		Source:   &libvirtxml.DomainFilesystemSource{Mount: &libvirtxml.DomainFilesystemSourceMount{Dir: p.path(folder)}},
 		Target:   &libvirtxml.DomainFilesystemTarget{Dir: "/etc/credstore"},
@@ -73,12 +73,12 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 	if err := p.create(newVolume(folder, formatDir)); err != nil {
 		return err
 	}
-	return p.s.inFolder(p.path(folder), func(inside *pool) error { return write(inside, "") })
+	return p.s.inDir(p.path(folder), func(inside *pool) error { return write(inside, "") })
 }
 
 // seed returns a disk for the data source NoCloud of cloud-init.
 func (p *plan) seed(ctx context.Context) ([]byte, error) {
-	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": hostname(p.spec.Host)}) // texts always encode
+	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": hostname(p.spec.Host)}) // strings always encode
 	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
 	// the user's configuration, so no key of that replaces it.
 	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\nmkdir -p /etc/muster-agent\n" +
@@ -99,7 +99,7 @@ func (p *plan) seed(ctx context.Context) ([]byte, error) {
 }
 
 func isoImage(label string, files map[string][]byte) ([]byte, error) {
-	writer, err := iso9660.NewWriter() // uses a temporary folder of mode 0700
+	writer, err := iso9660.NewWriter() // uses a temporary directory of mode 0700
 	if err != nil {
 		return nil, wrap("create the seed", err)
 	}
@@ -141,11 +141,11 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	} else if gone { // this call may have defined the domain again
 		return s.deleteMachine(p)
 	}
-	// A container that reboots itself mounts its folder again, so that stays.
-	if exists, err := p.has(s.part(partEnrol + folderSuffix)); err != nil {
+	// A container that reboots itself mounts its directory again, so that stays.
+	if exists, err := p.has(s.part(partEnrol + dirSuffix)); err != nil {
 		return err
 	} else if exists {
-		if err := p.emptyFolder(s.part(partEnrol + folderSuffix)); err != nil {
+		if err := p.emptyDir(s.part(partEnrol + dirSuffix)); err != nil {
 			return err
 		}
 	}

@@ -102,7 +102,7 @@ func hasCode(err error, code virt.ErrorNumber) bool {
 	return ok && e.Code == uint32(code)
 }
 
-// refused reports whether err is an answer of libvirt, as opposed to a lost connection or a busy daemon.
+// refused reports whether err is a response of libvirt, as opposed to a lost connection or a busy daemon.
 func refused(err error) bool {
 	_, ok := errors.AsType[virt.Error](err)
 	return ok && !hasCode(err, virt.ErrOperationTimeout)
@@ -128,7 +128,7 @@ func explain(err error) string {
 	case strings.Contains(text, "KVM") || strings.Contains(text, "'kvm'"):
 		return text + "; on a hypervisor without KVM, set " + keyType + " to qemu"
 	case strings.Contains(lower, "permission denied"):
-		return text + "; check that the permissions of the pool's folder admit QEMU's user, and look for denials of AppArmor or SELinux"
+		return text + "; check that the permissions of the pool's directory admit QEMU's user, and look for denials of AppArmor or SELinux"
 	case strings.Contains(lower, "filesystem type") || strings.Contains(lower, "failed to mount device"):
 		return text + "; the image of a container is one file system without partitions"
 	}

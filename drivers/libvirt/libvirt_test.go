@@ -284,7 +284,7 @@ func FuzzPackets(f *testing.F) {
 			theirs.Close()
 		}()
 		if passed, _ := io.ReadAll(&guard{Conn: ours}); len(passed) > 0 && parseHeader(passed).Type != socket.Message {
-			t.Errorf("passed an answer without a call: %x", passed)
+			t.Errorf("passed a response without a call: %x", passed)
 		}
 	})
 }

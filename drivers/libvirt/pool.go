@@ -75,7 +75,7 @@ func (p *pool) load() error {
 	return wrap("read the pool", err)
 }
 
-// refresh makes libvirt read the folder again. libvirt refuses while it creates a volume, which is no error here.
+// refresh makes libvirt read the directory again. libvirt refuses while it creates a volume, which is no error here.
 func (p *pool) refresh() error {
 	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil && !refused(err) {
 		return wrap("refresh the pool", err)
@@ -83,11 +83,11 @@ func (p *pool) refresh() error {
 	return nil
 }
 
-// inFolder calls use with a pool over a folder of the hypervisor, which is temporary unless there is one already.
+// inDir calls use with a pool over a directory of the hypervisor, which is temporary unless there is one already.
 // Concurrent calls share that pool, so it begins again if another call has opened or closed the pool meanwhile.
-func (s *session) inFolder(dir string, use func(*pool) error) (err error) {
+func (s *session) inDir(dir string, use func(*pool) error) (err error) {
 	for range 10 {
-		err = s.inFolderOnce(dir, use)
+		err = s.inDirOnce(dir, use)
 		if !hasCode(err, virt.ErrNoStoragePool) && !hasCode(err, virt.ErrOperationInvalid) && !hasCode(err, virt.ErrOperationFailed) {
 			break
 		}
@@ -95,7 +95,7 @@ func (s *session) inFolder(dir string, use func(*pool) error) (err error) {
 	return err
 }
 
-func (s *session) inFolderOnce(dir string, use func(*pool) error) error {
+func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	name := namePrefix + digest(dir)
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
 	if refused(err) {
@@ -105,14 +105,14 @@ func (s *session) inFolderOnce(dir string, use func(*pool) error) error {
 		}
 	}
 	if err != nil {
-		return wrap("open the folder "+dir, err)
+		return wrap("open the directory "+dir, err)
 	}
 	err = use(&pool{s: s, ref: ref, dir: dir, active: true})
 	if ref.Name != name {
 		return err
 	}
 	if closeErr := s.rpc.StoragePoolDestroy(ref); !refused(closeErr) { // else another call has closed it, or will
-		return cmp.Or(err, wrap("close the folder "+dir, closeErr))
+		return cmp.Or(err, wrap("close the directory "+dir, closeErr))
 	}
 	return err
 }

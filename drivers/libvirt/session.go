@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
-// connectTimeout bounds the time until the daemon's first answer.
+// connectTimeout bounds the time until the daemon's first response.
 const connectTimeout = 45 * time.Second
 
 // handle holds what identifies the objects of a machine, so that later changes of settings do not lose them.
@@ -30,7 +30,7 @@ type handle struct {
 
 // String returns the handle as it is stored.
 func (h handle) String() string {
-	text, _ := json.Marshal(h) // texts always encode
+	text, _ := json.Marshal(h) // strings always encode
 	return string(text)
 }
 

@@ -58,7 +58,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 func (s source) checkBoot() (err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.boot)) {
 		name := path.Base(path.Clean(s.boot[key]))
-		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnrol+folderSuffix) {
+		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnrol+dirSuffix) {
 			err = errors.Join(err, invalid(key, "it names a volume of another machine or an image"))
 		}
 		// Exported templates do not escape these values.
@@ -114,7 +114,7 @@ func (p *plan) withBase(use func(*volume) error) error {
 		return in(p.pool)
 	}
 	opened := false
-	err := p.inFolder(path.Dir(p.image), func(pool *pool) error {
+	err := p.inDir(path.Dir(p.image), func(pool *pool) error {
 		opened = true
 		return in(pool)
 	})
@@ -136,7 +136,7 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 		get = pool.completeImage
 	}
 	v, err := get(name)
-	if v == nil && err == nil { // libvirt does not notice a file that was copied into the folder
+	if v == nil && err == nil { // libvirt does not notice a file that was copied into the directory
 		refreshErr := p.rpc.StoragePoolRefresh(pool.ref, 0)
 		v, err = get(name)
 		err = cmp.Or(err, wrap("look for the image", refreshErr))
@@ -147,7 +147,7 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	case v == nil:
 		return nil, invalid(keyImage, "the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
 	case v.format == formatDir:
-		return nil, invalid(keyImage, "%s is a folder: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
+		return nil, invalid(keyImage, "%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
 	case v.format == "iso":
 		return nil, invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s", v.path, keyKernel, keyInitrd)
 	}

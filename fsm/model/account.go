@@ -41,7 +41,7 @@ func (s *SessionRow) Parent() (table, key string) { return "user", s.UserID }
 // SessionsOf returns the range of a user's sessions.
 func SessionsOf(userID string) string { return "user/" + userID }
 
-// Session is the document of a session. Only the answer to its creation contains Token.
+// Session is the document of a session. Only the response to its creation contains Token.
 type Session struct {
 	UUID        string `json:"uuid"`
 	Kind        string `json:"kind" enum:"browser,client"` // the kind of program that opened it

@@ -118,7 +118,7 @@ type NotificationChannel struct {
 	Description     string           `json:"description"`
 	Organization    string           `json:"organization"`
 	Channel         string           `json:"channel"`          // kind of channel
-	Value           string           `json:"value"`            // JSON as a text; secret
+	Value           string           `json:"value"`            // JSON as a string; secret
 	NotifiableViews []NotifiableView `json:"notifiableViews"`  // which notices it gets
 	Paused          bool             `json:"paused,omitempty"` // it gets no notices; not in the contract
 }
@@ -137,7 +137,7 @@ func (n *NotificationChannel) Validate() error {
 		c.fail("channel is missing: name the kind of channel")
 	}
 	if n.Value != "" && !json.Valid([]byte(n.Value)) {
-		c.fail("value must be a text that contains JSON")
+		c.fail("value must be a string that contains JSON")
 	}
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == "" {

@@ -90,18 +90,18 @@ func TestPartsAreReturnedAsGiven(t *testing.T) {
 // The error names the place of the field.
 func TestWrongTypesAreNamed(t *testing.T) {
 	for _, c := range []struct{ doc, text string }{
-		{`{"name":1}`, "name must be a text"},
+		{`{"name":1}`, "name must be a string"},
 		{`{"packages":{}}`, "packages must be a list"},
 		{`{"packages":[1]}`, "must be an object"},
-		{`{"services":[{"enabled":"yes"}]}`, "enabled must be true or false, not a text"},
+		{`{"services":[{"enabled":"yes"}]}`, "enabled must be true or false, not a string"},
 		{`{"users":[{"uid":"0"}]}`, "uid must be a whole number"},
 		{`{"users":[{"uid":1.5}]}`, "uid must be a whole number"},
-		{`{"users":[{"groups":"a"}]}`, "groups must be a list, not a text"},
+		{`{"users":[{"groups":"a"}]}`, "groups must be a list, not a string"},
 		{`{"handlers":[{"do":[true]}]}`, "must be an object, not true or false"},
 		{`{"files":[{"template":{"delimiter":[]}}]}`, "must be an object, not a list"},
 		{`{"locked":0}`, "locked must be true or false"},
 		{`[]`, "must be an object, not a list"},
-		{`"x"`, "must be an object, not a text"},
+		{`"x"`, "must be an object, not a string"},
 		{``, "the document is empty"},
 		{"{\n \"name\": \"x\",\n}", "line 2, column 13"},
 		{`{"name":"x"`, "not JSON"},
@@ -110,7 +110,7 @@ func TestWrongTypesAreNamed(t *testing.T) {
 	} {
 		_, err := model.Decode[model.Application]([]byte(c.doc))
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text) {
-			t.Errorf("%s:\n got %v\nwant a text with %q", c.doc, err, c.text)
+			t.Errorf("%s:\n got %v\nwant a message with %q", c.doc, err, c.text)
 		}
 	}
 }
@@ -118,10 +118,10 @@ func TestWrongTypesAreNamed(t *testing.T) {
 func TestMergeRefuses(t *testing.T) {
 	doc := model.Setting{Key: "k", Value: []byte("1")}
 	for patch, text := range map[string]string{
-		`null`: "not null", `[]`: "an object", ``: "empty", `{"key":1}`: "key must be a text", `{"version":"x"}`: "version must be a whole number", `{`: "not JSON",
+		`null`: "not null", `[]`: "an object", ``: "empty", `{"key":1}`: "key must be a string", `{"version":"x"}`: "version must be a whole number", `{`: "not JSON",
 	} {
 		if got, err := model.Merge(doc, []byte(patch)); model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), text) {
-			t.Errorf("%s: %+v, %v; want a text with %q", patch, got, err, text)
+			t.Errorf("%s: %+v, %v; want a message with %q", patch, got, err, text)
 		}
 	}
 	got, err := model.Merge(doc, []byte(`{"link":"l","value":null}`))
@@ -207,7 +207,7 @@ func TestInvalidPathsModesAndOwners(t *testing.T) {
 		}
 		err = f.Validate()
 		if c.text == "" && err != nil || c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text)) {
-			t.Errorf("%s: %v, want a text with %q", c.file, err, c.text)
+			t.Errorf("%s: %v, want a message with %q", c.file, err, c.text)
 		}
 	}
 }
@@ -260,7 +260,7 @@ func TestValidationReportsAllMistakes(t *testing.T) {
 	}
 	var e *model.Error
 	if err := a.Validate(); !errors.As(err, &e) || len(e.Messages) != 5 {
-		t.Errorf("%d texts: %v", len(e.Messages), err)
+		t.Errorf("%d strings: %v", len(e.Messages), err)
 	}
 }
 
@@ -277,7 +277,7 @@ func TestInvalidSettings(t *testing.T) {
 	} {
 		err := c.s.Validate()
 		if c.text == "" && err != nil || c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text)) {
-			t.Errorf("%+v: %v, want a text with %q", c.s, err, c.text)
+			t.Errorf("%+v: %v, want a message with %q", c.s, err, c.text)
 		}
 	}
 }
@@ -305,7 +305,7 @@ func TestErrors(t *testing.T) {
 		t.Errorf("nil is %q, any error %q", model.CodeOf(nil), model.CodeOf(cause))
 	}
 	if got := (&model.Error{Code: model.Gone}).Error(); got != "gone" {
-		t.Errorf("without a text: %q", got)
+		t.Errorf("without a message: %q", got)
 	}
 	inner := model.Errorf(model.NotFound, "x")
 	if outer := fmt.Errorf("%w: %w", model.Errorf(model.Unknown, "y"), inner); model.CodeOf(outer) != model.Unknown {

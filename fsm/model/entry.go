@@ -20,8 +20,8 @@ import (
 type Entry struct {
 	Collection string          `json:"collection"` // as `muster application collection list` names it, or `plugin.NAME`; required
 	Name       string          `json:"name"`       // unique among the application's resources of the collection; required
-	Attributes json.RawMessage `json:"attributes"` // as `muster application collection show` describes them; their texts are templates
-	Verbatim   bool            `json:"verbatim"`   // use the texts as they are, not as templates; default false
+	Attributes json.RawMessage `json:"attributes"` // as `muster application collection show` describes them; their strings are templates
+	Verbatim   bool            `json:"verbatim"`   // use the strings as they are, not as templates; default false
 	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
 	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git
 	Handling
@@ -117,13 +117,13 @@ func (e *Entry) path() string {
 	return text
 }
 
-// EntryTemplate is a text of an entry that is rendered for each host.
+// EntryTemplate is a string of an entry that is rendered for each host.
 type EntryTemplate struct {
 	Attribute string // which is or contains the text
 	Text      string
 }
 
-// Templates returns the texts that are templates, by attribute.
+// Templates returns the strings that are templates, by attribute.
 func (e *Entry) Templates() (out []EntryTemplate) {
 	if e.Verbatim {
 		return nil

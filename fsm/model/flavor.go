@@ -74,7 +74,7 @@ func flavor(name, description, config, kernel, initrd, mirror, args string) Flav
 		if p[2] == "" {
 			continue
 		}
-		value, _ := json.Marshal(p[2]) // a text cannot fail
+		value, _ := json.Marshal(p[2]) // a string cannot fail
 		f.Parameters = append(f.Parameters, Parameter{
 			UUID: flavorID(name + " " + p[0]), Version: 1, Name: p[1], Key: p[0], Value: value, Schema: json.RawMessage(`{"type":"string"}`),
 		})

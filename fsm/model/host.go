@@ -78,7 +78,7 @@ type ApplicationContext struct {
 	UUID         string          `json:"uuid,omitempty"`
 	Version      int             `json:"version,omitempty"`
 	Application  string          `json:"application"`
-	Enabled      json.RawMessage `json:"enabled,omitempty"` // a text or boolean, stored as given
+	Enabled      json.RawMessage `json:"enabled,omitempty"` // a string or boolean, stored as given
 	Services     []ServiceSwitch `json:"services"`          // overrides for the application's services
 	Settings     []Setting       `json:"settings"`
 	Organization string          `json:"organization"`

@@ -102,7 +102,7 @@ func NewID() string { return NewUUID(rand.Reader) }
 // NewSecret returns an access key or secret: 32 upper-case letters and digits with 160 random bits.
 func NewSecret() string { return rand.Text() + rand.Text()[:6] }
 
-// ParseDuration parses a duration like 90m or 7d. It returns 0 for other texts.
+// ParseDuration parses a duration like 90m or 7d. It returns 0 for other strings.
 func ParseDuration(text string) time.Duration {
 	count, inDays := strings.CutSuffix(text, "d")
 	if days, err := strconv.ParseUint(count, 10, 16); inDays && err == nil {

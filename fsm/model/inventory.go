@@ -20,7 +20,7 @@ type Execution struct {
 	ExitStatus int       `json:"exitStatus,omitempty"`
 }
 
-// DocumentVersion is an answer of an inventory command that differs from the answer before it.
+// DocumentVersion is a response of an inventory command that differs from the response before it.
 type DocumentVersion struct {
 	Execution
 	Version int    `json:"version"` // from 1
@@ -29,7 +29,7 @@ type DocumentVersion struct {
 	Size    int    `json:"size"`
 }
 
-// DocumentRow is the row of the latest answer of a host to an inventory command.
+// DocumentRow is the row of the latest response of a host to an inventory command.
 type DocumentRow struct {
 	OrgID   string          `json:"orgId"`
 	HostID  string          `json:"hostId"`
@@ -58,7 +58,7 @@ func (d *DocumentRow) Parent() (table, key string) { return "host", d.HostID }
 // DocumentKey returns the key of a DocumentRow and of its DocumentHistory.
 func DocumentKey(hostID, command string) string { return hostID + "/" + command }
 
-// DocumentHistory is the row of a document's earlier versions. It is apart from DocumentRow so that unchanged answers do not write it.
+// DocumentHistory is the row of a document's earlier versions. It is apart from DocumentRow so that unchanged responses do not write it.
 type DocumentHistory struct {
 	OrgID    string            `json:"orgId"`
 	Document string            `json:"document"`        // its key
@@ -132,14 +132,14 @@ func (r *RunRow) Parent() (table, key string) { return "organization", r.OrgID }
 type HostAnswer struct {
 	HostID     string `json:"hostId"`
 	Command    string `json:"command,omitempty"` // name of the document, if the run names an alias
-	Version    int    `json:"version,omitempty"` // of the document; 0: the answer has no value
+	Version    int    `json:"version,omitempty"` // of the document; 0: the response has no value
 	Changed    bool   `json:"changed,omitempty"`
 	DurationMS int64  `json:"durationMs,omitempty"`
 	ExitStatus int    `json:"exitStatus,omitempty"`
 	Error      string `json:"error,omitempty"`
 }
 
-// RunAnswers is the row of the answers to a run that were recorded in one commit.
+// RunAnswers is the row of the responses to a run that were recorded in one commit.
 type RunAnswers struct {
 	OrgID   string       `json:"orgId"`
 	RunID   string       `json:"runId"`
@@ -147,13 +147,13 @@ type RunAnswers struct {
 	Answers []HostAnswer `json:"answers"`
 }
 
-// Table names the table of answers.
+// Table names the table of responses.
 func (*RunAnswers) Table() string { return "runanswers" }
 
 // Key is made of the run's id and the batch.
 func (a *RunAnswers) Key() string { return fmt.Sprintf("%s/%06d", a.RunID, a.Batch) }
 
-// Ranges returns the answers of the run.
+// Ranges returns the responses of the run.
 func (a *RunAnswers) Ranges() []string { return []string{ObjectsOf(a.RunID)} }
 
 // Parent returns the run.

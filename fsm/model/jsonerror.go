@@ -71,7 +71,7 @@ func JSONPlace(at jsontext.Pointer) string {
 func JSONKind(kind jsontext.Kind) string {
 	switch kind {
 	case '"':
-		return "a text"
+		return "a string"
 	case '[':
 		return "a list"
 	case '{':

@@ -156,10 +156,10 @@ type PlatformObject struct {
 	Adoptable bool      `json:"adoptable,omitempty"` // a host can adopt it
 }
 
-// LooseBool is a boolean that the published client sends as a text.
+// LooseBool is a boolean that the published client sends as a string.
 type LooseBool bool
 
-// UnmarshalJSON accepts booleans and their texts; null and "" are false.
+// UnmarshalJSON accepts booleans and their strings; null and "" are false.
 func (b *LooseBool) UnmarshalJSON(data []byte) error {
 	switch text := strings.ToLower(strings.Trim(string(data), `"`)); text {
 	case "", "null", "false", "true":

@@ -33,7 +33,7 @@ func TestNames(t *testing.T) {
 		case c.text == "" && err != nil:
 			t.Errorf("%q: %v", c.name, err)
 		case c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.text)):
-			t.Errorf("%q: got %v, want a text with %q", c.name, err, c.text)
+			t.Errorf("%q: got %v, want a message with %q", c.name, err, c.text)
 		}
 	}
 }
@@ -56,16 +56,16 @@ func TestTimes(t *testing.T) {
 
 func TestDecodeSaysWhatToChange(t *testing.T) {
 	for _, c := range []struct{ body, text string }{
-		{"", "empty"}, {"{", "is truncated"}, {"{\"name\":\n x}", "line 2, column 2"}, {`{"name":1}`, "name must be a text"},
+		{"", "empty"}, {"{", "is truncated"}, {"{\"name\":\n x}", "line 2, column 2"}, {`{"name":1}`, "name must be a string"},
 		{`[]`, "must be an object"}, {`{} {}`, "after top-level value"}, {`{"settings":{}}`, "settings must be a list"},
-		{`{"applications":[1]}`, "a text"},
+		{`{"applications":[1]}`, "a string"},
 	} {
 		_, err := model.Decode[model.Host]([]byte(c.body))
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.text) {
-			t.Errorf("%s: got %v, want a text with %q", c.body, err, c.text)
+			t.Errorf("%s: got %v, want a message with %q", c.body, err, c.text)
 		}
 	}
-	if _, err := model.Decode[model.Application]([]byte(`{"files":[{"mode":644}]}`)); err == nil || !strings.Contains(err.Error(), "mode must be a text") {
+	if _, err := model.Decode[model.Application]([]byte(`{"files":[{"mode":644}]}`)); err == nil || !strings.Contains(err.Error(), "mode must be a string") {
 		t.Errorf("a number for a mode: %v", err)
 	}
 }
@@ -222,7 +222,7 @@ func TestValidateApplication(t *testing.T) {
 		case c.text == "" && err != nil:
 			t.Errorf("%s: %v", c.doc, err)
 		case c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.text)):
-			t.Errorf("%s:\n got %v\nwant a text with %q", c.doc, err, c.text)
+			t.Errorf("%s:\n got %v\nwant a message with %q", c.doc, err, c.text)
 		}
 	}
 }

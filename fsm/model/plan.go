@@ -1,6 +1,6 @@
 package model
 
-// Plan is the answer to a dry run: what the write would do.
+// Plan is the response to a dry run: what the write would do.
 type Plan struct {
 	DryRun bool `json:"dryRun"` // always true
 	// Untried says why the request cannot be run dry, "" if it was.

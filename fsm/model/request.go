@@ -6,17 +6,17 @@ import (
 )
 
 // RequestRow stores a write with an idempotency key, in the commit of the write. The key itself is not stored: only who has it
-// can find the row, decrypt the answer, and check whether a request is the same.
+// can find the row, decrypt the response, and check whether a request is the same.
 type RequestRow struct {
 	ID      string    `json:"id"`                // derived from the sender and the key
 	Digest  string    `json:"digest"`            // HMAC of the request with the key
-	Status  int       `json:"status"`            // of the answer
+	Status  int       `json:"status"`            // of the response
 	Answer  []byte    `json:"answer,omitempty"`  // encrypted with the key; absent if it is too large
-	Large   bool      `json:"large,omitempty"`   // the answer was too large to be stored
+	Large   bool      `json:"large,omitempty"`   // the response was too large to be stored
 	Rollout string    `json:"rollout,omitempty"` // token of the changes that it caused
 	OrgID   string    `json:"orgId,omitempty"`   // organization of the request; "" for the site and the sender's own account
 	Rights  string    `json:"rights,omitempty"`  // digest of the sender's groups there
-	Sender  string    `json:"sender,omitempty"`  // id of the user or key, if the answer is long
+	Sender  string    `json:"sender,omitempty"`  // id of the user or key, if the response is long
 	Made    time.Time `json:"made"`
 }
 
@@ -26,7 +26,7 @@ func (*RequestRow) Table() string { return "request" }
 // Key returns the row's id.
 func (r *RequestRow) Key() string { return r.ID }
 
-// Ranges returns the requests of the same hour, which are deleted together, and those of the sender with long answers.
+// Ranges returns the requests of the same hour, which are deleted together, and those of the sender with long responses.
 func (r *RequestRow) Ranges() []string {
 	out := []string{RequestsOf(HourOf(r.Made))}
 	if r.Sender != "" {
@@ -44,7 +44,7 @@ func HourOf(t time.Time) int64 { return t.Unix() / 3600 }
 // RequestsOf returns the range of the requests of an hour.
 func RequestsOf(hour int64) string { return "hour/" + strconv.FormatInt(hour, 10) }
 
-// LongAnswersTo returns the range of the requests of a sender whose stored answers are long.
+// LongAnswersTo returns the range of the requests of a sender whose stored responses are long.
 func LongAnswersTo(sender string) string { return "sender/" + sender }
 
 // RequestMark records up to which hour requests were deleted. There is one row.

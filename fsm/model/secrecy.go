@@ -239,7 +239,7 @@ func (s *Secrecy) unmaskList(value json.RawMessage, list []json.RawMessage, old 
 	return ToJSON(list), true, nil
 }
 
-// Texts returns the secret texts and numbers in a value.
+// Texts returns the secret strings and numbers in a value.
 func (s *Secrecy) Texts(value json.RawMessage) []string {
 	var out []string
 	if fields, ok := objectIn(value); ok && s != nil {

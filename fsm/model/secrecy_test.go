@@ -24,7 +24,7 @@ func TestSecrecyFollowsTheSchema(t *testing.T) {
 		{`{"properties": {"a": {}}, "additionalProperties": {"secret": true}}`, `{"a": "x", "b": "y"}`, `{"a": "x", "b": "********"}`},
 		{`{"properties": {"a": {}}, "patternProperties": {"^a": {"secret": true}}}`, `{"a": "x", "ab": "y"}`, `{"a": "********", "ab": "********"}`},
 		{`{"anyOf": [{"type": "null"}, {"properties": {"a": {"secret": true}}}], "properties": {"b": {"secret": true}}}`, `{"a": "x", "b": "y", "c": "z"}`, `{"a": "********", "b": "********", "c": "z"}`},
-		{`{"contentSchema": {"properties": {"a": {"secret": true}}}}`, `"{\"a\": \"x\"}"`, `"********"`}, // JSON in a text
+		{`{"contentSchema": {"properties": {"a": {"secret": true}}}}`, `"{\"a\": \"x\"}"`, `"********"`}, // JSON in a string
 		{`{"secret": true}`, `null`, `null`},
 	} {
 		got := model.ParseSecrecy(json.RawMessage(c.schema)).Mask(json.RawMessage(c.value))

@@ -44,7 +44,7 @@ func Term(key string, values ...string) string {
 	return key + ":" + strings.Join(quoted, ",")
 }
 
-// QuoteWord quotes a text if a selector would not take it literally.
+// QuoteWord quotes a string if a selector would not take it literally.
 func QuoteWord(text string) string {
 	if text != "" && !strings.ContainsAny(text, " \t\r\n\"'\\,:*?(){}<>=!") {
 		return text

@@ -8,7 +8,7 @@ import (
 // maxPlainText is the maximum length of PlainText's result in bytes.
 const maxPlainText = 1024
 
-// PlainText replaces control characters in a text from outside by spaces, and cuts it to 1 KiB.
+// PlainText replaces control characters in a string from outside by spaces, and cuts it to 1 KiB.
 func PlainText(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -19,7 +19,7 @@ func PlainText(s string) string {
 	return CutText(s, maxPlainText)
 }
 
-// CutText returns at most n bytes of a text, ending with a whole character.
+// CutText returns at most n bytes of a string, ending with a whole character.
 func CutText(s string, n int) string {
 	if len(s) <= n {
 		return s

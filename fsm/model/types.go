@@ -45,7 +45,7 @@ type Column struct{ Title, Field string }
 type Flag struct {
 	Name, Field, Help string
 	Short             string // one letter, or ""
-	List              bool   // it may be repeated, and the field is a list of texts
+	List              bool   // it may be repeated, and the field is a list of strings
 	Bool              bool   // the field is true or false
 }
 

@@ -128,7 +128,7 @@ func (d *DataKey) sealed(value []byte) (size int, ok bool) {
 	return size, ok && string(domain) == d.domain
 }
 
-// bind encodes texts unambiguously as associated data.
+// bind encodes strings unambiguously as associated data.
 func bind(texts ...string) []byte {
 	n := 0
 	for _, t := range texts {

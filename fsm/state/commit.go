@@ -97,7 +97,7 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// Result is the answer to a proposed commit.
+// Result is the response to a proposed commit.
 type Result struct {
 	Outcome Outcome
 	// Index is the log entry that applied or refused the commit. A view of at least this index shows why it was

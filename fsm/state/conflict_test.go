@@ -137,7 +137,7 @@ func changesTo(id string, count int) func(tx *state.Tx) error {
 }
 
 // TestForgottenCommitsAreTooOld proposes an applied and a refused commit again until the change history has forgotten
-// both. Every answer must be correct, and the last one TooOld.
+// both. Every response must be correct, and the last one TooOld.
 func TestForgottenCommitsAreTooOld(t *testing.T) {
 	db := statetest.NewOptions(t, state.Options{Window: 16, Tables: tables(t)})
 	put(t, db, &item{ID: "1", Env: "e", Name: "n"}, &item{ID: "2", Env: "e", Name: "m"})
@@ -170,7 +170,7 @@ func TestForgottenCommitsAreTooOld(t *testing.T) {
 	}
 }
 
-// TestRepeatedCommitWithOldBase proposes a commit again that was applied long after its base. The answer must be the
+// TestRepeatedCommitWithOldBase proposes a commit again that was applied long after its base. The response must be the
 // first one as long as the history holds its ID, even if other commits with this base are too old.
 func TestRepeatedCommitWithOldBase(t *testing.T) {
 	db := statetest.NewOptions(t, state.Options{Window: 16, Tables: tables(t)})

@@ -29,7 +29,7 @@ func contentRows(t *testing.T, v *state.View) (rows []state.RawRow) {
 	return rows
 }
 
-// shows returns the names of rows that contain one of the texts in their value, key or ranges.
+// shows returns the names of rows that contain one of the strings in their value, key or ranges.
 func shows(t *testing.T, v *state.View, texts ...string) (rows []string) {
 	t.Helper()
 	err := state.Rows(v, func(r state.RawRow) error {

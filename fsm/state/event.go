@@ -110,7 +110,7 @@ func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Eve
 	r := &v.pub.ring
 	if after.compare(r.floor) < 0 {
 		return nil, Version{}, model.Errorf(model.Gone,
-			"events after %s are no longer kept: read the objects again, then follow the events after the version of that answer", after)
+			"events after %s are no longer kept: read the objects again, then follow the events after the version of that response", after)
 	}
 	i := sort.Search(len(r.list), func(i int) bool { return r.list[i].Version.compare(after) > 0 })
 	for ; i < len(r.list) && len(evs) < max; i++ {

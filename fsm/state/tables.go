@@ -21,7 +21,7 @@ type TableOptions[T any] struct {
 	Note func(r Reader, row *T) string
 	// Kind replaces the kind of the events about rows that are put. Deletions then cause no events.
 	Kind string
-	// Secret hides the table's values, also from tools that inspect a data folder.
+	// Secret hides the table's values, also from tools that inspect a data directory.
 	Secret bool
 	// Unmetered excludes the table's rows from the stored bytes of organizations.
 	Unmetered bool

@@ -130,7 +130,7 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 	}
 	switch wrong.Type.Kind() {
 	case reflect.String:
-		wanted = "a text"
+		wanted = "a string"
 		if wrong.Value == "number" || wrong.Value == "bool" {
 			wanted = "it in quotes"
 		}

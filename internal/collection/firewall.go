@@ -36,7 +36,7 @@ type FirewallRule struct {
 	Direction    string   `json:"direction,omitempty" enum:"input,output,forward"`             // default input
 	Action       string   `json:"action" enum:"accept,drop,reject"`                            // drop is silent, reject answers with an error
 	Protocol     string   `json:"protocol,omitempty" enum:"tcp,udp,sctp,icmp,gre,esp,ah,vrrp"` // icmp includes ICMPv6; default tcp if there are ports, else all
-	Ports        []any    `json:"ports,omitempty"`                                             // destination ports: numbers, or texts such as "8000-8100"
+	Ports        []any    `json:"ports,omitempty"`                                             // destination ports: numbers, or strings such as "8000-8100"
 	Sources      []string `json:"sources,omitempty"`                                           // IPv4 or IPv6 addresses or networks
 	Destinations []string `json:"destinations,omitempty"`                                      // IPv4 or IPv6 addresses or networks
 	Interface    string   `json:"interface,omitempty"`                                         // on which packets arrive, or leave for output; may end in *

@@ -73,7 +73,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 // maskedPart is the length in bytes from which a part of a secret is masked. Tools quote, split and shorten what they print.
 const maskedPart = 6
 
-// MaskText replaces the secrets in a text, and their longer parts.
+// MaskText replaces the secrets in a string, and their longer parts.
 func (s Secrets) MaskText(text string) string {
 	if len(s.Texts) == 0 {
 		return text

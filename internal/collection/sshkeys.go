@@ -94,7 +94,7 @@ func ParseAuthorizedKey(line string) (AuthorizedKey, bool) {
 	return key, true
 }
 
-// cutKeyField cuts a text at the first space outside of quotes.
+// cutKeyField cuts a string at the first space outside of quotes.
 func cutKeyField(text string) (field, rest string) {
 	quoted := false
 	for i := 0; i < len(text); i++ {

@@ -12,7 +12,7 @@ import (
 	"unicode"
 )
 
-// IsTemplate reports whether a text has to be rendered.
+// IsTemplate reports whether a string has to be rendered.
 func IsTemplate(text string) bool {
 	return strings.Contains(text, "${") || strings.Contains(text, "<#") || strings.Contains(text, "<@")
 }
@@ -100,7 +100,7 @@ func (d Definition) IsSecret(attribute string) bool {
 }
 
 // Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a number or a
-// list, the result of a template is read as JSON. For the zero Definition, all results are texts.
+// list, the result of a template is read as JSON. For the zero Definition, all results are strings.
 func (d Definition) Render(attribute string, value any, render func(template string) (string, error)) (_ any, err error) {
 	value = mapTyped(value, d.field(attribute).Type, func(text string, t reflect.Type) any {
 		if err != nil || !IsTemplate(text) {

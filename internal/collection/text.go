@@ -26,7 +26,7 @@ func checkOneLine(attribute string, values ...string) error {
 	return nil
 }
 
-// matchesWhole reports whether a pattern matches all of a text.
+// matchesWhole reports whether a pattern matches all of a string.
 func matchesWhole(pattern, text string) bool {
 	return regexp.MustCompile(`^(?:` + pattern + `)$`).MatchString(text)
 }

@@ -1,4 +1,4 @@
-// Package filetree reads and writes the content of an application's tree as an archive or a folder. It trusts neither: a tree has only
+// Package filetree reads and writes the content of an application's tree as an archive or a directory. It trusts neither: a tree has only
 // plain files and directories, all inside it, and its size is bounded.
 package filetree
 
@@ -23,8 +23,8 @@ const (
 	maxPath    = 1024
 )
 
-// gitFolder is left out of trees, so that a checkout does not bring its history and credentials to machines.
-const gitFolder = ".git"
+// gitDir is left out of trees, so that a checkout does not bring its history and credentials to machines.
+const gitDir = ".git"
 
 // Tree is the content of a tree.
 type Tree struct {
@@ -56,7 +56,7 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	}
 	name = path.Clean(name)
 	switch {
-	case name == "." && mode.IsDir(), slices.Contains(strings.Split(name, "/"), gitFolder):
+	case name == "." && mode.IsDir(), slices.Contains(strings.Split(name, "/"), gitDir):
 		return nil
 	case name == ".":
 		return model.Errorf(model.Invalid, "a file has no name: give it one")
@@ -130,7 +130,7 @@ func checkPath(name string) error {
 	case len(path.Clean(name)) > maxPath:
 		return model.Errorf(model.Invalid, "the path that begins with %.60q has %d bytes: shorten it to %d", name, len(name), maxPath)
 	case path.IsAbs(name) || slices.Contains(strings.Split(strings.ReplaceAll(name, `\`, "/"), "/"), ".."):
-		return model.Errorf(model.Invalid, "%.200q is absolute or contains \"..\": pack paths inside the tree, as tar -C FOLDER . does", name)
+		return model.Errorf(model.Invalid, "%.200q is absolute or contains \"..\": pack paths inside the tree, as tar -C DIR . does", name)
 	case !model.ValidTreePath(path.Clean(name)):
 		return model.Errorf(model.Invalid, "the name %.200q is not UTF-8 or contains a control character: rename it", name)
 	}

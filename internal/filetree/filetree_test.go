@@ -89,11 +89,11 @@ func TestAllFormatsGiveTheSameTree(t *testing.T) {
 		folder, err := filetree.Read(root.FS(), ".")
 		check(t, err)
 		if listing(tree) != want || listing(folder) != want {
-			t.Errorf("%s: %s\nas a folder: %s", format, listing(tree), listing(folder))
+			t.Errorf("%s: %s\nas a directory: %s", format, listing(tree), listing(folder))
 		}
 		check(t, root.Symlink("key", "bin/link"))
 		if _, err := filetree.Read(root.FS(), "bin"); !strings.Contains(fmt.Sprint(err), `"link" is a symbolic link`) {
-			t.Errorf("a folder with a link: %v", err)
+			t.Errorf("a directory with a link: %v", err)
 		}
 		check(t, root.Close())
 	}

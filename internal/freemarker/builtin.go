@@ -76,7 +76,7 @@ func (c *call) wrong(want string) {
 // text is the value as text; a number is printed first.
 func (c *call) text() string {
 	if !c.v.isText() && c.v.kind != kindNumber && (c.v.kind != kindBool || c.r.format.yes == "") {
-		c.wrong("texts")
+		c.wrong("strings")
 	}
 	return c.r.text(c.x.of, c.v)
 }
@@ -117,7 +117,7 @@ func (c *call) arg(i int) *Value { return c.r.need(c.x.args[i]) }
 func (c *call) textArg(i int) string {
 	v := c.arg(i)
 	if !v.isText() && v.kind != kindNumber {
-		c.r.fail(c.x.args[i], Type, "?%s needs a text here, and %s is %s", c.x.name, c.r.code(c.x.args[i]), v.kindName())
+		c.r.fail(c.x.args[i], Type, "?%s needs a string here, and %s is %s", c.x.name, c.r.code(c.x.args[i]), v.kindName())
 	}
 	return c.r.text(c.x.args[i], v)
 }
@@ -132,7 +132,7 @@ func (c *call) textArgOr(i int, other string) string {
 
 func (c *call) intArg(i int) int { return int(c.r.whole(c.x.args[i])) }
 
-// onText makes a built-in without arguments of a function of a text.
+// onText makes a built-in without arguments of a function of a string.
 func onText(f func(string) string) builtin {
 	return builtin{fn: func(c *call) *Value { return Text(f(c.text())) }}
 }

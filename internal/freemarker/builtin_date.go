@@ -54,7 +54,7 @@ func (c *call) theDate() date {
 	return c.v.more.(date)
 }
 
-// toDate reads a text by a Java pattern or as ISO 8601, or takes a part of a date. The error does not quote the text.
+// toDate reads a string by a Java pattern or as ISO 8601, or takes a part of a date. The error does not quote the text.
 func (c *call) toDate(part datePart) *Value {
 	if c.v.kind == kindDate {
 		d := c.theDate()

@@ -20,7 +20,7 @@ func evalBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// evalText evaluates a text as an expression. Its errors are placed at the ?eval and do not quote the text, which may
+// evalText evaluates a string as an expression. Its errors are placed at the ?eval and do not quote the text, which may
 // come from a setting.
 func (c *call) evalText() *Value {
 	s := c.text()
@@ -55,7 +55,7 @@ func (c *call) parseText(s string) (x expr, err error) {
 	return x, nil
 }
 
-// interpret parses a text as a template, for <@...> to run.
+// interpret parses a string as a template, for <@...> to run.
 func (c *call) interpret() *Value {
 	s := c.text()
 	c.r.charge(c.x.start, 8*len(s))

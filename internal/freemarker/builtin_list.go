@@ -89,7 +89,7 @@ func (c *call) path() []string {
 	var path []string
 	for _, p := range v.items {
 		if p == nil || !p.isText() {
-			c.fail(BadValue, "?sort_by needs names that are texts")
+			c.fail(BadValue, "?sort_by needs names that are strings")
 		}
 		path = append(path, p.text)
 	}

@@ -59,7 +59,7 @@ func (d decimal) wrap(bits uint) decimal {
 	return decimal{whole.Sub(whole, half), 0}
 }
 
-// toNumber reads a text; the error does not quote it, as it may be a secret.
+// toNumber reads a string; the error does not quote it, as it may be a secret.
 func (c *call) toNumber() *Value {
 	if c.v.kind == kindNumber {
 		return c.v
@@ -108,7 +108,7 @@ func (c *call) toText() *Value {
 	case c.v.isBool():
 		return c.boolText()
 	case c.has(1):
-		c.fail(BadValue, "?string takes two texts on booleans only, and %s is %s", c.r.code(c.x.of), c.v.kindName())
+		c.fail(BadValue, "?string takes two strings on booleans only, and %s is %s", c.r.code(c.x.of), c.v.kindName())
 	case !c.has(0):
 		return Text(c.r.text(c.x.of, c.v))
 	case c.v.kind == kindNumber:
@@ -131,7 +131,7 @@ func (c *call) boolText() *Value {
 		}
 		return Text(no)
 	case c.has(0):
-		c.fail(BadValue, "?string on a boolean takes two texts, for true and for false")
+		c.fail(BadValue, "?string on a boolean takes two strings, for true and for false")
 	case c.r.format.yes != "" || c.r.format.no != "":
 		return Text(c.r.text(c.x.of, c.v))
 	}

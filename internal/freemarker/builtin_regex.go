@@ -29,7 +29,7 @@ func regexBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// pattern compiles a text by its flags: r says that it is a regular expression, i ignores case, m and s are as in
+// pattern compiles a string by its flags: r says that it is a regular expression, i ignores case, m and s are as in
 // Java, f is for the caller. With how "r" it is one anyhow.
 func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	mode, regex := "", how == "r"
@@ -68,7 +68,7 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 // room is how many things of a size may still be made, and one more: counting as many fails.
 func (c *call) room(size int) int { return max(c.r.limits.Work-c.r.work, 0)/size + 1 }
 
-// effort is how many steps a regular expression counts on a text: it cannot be cut off once it runs, and takes time by the
+// effort is how many steps a regular expression counts on a string: it cannot be cut off once it runs, and takes time by the
 // product of their sizes.
 func effort(pattern string, text int) int {
 	size := len(pattern)
@@ -126,7 +126,7 @@ func (c *call) replace() *Value {
 	return Text(b.String())
 }
 
-// between puts a text before the first n UTF-16 units, the end counting as one more: what a pattern of nothing finds.
+// between puts a string before the first n UTF-16 units, the end counting as one more: what a pattern of nothing finds.
 func between(s, with string, n int) string {
 	var out []uint16
 	put := utf16Of(with)

@@ -206,7 +206,7 @@ func (c *call) truncate() *Value {
 	return Text(fromUTF16(append(kept, mark...)))
 }
 
-// truncation is a text to be cut; places are those of the last unit that stays, -1 when none does.
+// truncation is a string to be cut; places are those of the last unit that stays, -1 when none does.
 type truncation struct {
 	s         []uint16
 	max, mark int

@@ -8,7 +8,7 @@ import (
 // firstOrder is the order of ASCII characters that count at first; blanks, controls and "-" do not.
 const firstOrder = "_,;:!?/.`^~'\"()[]{}@$*\\&#%+<=>|0123456789abcdefghijklmnopqrstuvwxyz"
 
-// collationKey gives what texts are compared by: letters first, then accents, then case (lower before upper),
+// collationKey gives what strings are compared by: letters first, then accents, then case (lower before upper),
 // then what was ignored. Each level ends with -1, so that a shorter text comes first.
 func collationKey(s string) []int {
 	var first, second, third, fourth []int

@@ -71,7 +71,7 @@ func dateField(c byte, n int, t time.Time) (string, bool) {
 	return fmt.Sprintf("%0*d", n, value), ok
 }
 
-// dateName is a field that is a text.
+// dateName is a field that is a string.
 func dateName(c byte, n int, t time.Time) (string, bool) {
 	pick := func(short, long string) (string, bool) {
 		if n >= 4 {

@@ -116,7 +116,7 @@ func (x *objectLiteral) eval(r *renderer) *Value {
 	for i, k := range x.keys {
 		key := r.need(k)
 		if !key.isText() {
-			r.fail(k, Type, "a key must be a text, and %s is %s", r.code(k), key.kindName())
+			r.fail(k, Type, "a key must be a string, and %s is %s", r.code(k), key.kindName())
 		}
 		o.Set(key.text, r.need(x.values[i]))
 	}
@@ -243,7 +243,7 @@ func (x *indexExpr) eval(r *renderer) *Value {
 		}
 		return of.obj.get(index.text)
 	}
-	r.fail(x.index, Type, "an index must be a number, a text or a range, and %s is %s", r.code(x.index), index.kindName())
+	r.fail(x.index, Type, "an index must be a number, a string or a range, and %s is %s", r.code(x.index), index.kindName())
 	return nil
 }
 
@@ -264,7 +264,7 @@ func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 	cut := r.cut(x, g, size)
 	if text {
 		if g.step < 0 && cut > 1 {
-			r.fail(x.index, BadValue, "a text is not sliced backwards; %s counts down", r.code(x.index))
+			r.fail(x.index, BadValue, "a string is not sliced backwards; %s counts down", r.code(x.index))
 		}
 		if cut == 0 {
 			return Text("")

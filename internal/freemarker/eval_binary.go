@@ -81,7 +81,7 @@ func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 // operand requires a number beside - * / and %.
 func (r *renderer) operand(x *binaryExpr, side expr, v *Value) {
 	if v.kind != kindNumber {
-		r.fail(side, Type, "%s needs numbers, and %s is %s; a text becomes a number by ?number", x.op, r.code(side), v.kindName())
+		r.fail(side, Type, "%s needs numbers, and %s is %s; a string becomes a number by ?number", x.op, r.code(side), v.kindName())
 	}
 }
 
@@ -168,7 +168,7 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 			order = 1
 		}
 	default:
-		r.fail(x, Type, "%s compares like with like, and here are %s and %s; a number becomes a text by ?c, a text a number by ?number", x.op, a.kindName(), b.kindName())
+		r.fail(x, Type, "%s compares like with like, and here are %s and %s; a number becomes a string by ?c, a string a number by ?number", x.op, a.kindName(), b.kindName())
 	}
 	switch x.op {
 	case "==", "=":

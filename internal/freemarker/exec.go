@@ -257,7 +257,7 @@ func (n *stopNode) exec(r *renderer) signal {
 func (n *settingNode) exec(r *renderer) signal {
 	v := r.need(n.value)
 	if !v.isText() {
-		r.fail(n.value, Type, "the value of a setting must be a text")
+		r.fail(n.value, Type, "the value of a setting must be a string")
 	}
 	bad := func(what string) { r.fail(n.value, BadValue, "%s", what) }
 	switch n.name {
@@ -272,7 +272,7 @@ func (n *settingNode) exec(r *renderer) signal {
 		case v.text == "c":
 			yes, no = "true", "false"
 		case !ok || yes == "" && no == "":
-			bad("a boolean format is two texts with a comma between, such as \"yes,no\", or \"c\"")
+			bad("a boolean format is two strings with a comma between, such as \"yes,no\", or \"c\"")
 		}
 		r.format.yes, r.format.no = yes, no
 	case "locale":

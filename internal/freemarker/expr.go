@@ -12,7 +12,7 @@ type place struct{ start, end int }
 func (p place) span() (int, int) { return p.start, p.end }
 
 type (
-	// literal is a text, number or boolean.
+	// literal is a string, number or boolean.
 	literal struct {
 		place
 		value *Value

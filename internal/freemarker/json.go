@@ -64,7 +64,7 @@ func DecodeJSON(data []byte) (*Value, error) {
 	return v, nil
 }
 
-// plain reads what most settings are, without a decoder: a text without escapes, a short whole number, a boolean.
+// plain reads what most settings are, without a decoder: a string without escapes, a short whole number, a boolean.
 func plain(data []byte) (*Value, bool) {
 	switch text := string(data); {
 	case text == "true", text == "false":

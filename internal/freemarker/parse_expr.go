@@ -170,7 +170,7 @@ func (e *exprParser) operand(op string, x expr) {
 	case op == "+":
 		return
 	case op == "==" || op == "=" || op == "!=":
-		want = "a text, number or boolean"
+		want = "a string, number or boolean"
 	case op == "&&" || op == "||":
 		want = "a boolean"
 	}
@@ -180,7 +180,7 @@ func (e *exprParser) operand(op string, x expr) {
 	case *objectLiteral:
 		found = "an object"
 	case *mixedText:
-		found = "a text"
+		found = "a string"
 	case *literal:
 		found = l.value.kindName()
 	}

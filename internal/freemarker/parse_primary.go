@@ -138,7 +138,7 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 		e := &exprParser{p: p, toks: l.all(&arena[token]{}), depth: p.textDepth}
 		p.textDepth += 10
 		if p.textDepth > maxNesting {
-			panic(p.src.errorAt(at, ParsePhase, Limit, "texts nest too deep"))
+			panic(p.src.errorAt(at, ParsePhase, Limit, "strings nest too deep"))
 		}
 		x := e.expression()
 		e.end()

@@ -224,7 +224,7 @@ func (r *renderer) spend(at, n int) {
 func (r *renderer) charge(at, n int) {
 	r.work += n
 	if n > MaxTextBytes || r.work > r.limits.Work {
-		r.failAt(at, Limit, "the template makes texts or lists that are too large: at most %d bytes in one, %d in all", MaxTextBytes, r.limits.Work)
+		r.failAt(at, Limit, "the template makes strings or lists that are too large: at most %d bytes in one, %d in all", MaxTextBytes, r.limits.Work)
 	}
 }
 

@@ -16,7 +16,7 @@ const (
 	MaxOutputBytes   = 8 << 20   // length of the rendered text
 	MaxTextBytes     = 8 << 20   // length of one text value
 	MaxListItems     = 1_000_000 // items a built-in or + may gather
-	MaxWorkBytes     = 128 << 20 // bytes of all texts, lists and objects made while rendering, and so of its memory
+	MaxWorkBytes     = 128 << 20 // bytes of all strings, lists and objects made while rendering, and so of its memory
 	MaxSteps         = 5_000_000 // elements, loop turns and calls
 	MaxCalls         = 500       // macros and functions inside one another
 
@@ -39,7 +39,7 @@ type Options struct {
 // Limits bound one rendering. What is 0 or above the default has the default.
 type Limits struct {
 	Output int           // bytes of the rendered text; default MaxOutputBytes
-	Work   int           // bytes of all texts, lists and objects made meanwhile; default MaxWorkBytes
+	Work   int           // bytes of all strings, lists and objects made meanwhile; default MaxWorkBytes
 	Steps  int           // elements, loop turns and calls; default MaxSteps
 	Calls  int           // macros and functions inside one another; default MaxCalls
 	Time   time.Duration // on the clock; default MaxTime
@@ -66,7 +66,7 @@ func (o Options) Check() error {
 	fail := func(text string) error { return &Error{Phase: ParsePhase, Kind: BadValue, Message: text} }
 	switch {
 	case (o.Start == "") != (o.End == ""):
-		return fail("both delimiters must be given, or neither: an empty one cannot be found in a text")
+		return fail("both delimiters must be given, or neither: an empty one cannot be found in a string")
 	case strings.HasPrefix(o.Start, "<#"):
 		return fail("the start delimiter may not begin with \"<#\", as tags do; choose another")
 	case !utf8.ValidString(o.Start) || !utf8.ValidString(o.End):
@@ -204,7 +204,7 @@ func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string
 	r := newRenderer(ctx, t, data)
 	defer func() { read = r.read }()
 	defer catch(&err)
-	r.out.Grow(len(t.src.text)) // a text is seldom much longer than its template
+	r.out.Grow(len(t.src.text)) // a string is seldom much longer than its template
 	r.exec(t.body)
 	return r.out.String(), r.read, nil
 }

@@ -187,7 +187,7 @@ func TestDemoMySQL(t *testing.T) {
 	}
 }
 
-// TestDemoApplications renders each file of the demo applications with the defaults of its parameters, and a text
+// TestDemoApplications renders each file of the demo applications with the defaults of its parameters, and a string
 // for one that is required and has none.
 func TestDemoApplications(t *testing.T) {
 	demos, on := testenv.Shared(t, "demo-apps")

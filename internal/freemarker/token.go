@@ -46,7 +46,7 @@ type exprLexer struct {
 	text  string
 	pos   int
 	limit int
-	fixed int // when not negative every token is placed here: expressions inside quoted texts
+	fixed int // when not negative every token is placed here: expressions inside quoted strings
 	base  int // where text begins in the file
 	end   ending
 	nest  []byte // open brackets
@@ -61,7 +61,7 @@ func operators() []string {
 	}
 }
 
-// operatorAt is the operator at the start of a text, "" when there is none. The common ones do not search the list.
+// operatorAt is the operator at the start of a string, "" when there is none. The common ones do not search the list.
 func operatorAt(text string) string {
 	second := byte(0)
 	if len(text) > 1 {
@@ -345,6 +345,6 @@ func (l *exprLexer) escape(b *strings.Builder) *token {
 			return nil
 		}
 	}
-	t := l.failed(l.pos-2, `unknown escape in a text; known are \n \t \r \b \f \\ \" \' \{ \l \g \a and \xHHHH`)
+	t := l.failed(l.pos-2, `unknown escape in a string; known are \n \t \r \b \f \\ \" \' \{ \l \g \a and \xHHHH`)
 	return &t
 }

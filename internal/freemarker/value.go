@@ -13,7 +13,7 @@ const (
 	kindEmpty  // what `x!` yields: empty text, list and object at once
 	kindMacro  // a macro or function of the template
 	kindMatch  // the result of ?matches: a boolean and a list
-	kindGroups // one match: a text with groups
+	kindGroups // one match: a string with groups
 	kindMarkup // the result of ?interpret
 )
 
@@ -40,7 +40,7 @@ type numberRange struct {
 	fits bool // a..*n: a slice stops at the end instead of failing
 }
 
-// Text makes a text.
+// Text makes a string.
 func Text(s string) *Value { return &Value{kind: kindText, text: s} }
 
 // Bool makes a boolean.
@@ -128,13 +128,13 @@ func nothing(v *Value) *Value {
 	return nil
 }
 
-// kindName is the word for v's kind in error texts.
+// kindName is the word for v's kind in error messages.
 func (v *Value) kindName() string {
 	if v == nil {
 		return "nothing"
 	}
 	return [...]string{
-		"a text", "a number", "a boolean", "a list", "an object", "a date", "nothing", "a macro",
+		"a string", "a number", "a boolean", "a list", "an object", "a date", "nothing", "a macro",
 		"the result of ?matches", "a match", "an interpreted template",
 	}[v.kind]
 }

@@ -106,7 +106,7 @@ func ours(s map[string]any, path string) error {
 			return fmt.Errorf("%s: %s is not supported: insert the schema that it refers to", path, word)
 		}
 	}
-	for _, word := range []string{"secret", "password"} { // a text such as "true" would mark nothing
+	for _, word := range []string{"secret", "password"} { // a string such as "true" would mark nothing
 		if v, ok := s[word]; ok && v != nil && v != true && v != false {
 			return fmt.Errorf("%s: %s must be true or false, without quotes", path, word)
 		}
@@ -229,7 +229,7 @@ func (s *Schema) check(value json.RawMessage) error {
 	return errors.New(explain(at))
 }
 
-// reads reports whether a text matches as the number or boolean that it spells, or a number or boolean as text.
+// reads reports whether a string matches as the number or boolean that it spells, or a number or boolean as text.
 func (s *Schema) reads(v any) bool {
 	wants := func(types ...string) bool {
 		return slices.ContainsFunc(s.types, func(t string) bool { return slices.Contains(types, t) })
@@ -322,7 +322,7 @@ func articles(types []string) []string {
 func article(t string) string {
 	switch t {
 	case "string":
-		return "a text"
+		return "a string"
 	case "integer":
 		return "an integer"
 	case "array":

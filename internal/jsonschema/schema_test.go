@@ -18,15 +18,15 @@ func TestCheck(t *testing.T) {
 		{`{"type": "integer", "maximum": 9007199254740992}`, `9007199254740993`, "it must be at most 9007199254740992"},
 		{`{"type": "integer"}`, `8080.5`, "it is a number, and an integer is required"},
 		{`{"type": "integer"}`, `"8080"`, ""}, // as the published client types it
-		{`{"type": "integer"}`, `"eighty"`, "it is a text, and an integer is required"},
+		{`{"type": "integer"}`, `"eighty"`, "it is a string, and an integer is required"},
 		{`{"type": "integer"}`, `null`, ""},
 		{`{"type": "integer"}`, `1e400`, "a number in it is out of range"},
 		{`{"type": "boolean"}`, `"true"`, ""},
-		{`{"type": "boolean"}`, `"yes"`, "it is a text, and a boolean is required"},
+		{`{"type": "boolean"}`, `"yes"`, "it is a string, and a boolean is required"},
 		{`{"type": "string"}`, `8080`, ""}, // as a command line types it
-		{`{"type": "string"}`, `[8080]`, "it is a list, and a text is required"},
-		{`{"type": "string", "maxLength": 3}`, `8080`, "it is a number, and a text is required"},
-		{`{"type": ["string", "array"]}`, `{}`, "it is an object, and a text or a list is required"},
+		{`{"type": "string"}`, `[8080]`, "it is a list, and a string is required"},
+		{`{"type": "string", "maxLength": 3}`, `8080`, "it is a number, and a string is required"},
+		{`{"type": ["string", "array"]}`, `{}`, "it is an object, and a string or a list is required"},
 		{`{"type": "string", "required": true, "pattern": "\\S+@\\S+"}`, `"a@b"`, ""},
 		{`{"type": "string", "pattern": "\\S+@\\S+"}`, `"s3cret"`, `it does not match the pattern \S+@\S+`},
 		{`{"enum": [1, "two"]}`, `"s3cret"`, `it is not one of [1,"two"]`},
@@ -35,8 +35,8 @@ func TestCheck(t *testing.T) {
 		{user, `[{"name": "n", "age": 3, "kind": "a"}]`, ""},
 		{user, `[{"age": 3}]`, "at /0: it lacks name"},
 		{user, `[{"name": "n", "age": -3}]`, "at /0/age: it must be at least 0"},
-		{user, `[{"name": 3}]`, "at /0/name: it is a number, and a text is required"}, // within a list types are exact
-		{user, `"s3cret"`, "it is a text, and a list is required"},
+		{user, `[{"name": 3}]`, "at /0/name: it is a number, and a string is required"}, // within a list types are exact
+		{user, `"s3cret"`, "it is a string, and a list is required"},
 	} {
 		s, err := Compile(json.RawMessage(c.schema))
 		if err != nil {
@@ -81,12 +81,12 @@ func FuzzCheck(f *testing.F) {
 		s, err := Compile(schema)
 		if err != nil {
 			if err.Error() == "" {
-				t.Error("a refusal without a text")
+				t.Error("a refusal without a message")
 			}
 			return
 		}
 		if err := s.check(value); err != nil && err.Error() == "" {
-			t.Error("a refusal without a text")
+			t.Error("a refusal without a message")
 		}
 	})
 }

@@ -42,7 +42,7 @@ type Limits struct {
 
 	// The leader.
 	FetchedMessages  int // of agents, to be recorded; an organization, and in it an agent, may use as many as are left
-	Queries          int // to agents for files and states, without an answer yet; an organization may use as many as are left
+	Queries          int // to agents for files and states, without a response yet; an organization may use as many as are left
 	ComplianceErrors int // of a host
 	ComplianceBytes  int // of the states in all compliance errors of a host
 }

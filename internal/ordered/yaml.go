@@ -80,7 +80,7 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 			continue
 		}
 		if key.Kind != yaml.ScalarNode {
-			return nil, fmt.Errorf("line %d: a key must be a text", key.Line)
+			return nil, fmt.Errorf("line %d: a key must be a string", key.Line)
 		}
 		if o.Has(key.Value) {
 			return nil, fmt.Errorf("line %d: the key %q is a duplicate", key.Line, key.Value)

@@ -47,7 +47,7 @@ func TestDecodeYAML(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
 		"a: [":         "line 1",
-		"? [x]\n: 1\n": "line 1: a key must be a text",
+		"? [x]\n: 1\n": "line 1: a key must be a string",
 		"a: .inf\n":    "line 1: .inf is not a JSON number",
 		bomb:           "too large",
 	} {

@@ -1,4 +1,4 @@
-// Package selector parses texts that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but not the keys.
+// Package selector parses strings that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but not the keys.
 package selector
 
 import (

@@ -26,7 +26,7 @@ func shell(t *testing.T, script string) string {
 	return string(out)
 }
 
-// apply expects an error with a text, or none if the text is empty.
+// apply expects an error with a message, or none if the message is empty.
 func apply(t *testing.T, c resource.Collection, id, want, text string) {
 	t.Helper()
 	_, err := c.Apply(t.Context(), id, json.RawMessage(want))

@@ -55,7 +55,7 @@ func canonical(text string) string {
 	return strings.ToLower(text)
 }
 
-// canonicalSet returns the canonical forms of texts, sorted and once each, without except.
+// canonicalSet returns the canonical forms of strings, sorted and once each, without except.
 func canonicalSet(texts []string, except string) []string {
 	set := []string{}
 	for _, text := range texts {

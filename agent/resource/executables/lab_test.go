@@ -44,7 +44,7 @@ func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
 	if err := unix.Mount("tmpfs", dir+"/noexec", "tmpfs", unix.MS_NOEXEC, "size=64k"); err != nil {
 		t.Fatal(err)
 	}
-	defer unix.Unmount(dir+"/noexec", unix.MNT_DETACH) //nolint:errcheck // the folder of the test goes away
+	defer unix.Unmount(dir+"/noexec", unix.MNT_DETACH) //nolint:errcheck // the directory of the test goes away
 	for _, s := range []struct{ path, text, advice string }{
 		{"/srv/crlf", "#!/bin/sh\r\necho a\r\n", "save it with LF only"},
 		{"/srv/crlf-env", "#!/usr/bin/env sh\r\necho a\r\n", "save it with LF only"},

@@ -29,7 +29,7 @@ var (
 	credentials = regexp.MustCompile(`(https?://)[^/\s]*@`)
 )
 
-// redact removes credentials from the URLs in a text.
+// redact removes credentials from the URLs in a string.
 func redact(text string) string { return credentials.ReplaceAllString(text, "$1") }
 
 func isMissing(err error) bool {

@@ -50,7 +50,7 @@ func (p aptGet) candidate(ctx context.Context, name string) (string, error) {
 	return parseCandidate(text, name), err
 }
 
-// parseCandidate ignores an answer about another package: apt falls back to foreign architectures.
+// parseCandidate ignores a response about another package: apt falls back to foreign architectures.
 func parseCandidate(text, name string) string {
 	if !strings.HasPrefix(text, name+":\n") {
 		return ""

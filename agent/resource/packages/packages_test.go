@@ -42,7 +42,7 @@ func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 			return r, nil
 		}
 	}
-	return sys.Result{ExitCode: 127, Stderr: "no answer for " + line}, nil
+	return sys.Result{ExitCode: 127, Stderr: "no response for " + line}, nil
 }
 
 func TestInvalidNamesAndWantsRunNothing(t *testing.T) {

@@ -207,7 +207,7 @@ func bareName(dependency string) string {
 	return dependency
 }
 
-// outdatedIf returns err, as a *notAvailableError if it has one of the texts with which a tool reports a failed download.
+// outdatedIf returns err, as a *notAvailableError if it has one of the messages with which a tool reports a failed download.
 func outdatedIf(err error, texts ...string) error {
 	for _, text := range texts {
 		if err != nil && strings.Contains(err.Error(), text) {

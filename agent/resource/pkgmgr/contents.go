@@ -125,7 +125,7 @@ func rpmContents(ctx context.Context, s System, query string, names []string, ea
 	return nil
 }
 
-// CutVersion splits NAME-VERSION-RELEASE. Both results are "" for other texts.
+// CutVersion splits NAME-VERSION-RELEASE. Both results are "" for other strings.
 func CutVersion(text string) (name, version string) {
 	parts := strings.Split(text, "-")
 	if at := len(parts) - 2; at > 0 {

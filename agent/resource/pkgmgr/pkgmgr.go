@@ -149,7 +149,7 @@ func firstFile(f Files, names []string) (string, error) {
 	return "", nil
 }
 
-// Stamp returns a text that changes when one of the files is written. Empty files and those that the agent may not use count as missing.
+// Stamp returns a string that changes when one of the files is written. Empty files and those that the agent may not use count as missing.
 func Stamp(f Files, names ...string) (string, error) {
 	var stamp strings.Builder
 	for _, name := range names {

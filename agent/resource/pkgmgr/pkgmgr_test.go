@@ -57,8 +57,8 @@ func FuzzDatabases(f *testing.F) {
 }
 
 func TestErrorsShowNoPasswordsOfRepositories(t *testing.T) {
-	got := reasonLines("Error: no answer for https://me:secret@example.com/repodata\n")
-	if got[0] != "Error: no answer for https://***@example.com/repodata" {
+	got := reasonLines("Error: no response for https://me:secret@example.com/repodata\n")
+	if got[0] != "Error: no response for https://***@example.com/repodata" {
 		t.Error(got)
 	}
 }

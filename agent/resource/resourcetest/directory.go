@@ -73,7 +73,7 @@ func (d *Directory) Apply(want string) {
 	d.Observes(want, "null")
 }
 
-// Refuses checks that Apply fails with a text, and returns the whole error.
+// Refuses checks that Apply fails with a message, and returns the whole error.
 func (d *Directory) Refuses(want, text string) string {
 	d.T.Helper()
 	_, err := d.Collection.Apply(d.T.Context(), d.ID, json.RawMessage(d.Expand(want)))

@@ -70,7 +70,7 @@ func (s suite) sample(calls []call) []call {
 	return calls[max(0, len(calls)-slowSample):]
 }
 
-// checkFaults tests that a Check with a failure returns an error or the right answer. It returns the number of failures.
+// checkFaults tests that a Check with a failure returns an error or the right response. It returns the number of failures.
 func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	t.Helper()
 	var d resource.Diff

@@ -50,7 +50,7 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 	return r
 }
 
-// Refuse tests that applying a resource named x fails with a text.
+// Refuse tests that applying a resource named x fails with a message.
 func (h Host) Refuse(t *testing.T, kind, want, text string) {
 	t.Helper()
 	r := h.describe(t, kind, "x", want)

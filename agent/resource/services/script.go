@@ -78,7 +78,7 @@ var (
 	startBranch = regexp.MustCompile(`\bstart["']?\s*[|)]`)
 	// mayHaveStatus matches a branch or a function of that name, and a call of another program with the script's arguments.
 	mayHaveStatus = regexp.MustCompile(`\bstatus["']?\s*[|()]|\$\{?[@*]`)
-	// saysStopped matches an answer of one line, such as "web is not running".
+	// saysStopped matches a response of one line, such as "web is not running".
 	saysStopped = regexp.MustCompile(`(?i)^([\w.-]+:? )?(is )?(not running|stopped)[.!]*$`)
 	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
 )

@@ -74,7 +74,7 @@ type liveMount struct {
 	image      string // the file behind a loop device, or ""
 }
 
-// resolve follows the links of a path, and returns other texts and missing paths as they are.
+// resolve follows the links of a path, and returns other strings and missing paths as they are.
 func resolve(name string) (string, error) {
 	if !path.IsAbs(name) {
 		return name, nil

@@ -54,7 +54,7 @@ func timerParts(id string) []textfile.Part {
 // quoteWord protects a word from splitting and from specifiers. systemd knows all escapes of Go.
 func quoteWord(word string) string { return strconv.Quote(strings.ReplaceAll(word, "%", "%%")) }
 
-// unquoteWords reverses quoteWord for each word of a text.
+// unquoteWords reverses quoteWord for each word of a string.
 func unquoteWords(text string) (words []string) {
 	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
 		word, rest, _ := strings.Cut(text, " ")

@@ -96,7 +96,7 @@ export function fault(schema, value, required = false) {
   if (value == null || value === "") return required ? "This is required." : "";
   const kind = fieldKind(schema, value);
   const text = toText(value);
-  if (kind === "json") return value.$unparsed === undefined ? "" : "This is not JSON. Put texts in double quotes.";
+  if (kind === "json") return value.$unparsed === undefined ? "" : "This is not JSON. Put strings in double quotes.";
   if (kind === "number") return numberFault(schema, text);
   if (kind === "choice" && !schema.enum.map(toText).includes(text)) return `Choose one of ${schema.enum.map(toText).join(", ")}.`;
   if (kind === "text" || kind === "multiline") {

@@ -44,7 +44,7 @@ func Main(stdin io.Reader, stdout io.Writer) {
 		err = errTooMuch
 	}
 	if err != nil {
-		printed, _ = json.Marshal(views.Output{Error: fmt.Sprintf("%.500s", err)}) // it is a text
+		printed, _ = json.Marshal(views.Output{Error: fmt.Sprintf("%.500s", err)}) // it is a string
 	}
 	_, _ = stdout.Write(printed) // if the server is gone, nobody needs the result
 }

@@ -46,7 +46,7 @@ func (w *world) do(fn func(tx *state.Tx) error) {
 	}
 }
 
-// refused runs a transaction that must fail with a code and a text, and change nothing.
+// refused runs a transaction that must fail with a code and a message, and change nothing.
 func (w *world) refused(code model.Code, text string, fn func(tx *state.Tx) error) {
 	w.t.Helper()
 	before := w.db.Local().Index()

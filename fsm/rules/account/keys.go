@@ -36,7 +36,7 @@ func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey
 	return keyDoc(r, k), nil
 }
 
-// CreateApplicationKey makes an application key. The answer holds its secret, which is kept nowhere.
+// CreateApplicationKey makes an application key. The response holds its secret, which is kept nowhere.
 // Errors: NotFound (the organization), Invalid, Conflict (the name is taken).
 func CreateApplicationKey(tx *state.Tx, orgID string, doc model.ApplicationKey, creator string) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
@@ -122,7 +122,7 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 	return keyDoc(tx, k), state.Put(tx, k)
 }
 
-// ResetApplicationKey gives an application key a new secret, which the answer holds; the old one ends at once.
+// ResetApplicationKey gives an application key a new secret, which the response holds; the old one ends at once.
 // Error: NotFound.
 func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey, error) {
 	found, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, name)

@@ -93,7 +93,7 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 }
 
 // CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change ends. Call it after
-// a write that may change the description without queueing the difference. It does nothing in a dry run, whose answer must not depend
+// a write that may change the description without queueing the difference. It does nothing in a dry run, whose response must not depend
 // on secrets.
 func CompareApplied(tx *state.Tx, hostID string) error {
 	if tx.IsDryRun() {

@@ -53,5 +53,5 @@ func busWaits(r state.Reader) string {
 	return fmt.Sprintf("message broker %s since %s", b.Problems[0].Fault, showTime(b.Problems[0].Since))
 }
 
-// showTime returns a time as these texts have it, to the second.
+// showTime returns a time as these messages have it, to the second.
 func showTime(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }

@@ -17,7 +17,7 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange writes a change with the results of its tasks. Long texts are truncated, so that the change fits a commit. When the
+// PutChange writes a change with the results of its tasks. Long strings are truncated, so that the change fits a commit. When the
 // change ends, it records what the machine has got.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()

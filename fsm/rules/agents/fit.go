@@ -22,7 +22,7 @@ const (
 	maxAttribute = 1 << 10  // of one of its attributes
 )
 
-// jsonLen returns the length of a text as JSON, without quotes.
+// jsonLen returns the length of a string as JSON, without quotes.
 func jsonLen(s string) int {
 	if s == "" {
 		return 0
@@ -34,7 +34,7 @@ func jsonLen(s string) int {
 	return len(b) - 2
 }
 
-// Truncate keeps the head and tail of a text so that it takes at most limit bytes of JSON, and says how much it omits.
+// Truncate keeps the head and tail of a string so that it takes at most limit bytes of JSON, and says how much it omits.
 func Truncate(s string, limit int) string {
 	if len(s) <= limit && jsonLen(s) <= limit {
 		return strings.ToValidUTF8(s, "\uFFFD")

@@ -10,14 +10,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Texts in place of what a caller may not see.
+// Messages in place of what a caller may not see.
 const (
 	HiddenError  = "failed; the output is hidden because it may contain secrets"
 	HiddenOutput = "the output is hidden because it may contain secrets"
 )
 
 // VisibleTasks returns the tasks of a change for somebody with the given rights. Any program of a host can print what any file of the host
-// contains. So unless all secrets that the host's files have read are visible, texts from the machine are hidden, and so is whether a task
+// contains. So unless all secrets that the host's files have read are visible, output from the machine is hidden, and so is whether a task
 // changed something. If a file could not be rendered, and that depends on secrets, all tasks look alike: the place of the failure would tell.
 func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	if see.Secrets(c.Secrets) {
@@ -47,7 +47,7 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	return out
 }
 
-// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have texts.
+// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have output.
 func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome {
 	var at []int
 	var texts []string

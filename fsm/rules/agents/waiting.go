@@ -69,5 +69,5 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	case began:
 		return "agent at work since " + showTime(o.Issued) + trial
 	}
-	return "sent to the agent at " + showTime(o.Issued) + ", no answer yet" + trial
+	return "sent to the agent at " + showTime(o.Issued) + ", no response yet" + trial
 }

@@ -31,7 +31,7 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	waits(w, first, "about to be sent")
 	waits(w, second, "behind change 0: about to be sent")
 	o := w.Order(h, "o1")
-	waits(w, first, "sent to the agent at "+o.Issued.UTC().Format(time.DateTime)+" UTC, no answer yet")
+	waits(w, first, "sent to the agent at "+o.Issued.UTC().Format(time.DateTime)+" UTC, no response yet")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	waits(w, first, "agent at work since "+o.Issued.UTC().Format(time.DateTime))
 	w.Do(func(tx *state.Tx) error { _, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum); return err })

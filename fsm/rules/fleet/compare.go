@@ -58,7 +58,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 	}), err
 }
 
-// choose returns the choice that a text names. Case counts only between choices that differ in nothing else.
+// choose returns the choice that a string names. Case counts only between choices that differ in nothing else.
 func (q *query) choose(key, text string, choices []string) (string, error) {
 	if !q.spend(len(choices) * workPerValue) {
 		return "", errors.New("there are too many values: use a pattern")
@@ -125,7 +125,7 @@ func (f *field) holds(h *Host, value string, operator selector.Operator, other s
 	return beginsWithDigit(value) == beginsWithDigit(other) && operator.Holds(f.order(value, other))
 }
 
-// order compares numbers by their value, and other texts like versions.
+// order compares numbers by their value, and other strings like versions.
 func (f *field) order(a, b string) int {
 	if x, ok := number(a); ok && !f.versions {
 		if y, ok := number(b); ok {

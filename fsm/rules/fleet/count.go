@@ -149,7 +149,7 @@ func addToCount(g *model.HostCount, h *model.HostSummary) {
 	}
 }
 
-// insertSorted adds a text to a sorted set.
+// insertSorted adds a string to a sorted set.
 func insertSorted(set []string, text string) []string {
 	if i, found := slices.BinarySearch(set, text); !found {
 		return slices.Insert(set, i, text)

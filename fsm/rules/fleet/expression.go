@@ -95,11 +95,11 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 	}), nil
 }
 
-// search compiles the operators that look for a text or a regular expression.
+// search compiles the operators that look for a string or a regular expression.
 func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	text, ok := n.Right.(*ast.StringNode)
 	if !ok {
-		return nil, fmt.Errorf("%s needs a text in quotes on its right", n.Operator)
+		return nil, fmt.Errorf("%s needs a string in quotes on its right", n.Operator)
 	}
 	quoted := regexp.QuoteMeta(text.Value)
 	pattern := map[string]string{"matches": text.Value, "contains": quoted, "startsWith": "^" + quoted, "endsWith": quoted + "$"}[n.Operator]
@@ -152,7 +152,7 @@ func (e expression) operand(node ast.Node) (*field, error) {
 			})}, err
 		}
 	}
-	return nil, fmt.Errorf("the part at %.40q is not supported: use keys, texts, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
+	return nil, fmt.Errorf("the part at %.40q is not supported: use keys, strings, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
 }
 
 func arithmetic() map[string]func(a, b float64) float64 {

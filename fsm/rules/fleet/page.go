@@ -124,7 +124,7 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 	}, err
 }
 
-// sortableNumber returns a text that sorts like the number.
+// sortableNumber returns a string that sorts like the number.
 func sortableNumber(n float64) string {
 	if n < 0 {
 		return fmt.Sprintf("%017x", ^math.Float64bits(n))

@@ -26,7 +26,7 @@ type search struct {
 	found []placed[*model.SearchResult]
 }
 
-// Search returns a page of the readable objects whose name, description, address or id contains all words of a text, and their
+// Search returns a page of the readable objects whose name, description, address or id contains all words of a string, and their
 // total. Equal names come first, then names that begin with the text. It never looks at values or contents. Error: Invalid.
 func (f *Fleet) Search(text string, access Access, req PageRequest) (results []*model.SearchResult, total int, next string, err error) {
 	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text))}

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxError is the length of an answer's error in characters.
+// maxError is the length of a response's error in characters.
 const maxError = 500
 
 // Answer is what an agent says about one execution of a command.
@@ -27,7 +27,7 @@ type Answer struct {
 	Refused         bool // the command did not run, so its document is not touched
 }
 
-// Validated returns the answer within all limits. An invalid value is replaced by an error.
+// Validated returns the response within all limits. An invalid value is replaced by an error.
 func (a Answer) Validated() Answer {
 	if CheckName("command", a.Command) != nil {
 		a.Command, a.Refused, a.Error = "", true, "the agent answered with an invalid name of a command"
@@ -38,7 +38,7 @@ func (a Answer) Validated() Answer {
 	if a.Value != nil {
 		a.Digest = state.Digest(a.Value)
 		if err := validateValue(a.Command, a.Value); err != nil {
-			a.Digest, a.Value, a.Error = "", nil, "the answer was not stored: "+err.Error()
+			a.Digest, a.Value, a.Error = "", nil, "the response was not stored: "+err.Error()
 		}
 	}
 	if a.Digest == "" {
@@ -49,7 +49,7 @@ func (a Answer) Validated() Answer {
 	return a
 }
 
-// printable returns up to n characters of a text, on one line.
+// printable returns up to n characters of a string, on one line.
 func printable(text string, n int) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -59,8 +59,8 @@ func printable(text string, n int) string {
 	}, fmt.Sprintf("%.*s", n, text))
 }
 
-// Record stores validated answers of the hosts of one organization, which may store room more bytes. It ignores answers that no
-// run waits for, so a repeated answer has no effect.
+// Record stores validated responses of the hosts of one organization, which may store room more bytes. It ignores answers that no
+// run waits for, so a repeated response has no effect.
 func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room int64) error {
 	rec := recording{tx: tx, orgID: orgID, keep: keep, room: room}
 	byRun := map[string][]Answer{}
@@ -95,7 +95,7 @@ type recording struct {
 	room  int64
 }
 
-// run records the answers to one run, if it exists.
+// run records the responses to one run, if it exists.
 func (rec *recording) run(id string, answers []Answer) error {
 	if id == "" {
 		return nil
@@ -142,7 +142,7 @@ func (rec *recording) run(id string, answers []Answer) error {
 	return state.Put(rec.tx, row)
 }
 
-// document writes an answer to its document. The outcome is nil if the answer does not count, so that the host is asked again.
+// document writes a response to its document. The outcome is nil if the response does not count, so that the host is asked again.
 func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	tx := rec.tx
 	out := &model.HostAnswer{HostID: a.HostID, DurationMS: a.Duration.Milliseconds(), ExitStatus: a.ExitStatus, Error: a.Error}
@@ -154,7 +154,7 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	}
 	d, exists := editDocument(tx, rec.orgID, a.HostID, a.Command)
 	if !exists && !Native(a.Command) && len(state.Keys[model.DocumentRow](tx, model.ObjectsOf(a.HostID))) >= maxDocuments {
-		out.Error = fmt.Sprintf("the answer was not stored: the host has %d documents; remove some with muster inventory document delete", maxDocuments)
+		out.Error = fmt.Sprintf("the response was not stored: the host has %d documents; remove some with muster inventory document delete", maxDocuments)
 		return out, nil
 	}
 	d.Checked = model.Execution{At: tx.Now(), DurationMS: out.DurationMS, ExitStatus: a.ExitStatus}
@@ -165,7 +165,7 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	case a.Value == nil: // the document has changed since the request
 		return nil, nil
 	case int64(len(a.Value)) > rec.room:
-		out.Error = "the answer was not stored: the organization's quota for bytes is used up; ask an administrator of the site for more"
+		out.Error = "the response was not stored: the organization's quota for bytes is used up; ask an administrator of the site for more"
 	default:
 		rec.room -= int64(len(a.Value))
 		if err := addVersion(tx, d, a.Format, a.Value, rec.keep); err != nil {

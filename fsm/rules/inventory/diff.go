@@ -30,7 +30,7 @@ type Difference struct {
 	From, To any
 }
 
-// Diff compares two values. It compares lists and texts of several lines by their elements, wherever those are: commands print
+// Diff compares two values. It compares lists and strings of several lines by their elements, wherever those are: commands print
 // lists in any order. more is the number of differences beyond the limit.
 func Diff(from, to any) (differences []Difference, more int) {
 	var d differ

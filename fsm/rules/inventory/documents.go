@@ -153,7 +153,7 @@ const (
 	cachedBytes    = 1 << 10
 )
 
-// Values returns the scalars at and below a path of a host's latest document as texts, in no order. Do not change the result.
+// Values returns the scalars at and below a path of a host's latest document as strings, in no order. Do not change the result.
 func Values(r state.Reader, hostID, command, path string) []string {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -176,7 +176,7 @@ func Values(r state.Reader, hostID, command, path string) []string {
 	return values
 }
 
-// Scalars returns the scalars at and below a path of a decoded value as texts, in no order.
+// Scalars returns the scalars at and below a path of a decoded value as strings, in no order.
 func Scalars(value any, path string) []string { return appendScalars(nil, AtPath(value, path)) }
 
 func appendScalars(out []string, value any) []string {

@@ -63,7 +63,7 @@ func FactName(name string) (canonical string, known bool) {
 // Facts is the decoded document of facts.
 type Facts map[string]string
 
-// UnmarshalJSON accepts an object of texts and numbers.
+// UnmarshalJSON accepts an object of strings and numbers.
 func (f *Facts) UnmarshalJSON(data []byte) error {
 	var all map[string]any
 	if err := json.Unmarshal(data, &all); err != nil {
@@ -77,7 +77,7 @@ func (f *Facts) UnmarshalJSON(data []byte) error {
 		case float64:
 			(*f)[name] = strconv.FormatFloat(v, 'f', -1, 64)
 		default:
-			return fmt.Errorf("the fact %.40q is neither a text nor a number", name)
+			return fmt.Errorf("the fact %.40q is neither a string nor a number", name)
 		}
 		if !isShortText(name) || !isShortText((*f)[name]) {
 			return fmt.Errorf("the fact %.40q is too long or has control characters", name)

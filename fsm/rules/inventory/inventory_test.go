@@ -77,7 +77,7 @@ func (f *fixture) record(host string, a Answer) {
 	f.must(f.Update(f.t.Context(), func(tx *state.Tx) error { return Record(tx, "o", []Answer{a.Validated()}, f.keep, f.room) }))
 }
 
-// ask runs a command on host a an hour later, and returns the outcome of its answer.
+// ask runs a command on host a an hour later, and returns the outcome of its response.
 func (f *fixture) ask(command, value string) model.HostAnswer {
 	f.now = f.now.Add(time.Hour)
 	id := f.run(command, "a")
@@ -95,12 +95,12 @@ func TestOnlyAwaitedAnswersAreRecorded(t *testing.T) {
 	f.record("a", Answer{RunID: "other", Command: "x", Value: []byte("2")})
 	f.record("a", Answer{RunID: id, Command: "x", Digest: f.load(id).Hosts}) // a content of the organization that is not its own
 	if f.Local().Index() != before {
-		t.Fatal("an answer that nobody waits for was recorded")
+		t.Fatal("a response that nobody waits for was recorded")
 	}
 	f.record("a", Answer{RunID: id, Command: "x", Digest: state.Digest([]byte("1")), Duration: time.Second})
 	f.record("a", Answer{RunID: id, Command: "x", Value: []byte("2")})
 	if d, _ := Get(f.Local(), "a", "x"); d.Latest.Version != 1 || d.Checked.DurationMS != 1000 || f.load(id).State != model.RunDone {
-		t.Errorf("after an unchanged and a repeated answer: %+v, run %s", d, f.load(id).State)
+		t.Errorf("after an unchanged and a repeated response: %+v, run %s", d, f.load(id).State)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestRunsDoNotPileUp(t *testing.T) {
 	f.ask("x", "1")
 	f.must(CleanRuns(t.Context(), f, f.Local()))
 	if runs, answers := state.Keys[model.RunRow](f.Local(), model.AllRuns), state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both)); len(runs) != keptRuns || len(answers) > 0 {
-		t.Errorf("%d runs and the answers %v are left", len(runs), answers)
+		t.Errorf("%d runs and the responses %v are left", len(runs), answers)
 	}
 }
 

@@ -56,7 +56,7 @@ func (r Run) Waiting() (hostIDs []string) {
 	return hostIDs
 }
 
-// Answers returns the answers in the order of their arrival, from a batch on.
+// Answers returns the responses in the order of their arrival, from a batch on.
 func (r Run) Answers(from state.Reader, batch int) (all []model.HostAnswer) {
 	for key := (model.RunAnswers{RunID: r.ID, Batch: batch}); key.Batch < r.Batches; key.Batch++ {
 		if row, ok := state.Get[model.RunAnswers](from, key.Key()); ok {
@@ -66,7 +66,7 @@ func (r Run) Answers(from state.Reader, batch int) (all []model.HostAnswer) {
 	return all
 }
 
-// waitsFor returns the position of a host, and whether the run would record its answer.
+// waitsFor returns the position of a host, and whether the run would record its response.
 func (r Run) waitsFor(hostID string) (int, bool) {
 	i, found := slices.BinarySearch(r.HostIDs(), hostID)
 	if !found || r.State != model.RunOpen {
@@ -76,7 +76,7 @@ func (r Run) waitsFor(hostID string) (int, bool) {
 	return i, !answered
 }
 
-// Awaited reports whether a run waits for the answer of a host.
+// Awaited reports whether a run waits for the response of a host.
 func Awaited(r state.Reader, runID, hostID string) bool {
 	row, ok := state.Get[model.RunRow](r, runID)
 	if !ok || row.State != model.RunOpen {

@@ -169,7 +169,7 @@ func isSecretName(key string, values ...json.RawMessage) bool {
 	return !slices.ContainsFunc(values, func(v json.RawMessage) bool { return string(v) == "true" || string(v) == "false" })
 }
 
-// quoted returns a text without escapes as JSON, and nil for other values.
+// quoted returns a string without escapes as JSON, and nil for other values.
 func quoted(e any) json.RawMessage {
 	s, ok := e.(string)
 	if !ok {

@@ -29,7 +29,7 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 		return nil, err
 	}
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
-	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 { // an answer would tell the author of the template about the secrets
+	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 { // a response would tell the author of the template about the secrets
 		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
 	}
 	return c, err
@@ -91,7 +91,7 @@ type ChangeFilter struct {
 // maxListedTasks is the number of tasks from which the older changes of a list are abridged: a host may have 1,000 changes of 10,000 tasks.
 const maxListedTasks = 50_000
 
-// Changes lists changes of a host by number. Texts that may contain what see hides are left out.
+// Changes lists changes of a host by number. Strings that may contain what see hides are left out.
 // Error: NotFound (the host).
 func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See) ([]model.ChangeView, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)

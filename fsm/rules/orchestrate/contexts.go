@@ -86,7 +86,7 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 			return nil
 		}
 	}
-	return model.Errorf(model.Invalid, "enabled must be true, false or a text")
+	return model.Errorf(model.Invalid, "enabled must be true, false or a string")
 }
 
 // UpdateContext changes the overrides of an application on a host, and queues a change if services are switched on or off.

@@ -74,7 +74,7 @@ func sameStatus(a, b *model.InstanceRow) bool {
 	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone && a.Handle == b.Handle && a.Seeded == b.Seeded
 }
 
-// RecordProgress records the steps that a driver has begun, with their texts and times.
+// RecordProgress records the steps that a driver has begun, with their messages and times.
 func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.MachineEntry) error {
 	w, ok := currentWork(tx, instanceID, mark)
 	if !ok || len(steps) == 0 {
@@ -237,7 +237,7 @@ func consoleTail(text string) string {
 	}, text)
 	for size := maxConsole; ; size /= 2 {
 		text = strings.ToValidUTF8(text[max(len(text)-size, 0):], "")
-		if quoted, _ := json.Marshal(text); len(quoted) <= maxConsole*3/2 { // a text always encodes
+		if quoted, _ := json.Marshal(text); len(quoted) <= maxConsole*3/2 { // a string always encodes
 			return text
 		}
 	}
@@ -247,7 +247,7 @@ func consoleTail(text string) string {
 func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, imageID string) error {
 	if w.Image.CreateDistribution {
 		settings := slices.DeleteFunc(slices.Clone(w.Image.Settings), func(s model.Setting) bool { return s.Key == "image" })
-		value, _ := json.Marshal(imageID) // a text always encodes
+		value, _ := json.Marshal(imageID) // a string always encodes
 		doc := model.Distribution{
 			Name: w.Image.Name, Description: "made from the image " + w.Image.Name + " of " + w.Name,
 			Settings: append(settings, model.Setting{Key: "image", Value: value}),

@@ -117,7 +117,7 @@ func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]st
 	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties), properties(facts))
 }
 
-// Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same answer and the
+// Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
 // token is not used again. A DEFINED host of the requested name is taken over; one that has an agent is not, since any holder of
 // the token could claim it.
 //
@@ -136,7 +136,7 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
 			return a, nil
 		}
-		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state folder to enrol it again")
+		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state directory to enrol it again")
 	}
 	if !token.Expires.IsZero() && !tx.Now().Before(token.Expires) {
 		return nil, model.Errorf(model.Forbidden, "the enrolment token expired at %s: ask for a new one", token.Expires.UTC().Format(time.RFC3339))

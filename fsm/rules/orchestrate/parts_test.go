@@ -81,7 +81,7 @@ func TestTemplateThatIsNotUTF8IsRefused(t *testing.T) {
 	}
 	w.Content(appID, "conf", "# \xfcber\n") // not UTF-8, but no template either
 	if got := w.Rendered(h, "web", "conf"); got != "# \xfcber\n" {
-		t.Errorf("a text in Latin-1 is given as %q", got)
+		t.Errorf("a string in Latin-1 is given as %q", got)
 	}
 }
 

@@ -17,7 +17,7 @@ const (
 	hoursAtOnce      = 500 // hours that one commit visits
 )
 
-// A sender may have maxLongAnswers stored answers of more than longAnswer bytes. Further ones are not stored, since all nodes keep them in
+// A sender may have maxLongAnswers stored responses of more than longAnswer bytes. Further ones are not stored, since all nodes keep them in
 // memory for a day.
 const (
 	longAnswer     = 2 << 10
@@ -33,7 +33,7 @@ func Request(r state.Reader, id string) (*model.RequestRow, bool) {
 	return row, true
 }
 
-// PutRequest stores a request of a user or key with its answer, in the transaction that carries it out.
+// PutRequest stores a request of a user or key with its response, in the transaction that carries it out.
 func PutRequest(tx *state.Tx, row model.RequestRow) error {
 	row.Made = tx.Now()
 	if len(row.Answer) <= longAnswer {

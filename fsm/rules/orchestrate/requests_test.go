@@ -49,7 +49,7 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 	}
 }
 
-// TestStoredAnswersOfOneSenderAreBounded checks that one sender cannot fill the memory with answers, and that others still get theirs.
+// TestStoredAnswersOfOneSenderAreBounded checks that one sender cannot fill the memory with responses, and that others still get theirs.
 func TestStoredAnswersOfOneSenderAreBounded(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -66,9 +66,9 @@ func TestStoredAnswersOfOneSenderAreBounded(t *testing.T) {
 		}
 	}
 	if row := put("more", "busy", 3000); !row.Large || len(row.Answer) > 0 {
-		t.Errorf("one answer too many is stored: %d bytes", len(row.Answer))
+		t.Errorf("one response too many is stored: %d bytes", len(row.Answer))
 	}
 	if put("short", "busy", 500).Large || put("other", "quiet", 3000).Large {
-		t.Error("a short answer, or one to another sender, is not stored")
+		t.Error("a short response, or one to another sender, is not stored")
 	}
 }

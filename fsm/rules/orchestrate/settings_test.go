@@ -55,10 +55,10 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	}
 	org, ctx := w.Owner(model.LevelOrganization, w.Org), w.Context(host, "one")
 	w.Do(set(org, `{"key": "port", "value": 9007199254740993}`))
-	w.Do(set(ctx, `{"key": "port", "value": "8080"}`)) // a text that reads as what is required
+	w.Do(set(ctx, `{"key": "port", "value": "8080"}`)) // a string that reads as what is required
 	w.Refused(model.Invalid, `setting "port": the value does not match parameter "The port" of application "one": it must be at least 1`, set(ctx, `{"key": "port", "value": 0}`))
-	w.Refused(model.Invalid, "it is a text, and an integer is required", set(org, `{"key": "port", "value": "s3cret"}`))
-	w.Refused(model.Invalid, `setting "own": the value does not match its schema: it is a list, and a text is required`, set(org, `{"key": "own", "value": [1], "schema": {"type": "string"}}`))
+	w.Refused(model.Invalid, "it is a string, and an integer is required", set(org, `{"key": "port", "value": "s3cret"}`))
+	w.Refused(model.Invalid, `setting "own": the value does not match its schema: it is a list, and a string is required`, set(org, `{"key": "own", "value": [1], "schema": {"type": "string"}}`))
 	w.Refused(model.Invalid, `setting "own": schema: type "text" is unknown`, set(org, `{"key": "own", "value": 1, "schema": {"type": "text"}}`))
 	w.Refused(model.Invalid, `parameter "The port": the value does not match the schema`, func(tx *state.Tx) error {
 		a, err := lookup.ByName[model.ApplicationRow](tx, w.Org, "one")

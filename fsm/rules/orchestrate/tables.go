@@ -14,7 +14,7 @@ type storage int
 const (
 	inClear storage = iota
 	sealed          // encrypted with the organization's data key
-	hashed          // in clear, since only digests of secrets are stored, but masked by the tools that inspect a data folder
+	hashed          // in clear, since only digests of secrets are stored, but masked by the tools that inspect a data directory
 )
 
 // Tables returns all tables. Rows of organizations produce events and audit records. Settings and applications are sealed as a

@@ -43,7 +43,7 @@ const (
 // variables are the data of a template by name.
 type variables = map[string]json.RawMessage
 
-// textOf returns a value if it is a text, else "".
+// textOf returns a value if it is a string, else "".
 func textOf(value json.RawMessage) (text string) {
 	_ = json.Unmarshal(value, &text)
 	return text

@@ -95,7 +95,7 @@ func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 }
 
 // contradicts reports whether a resource of the planner's application states something else than a task with a template does. With
-// secrets, only the templates are compared: the answer would tell an author whether a guess is right.
+// secrets, only the templates are compared: the response would tell an author whether a guess is right.
 func (p *planner) contradicts(res model.Resource, t *model.Task, template string) bool {
 	own := p.plan(res)
 	if own.Secret || t.Secret {

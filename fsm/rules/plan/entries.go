@@ -40,7 +40,7 @@ func attributeError(attribute string, err error) error {
 	return fmt.Errorf("attribute %q: %w", attribute, err)
 }
 
-// CheckEntryTemplates returns Invalid if a text in the attributes of an application's entries is no valid template.
+// CheckEntryTemplates returns Invalid if a string in the attributes of an application's entries is no valid template.
 func CheckEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 	for i := range app.Document.Entries {
 		e := &app.Document.Entries[i]
@@ -102,7 +102,7 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 	return secrets, owners, nil
 }
 
-// secretsIn returns the values of secret settings that a template has copied into a text.
+// secretsIn returns the values of secret settings that a template has copied into a string.
 func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string) {
 	for _, key := range slices.Sorted(maps.Keys(uses.Names)) {
 		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
@@ -149,7 +149,7 @@ func checkRendered(t *model.Task, want map[string]any) error {
 }
 
 // writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets it uses the
-// attributes as they are described, since the answer must not depend on a secret.
+// attributes as they are described, since the response must not depend on a secret.
 func (p *planner) writesInput(t *model.Task) bool {
 	if t.Secret && t.Place != "" {
 		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))

@@ -124,7 +124,7 @@ type lineMask struct {
 	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
 	forms  []string        // of the known values
 	public map[string]bool // the lines that depend on no secret
-	leads  []string        // texts after which a line has a secret
+	leads  []string        // strings after which a line has a secret
 	all    bool            // the place of a secret is unknown, so only public lines are shown
 }
 

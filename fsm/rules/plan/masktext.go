@@ -21,10 +21,10 @@ const shortSecret = 3
 // MaxMasked is the length of the longest text that MaskTexts can mask. The work grows with the length and with the number of secrets.
 const MaxMasked = 64 << 10
 
-// maxCuts is the number of places in a text beside which parts of secrets are masked. The agent and the server make one each.
+// maxCuts is the number of places in a string beside which parts of secrets are masked. The agent and the server make one each.
 const maxCuts = 4
 
-// MaskTexts masks the present and former secrets of a host in texts that its machine reported, of at most MaxMasked bytes.
+// MaskTexts masks the present and former secrets of a host in strings that its machine reported, of at most MaxMasked bytes.
 func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -98,7 +98,7 @@ func formsOf(secrets []string) []string {
 	return slices.DeleteFunc(slices.Compact(out), func(s string) bool { return strings.TrimSpace(s) == "" })
 }
 
-// ends replaces secrets that are longer than a text can be by their beginnings and ends.
+// ends replaces secrets that are longer than a string can be by their beginnings and ends.
 func ends(secrets []string) []string {
 	var out []string
 	for _, s := range secrets {
@@ -111,10 +111,10 @@ func ends(secrets []string) []string {
 	return out
 }
 
-// span is a part of a text.
+// span is a part of a string.
 type span struct{ from, to int }
 
-// maskForms replaces each stretch of a text that forms cover by one mask.
+// maskForms replaces each stretch of a string that forms cover by one mask.
 func maskForms(text string, forms []string) string {
 	var found []span
 	for _, f := range forms {
@@ -169,7 +169,7 @@ func atCuts(text string, forms []string) (found []span) {
 	return found
 }
 
-// alone reports whether a part of a text is not a part of a longer word.
+// alone reports whether a part of a string is not a part of a longer word.
 func alone(text string, from, to int) bool {
 	before, _ := utf8.DecodeLastRuneInString(text[:from])
 	after, _ := utf8.DecodeRuneInString(text[to:])

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestMaskingHostileTextsTakesSeconds masks texts that agents can make up to keep the server busy. Without bounds it takes hours.
+// TestMaskingHostileTextsTakesSeconds masks strings that agents can make up to keep the server busy. Without bounds it takes hours.
 func TestMaskingHostileTextsTakesSeconds(t *testing.T) {
 	t.Parallel()
 	var lines strings.Builder

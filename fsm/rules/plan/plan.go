@@ -207,7 +207,7 @@ func (p *planner) applyAll() {
 	}
 }
 
-// aptSettings is the folder of apt's keys, logins and preferences.
+// aptSettings is the directory of apt's keys, logins and preferences.
 const aptSettings = "/etc/apt/"
 
 // inOrder sorts resources for application. Files that repositories need come before these: the keys that they name, and apt's

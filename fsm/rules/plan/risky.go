@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// agentSettings is the folder of the agent's configuration.
+// agentSettings is the directory of the agent's configuration.
 const agentSettings = "/etc/muster-agent/"
 
 // inheritRisky merges marks, the most specific first. The first that is stated decides whether the change is risky; if it is not, the

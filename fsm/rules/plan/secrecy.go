@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that shows values, or texts
+// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that shows values, or strings
 // that may contain some, asks it.
 type See func(o model.Owner, secret bool) bool
 
@@ -121,7 +121,7 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 	return SecretOwners(out)
 }
 
-// secretTexts returns the texts of all secret settings that apply to anything on a host.
+// secretTexts returns the strings of all secret settings that apply to anything on a host.
 func secretTexts(r state.Reader, h *model.HostRow) []string {
 	owners := machineOwners(r, h)
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {

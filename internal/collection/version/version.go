@@ -57,7 +57,7 @@ func debianPart(a, b string) int {
 	return 0
 }
 
-// debianRank orders texts by their first character: a tilde, then a digit or the end, then letters, then all others.
+// debianRank orders strings by their first character: a tilde, then a digit or the end, then letters, then all others.
 func debianRank(text string) int {
 	switch {
 	case text == "" || isDigit(text[0]):
@@ -123,7 +123,7 @@ func compareDigits(a, b string) int {
 	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
 }
 
-// span splits a text before the first character that is not of a class.
+// span splits a string before the first character that is not of a class.
 func span(text string, class func(byte) bool) (head, rest string) {
 	n := 0
 	for n < len(text) && class(text[n]) {

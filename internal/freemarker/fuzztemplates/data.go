@@ -44,12 +44,12 @@ func (g *generator) data() string {
 func quote(s string) string {
 	b, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // a text always has a JSON form
+		panic(err) // a string always has a JSON form
 	}
 	return string(b)
 }
 
-// literal is a text as a template writes it, in either quotes or raw.
+// literal is a string as a template writes it, in either quotes or raw.
 func (g *generator) literal(s string) string {
 	if !strings.ContainsAny(s, "'\"\n\r\\") && g.c.oneIn(8) {
 		return "r'" + s + "'"

@@ -120,7 +120,7 @@ func (g *generator) leaf(k kind) string {
 	return "{'name': 'lit', 'port': 80, 'on': true, 'tags': ['x', 'y']}"
 }
 
-// leafOf is a leaf that an index may follow. The reference slices an empty lazy list (of ?map) to a text.
+// leafOf is a leaf that an index may follow. The reference slices an empty lazy list (of ?map) to a string.
 func (g *generator) leafOf(k kind) string { return "(" + g.leaf(k) + ")" }
 
 func (g *generator) small() string { return g.c.pick("0", "1", "2", "3", "5") }

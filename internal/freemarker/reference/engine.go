@@ -24,7 +24,7 @@ var program []byte
 // ErrAbsent means that the engine or Java is not installed.
 var ErrAbsent = errors.New("FreeMarker is not here: install libfreemarker-java and default-jdk-headless")
 
-// maxAnswer bounds an answer of the process, in bytes.
+// maxAnswer bounds a response of the process, in bytes.
 const maxAnswer = 256 << 20
 
 // Answer is what the engine makes of a template: a text, or an error.
@@ -54,7 +54,7 @@ func Start(ctx context.Context) (*Engine, error) {
 	}
 	dir, err := os.MkdirTemp("", "muster-freemarker-")
 	if err != nil {
-		return nil, fmt.Errorf("making a folder: %w", err)
+		return nil, fmt.Errorf("making a directory: %w", err)
 	}
 	e := &Engine{dir: dir, log: &bytes.Buffer{}}
 	if err := e.start(ctx, jar); err != nil {
@@ -106,7 +106,7 @@ func (e *Engine) start(ctx context.Context, jar string) error {
 	return nil
 }
 
-// Close ends the process and removes its folder.
+// Close ends the process and removes its directory.
 func (e *Engine) Close() error {
 	_ = e.in.Close()
 	err := e.cmd.Wait()

@@ -75,7 +75,7 @@ type raftStore interface {
 
 func openStore(kind, dir string) (s raftStore, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("making a folder: %w", err)
+		return nil, fmt.Errorf("making a directory: %w", err)
 	}
 	if kind == storeBolt {
 		s, err = raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, "log.db"), BoltOptions: storage.BoltOptions(), MsgpackUseNewTimeFormat: true})

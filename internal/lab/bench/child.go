@@ -21,7 +21,7 @@ import (
 // line on standard input, until that is closed, and logs to standard error.
 const childArg = "-child"
 
-// request is a line to a child process; reply is the answer.
+// request is a line to a child process; reply is the response.
 type request struct {
 	Do   string          `json:"do"`
 	Args json.RawMessage `json:"args,omitempty"`
@@ -92,7 +92,7 @@ func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err e
 		if err != nil {
 			a.Error = err.Error()
 		} else if a.Result, err = json.Marshal(result); err != nil {
-			return fmt.Errorf("encoding the answer to %s: %w", q.Do, err)
+			return fmt.Errorf("encoding the response to %s: %w", q.Do, err)
 		}
 		if err := answers.Encode(a); err != nil {
 			return fmt.Errorf("answering %s: %w", q.Do, err)
@@ -138,7 +138,7 @@ func spawn(ctx context.Context, kind, name string, args any) (*child, error) {
 	return c, nil
 }
 
-// call sends a request and decodes the answer into result, unless that is nil. If ctx ends first, it kills the
+// call sends a request and decodes the response into result, unless that is nil. If ctx ends first, it kills the
 // child.
 func (c *child) call(ctx context.Context, what string, args, result any) error {
 	text, err := json.Marshal(args)

@@ -49,7 +49,7 @@ func runFailover(ctx context.Context, r *run) (err error) {
 // failoverLimit bounds one failover.
 const failoverLimit = time.Minute
 
-// failOver kills the leader. It returns the time until a client of another node gets the answer to a write that
+// failOver kills the leader. It returns the time until a client of another node gets the response to a write that
 // started after the kill. Then it starts the node again.
 func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, err error) {
 	leader, err := sys.Leader(ctx)

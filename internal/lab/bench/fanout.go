@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	rowCommand        = "a command to 1,000 agents until all answers are recorded, ms"
-	rowCommandChanged = "the same if every answer is a new version, ms"
+	rowCommand        = "a command to 1,000 agents until all responses are recorded, ms"
+	rowCommandChanged = "the same if every response is a new version, ms"
 	commandBar        = 6 // times a bare fan-out and reply
 )
 

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// fileSet is the work of a configuration tool: files in one folder, each with content, owner, group and mode.
+// fileSet is the work of a configuration tool: files in one directory, each with content, owner, group and mode.
 type fileSet struct {
 	dir          string
 	count        int
 	owner, group string
 }
 
-// newFileSet creates the folder, without the files.
+// newFileSet creates the directory, without the files.
 func newFileSet(dir string, count int) (fileSet, error) {
 	u, err := user.Current()
 	if err != nil {

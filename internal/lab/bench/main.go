@@ -29,7 +29,7 @@ func main() {
 	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge and fleet")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
-	flag.StringVar(&o.bin, "bin", "bin", "folder with the built programs")
+	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
 	flag.Parse()
 	if err := o.choose(*only); err != nil {
@@ -111,7 +111,7 @@ func names(list []section) (out []string) {
 // run is the state of one section.
 type run struct {
 	options
-	dir  string // temporary folder of the section
+	dir  string // temporary directory of the section
 	rows []Row
 }
 

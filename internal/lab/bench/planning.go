@@ -83,7 +83,7 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 // fleet is a site with many hosts.
 type fleet struct {
 	site    *site.Site
-	bin     string // folder with the built programs
+	bin     string // directory with the built programs
 	hosts   int
 	clients []*client.Client // of each node, with an application key
 }

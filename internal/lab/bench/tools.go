@@ -21,7 +21,7 @@ type tool struct {
 	times map[int][]float64 // in milliseconds, by the number of damaged files
 }
 
-// describer writes the description of files to a folder, and returns the command line that applies it.
+// describer writes the description of files to a directory, and returns the command line that applies it.
 type describer func(dir string, files fileSet) (argv []string, err error)
 
 // commandTool returns a tool that is a fresh process each time. Its files exist already.
@@ -41,7 +41,7 @@ func commandTool(r *run, name string, count int, describe describer) (*tool, err
 	}}, err
 }
 
-// writeSources writes the contents of files to the folder "files" in dir.
+// writeSources writes the contents of files to the directory "files" in dir.
 func writeSources(dir string, files fileSet) (fileSet, error) {
 	sources, err := newFileSet(filepath.Join(dir, "files"), files.count)
 	return sources, errors.Join(err, sources.write())

@@ -47,7 +47,7 @@ func (l *output) String() string {
 	return l.b.String()
 }
 
-// runningProcesses returns the command lines of the processes that mention a folder.
+// runningProcesses returns the command lines of the processes that mention a directory.
 func runningProcesses(t *testing.T, dir string) []string {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
@@ -65,7 +65,7 @@ func runningProcesses(t *testing.T, dir string) []string {
 	return out
 }
 
-// waitForExit waits until no process that uses a folder is running.
+// waitForExit waits until no process that uses a directory is running.
 func waitForExit(t *testing.T, dir string) {
 	t.Helper()
 	err := poll.Wait(context.Background(), "the processes to exit", poll.Timeout, func(context.Context) (bool, error) {

@@ -21,8 +21,8 @@ import (
 )
 
 func main() {
-	bin := flag.String("bin", "bin", "folder with the built programs muster and muster-agent")
-	dir := flag.String("dir", "", "folder to work in (default: a new one, removed at the end)")
+	bin := flag.String("bin", "bin", "directory with the built programs muster and muster-agent")
+	dir := flag.String("dir", "", "directory to work in (default: a new one, removed at the end)")
 	keep := flag.Bool("keep", false, "leave everything running at the end, and print the addresses")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -67,7 +67,7 @@ func (r *rig) try(script string, want ...string) (string, error) {
 	return string(out), nil
 }
 
-// sh runs a script, which must succeed and print the texts.
+// sh runs a script, which must succeed and print the strings.
 func (r *rig) sh(script string, want ...string) string {
 	r.t.Helper()
 	out, err := r.try(script, want...)
@@ -75,7 +75,7 @@ func (r *rig) sh(script string, want ...string) string {
 	return out
 }
 
-// until repeats a script until it succeeds and prints the texts.
+// until repeats a script until it succeeds and prints the strings.
 func (r *rig) until(script string, want ...string) {
 	r.t.Helper()
 	r.must(poll.Wait(context.Background(), script, timeout, func(context.Context) (bool, error) {
@@ -84,7 +84,7 @@ func (r *rig) until(script string, want ...string) {
 	}))
 }
 
-// write writes a file into the folder in which scripts run.
+// write writes a file into the directory in which scripts run.
 func (r *rig) write(name, content string) {
 	r.t.Helper()
 	r.must(os.WriteFile(filepath.Join(r.dir, name), []byte(content), 0o700))

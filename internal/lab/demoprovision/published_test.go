@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 )
 
-// The published client is not part of this repository: COMODIT_CLIENT names the folder of its source.
+// The published client is not part of this repository: COMODIT_CLIENT names the directory of its source.
 func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 	t.Parallel()
 	source := os.Getenv("COMODIT_CLIENT")

@@ -56,9 +56,9 @@ func TestBadInput(t *testing.T) {
 	t.Run("token used twice", in(func(r *rig) { r.tokenTwice(token) }))
 	t.Run("agent without a good token", in((*rig).agentTokens))
 	t.Run("node with a wrong token", in((*rig).wrongJoinTokens))
-	t.Run("second server on a folder", in((*rig).secondServer))
+	t.Run("second server on a directory", in((*rig).secondServer))
 	t.Run("port in use", in((*rig).portInUse))
-	t.Run("folder that cannot be written", in((*rig).unwritable))
+	t.Run("directory that cannot be written", in((*rig).unwritable))
 }
 
 // snapshot returns as text what the API reports about the organization and the cluster.
@@ -109,7 +109,7 @@ func (r *rig) expectRefusal(wants []string, program string, args ...string) stri
 	return out.String()
 }
 
-// serverArgs returns the arguments of a server with a data folder and unused ports.
+// serverArgs returns the arguments of a server with a data directory and unused ports.
 func (r *rig) serverArgs(data string, more ...string) []string {
 	r.t.Helper()
 	ports, err := freeport.Take("127.0.0.1", 4)
@@ -208,11 +208,11 @@ func (r *rig) tokenTwice(token string) {
 func (r *rig) agentTokens() {
 	r.expectRefusal([]string{"token"}, "muster-agent", r.enrolArgs(r.file("token", "not a token\n"))...)
 	r.expectRefusal([]string{"token", "no such file"}, "muster-agent", r.enrolArgs(filepath.Join(r.t.TempDir(), "absent"))...)
-	state := r.file("state", "a file in place of a folder")
+	state := r.file("state", "a file in place of a directory")
 	r.expectRefusal([]string{"state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrolToken(1), "--state", state, "--root", r.t.TempDir())
 }
 
-// wrongJoinTokens starts nodes with a text that is not a token, and with a valid token of another cluster.
+// wrongJoinTokens starts nodes with a string that is not a token, and with a valid token of another cluster.
 func (r *rig) wrongJoinTokens() {
 	other := startSite(r.t, site.Config{Nodes: 1})
 	var good spec.JoinToken
@@ -235,7 +235,7 @@ func (r *rig) secondServer() {
 }
 
 // portInUse starts a second node on each port of the running one, and checks that the second node wrote nothing
-// to its data folder.
+// to its data directory.
 func (r *rig) portInUse() {
 	n := r.site.Nodes[0]
 	for flag, addr := range map[string]string{"--http": n.HTTP, "--cluster": n.Cluster, "--gossip": n.Gossip, "--bus-listen": n.BusAddr} {
@@ -243,13 +243,13 @@ func (r *rig) portInUse() {
 		r.expectRefusal([]string{flag, "in use"}, "muster", r.serverArgs(data, flag, addr)...)
 		left, _ := filepath.Glob(filepath.Join(data, "cluster", "*"))
 		if len(left) > 1 || len(left) == 1 && filepath.Base(left[0]) != "lock" {
-			r.t.Errorf("%s in use: the new folder contains %v", flag, left)
+			r.t.Errorf("%s in use: the new directory contains %v", flag, left)
 		}
 	}
 }
 
 func (r *rig) unwritable() {
-	blocked := filepath.Join(r.file("file", "not a folder"), "data")
+	blocked := filepath.Join(r.file("file", "not a directory"), "data")
 	r.expectRefusal([]string{"--data", filepath.Dir(blocked)}, "muster", r.serverArgs(blocked)...)
 	r.expectRefusal([]string{"--state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrolToken(1),
 		"--state", blocked, "--root", r.t.TempDir(), "--name", "second")

@@ -191,7 +191,7 @@ func (h *hostile) useToken(ctx context.Context, token wire.EnrolToken) {
 	})
 }
 
-// request sends a request and reads the answer. A refusal is an answer, too.
+// request sends a request and reads the response. A refusal is a response, too.
 func (h *hostile) request(ctx context.Context, i int, method, path, body, user, password string, header ...string) error {
 	req, err := http.NewRequestWithContext(ctx, method, h.APIs[i%len(h.APIs)]+path, strings.NewReader(body))
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted texts.
+// tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted strings.
 func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, 2*limit)
 	defer cancel()
@@ -45,7 +45,7 @@ func (r *rig) expectMuster(node, status int, line string, wanted ...string) stri
 	return out
 }
 
-// awaitMuster repeats a command line until it prints the wanted texts.
+// awaitMuster repeats a command line until it prints the wanted strings.
 func (r *rig) awaitMuster(node int, line string, wanted ...string) {
 	r.t.Helper()
 	err := poll.Wait(r.ctx, line, 2*limit, func(context.Context) (bool, error) {
@@ -57,7 +57,7 @@ func (r *rig) awaitMuster(node int, line string, wanted ...string) {
 	}
 }
 
-// putFile writes an executable file below the rig's folder.
+// putFile writes an executable file below the rig's directory.
 func (r *rig) putFile(name, text string) {
 	r.t.Helper()
 	path := filepath.Join(r.dir, name)
@@ -72,7 +72,7 @@ func (r *rig) putFile(name, text string) {
 	}
 }
 
-// startWithPlugins starts an agent that finds programs in the rig's folder bin.
+// startWithPlugins starts an agent that finds programs in the rig's directory bin.
 func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 	r.t.Helper()
 	a, err := r.site.StartAgent(site.AgentConfig{

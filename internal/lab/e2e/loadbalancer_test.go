@@ -155,7 +155,7 @@ func (r *lbRig) handle(h http.Handler) string {
 	return l.Addr().String()
 }
 
-// serve serves a text and returns the address.
+// serve serves a string and returns the address.
 func (r *lbRig) serve(text string) string {
 	return r.handle(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }))
 }
@@ -256,7 +256,7 @@ func (r *lbRig) checkResponse(want string) {
 func (r *lbRig) checkInboundBlocked() {
 	out, err := r.net.Command("timeout", "1", "bash", "-c", "exec 3<>/dev/tcp/"+r.guest.Address+"/80").CombinedOutput()
 	if err == nil || strings.Contains(string(out), "refused") {
-		r.t.Errorf("connecting to the guest's port 80 from its network: %v %s, expected no answer", err, out)
+		r.t.Errorf("connecting to the guest's port 80 from its network: %v %s, expected no response", err, out)
 	}
 }
 

@@ -101,7 +101,7 @@ plain:
 	return m
 }
 
-// writeCertificate writes cert.pem, a certificate for an address that is its own CA, and key.pem into a folder.
+// writeCertificate writes cert.pem, a certificate for an address that is its own CA, and key.pem into a directory.
 func writeCertificate(t *testing.T, dir, address string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

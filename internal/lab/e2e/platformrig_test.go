@@ -130,7 +130,7 @@ func (r *platformRig) addHost(name, platform string, distribution any) {
 	r.call(client.Op{Name: "hosts.create", Params: r.params(), Body: map[string]any{"name": name, "platform": platform, "distribution": distribution}}, nil)
 }
 
-// waitInstance waits until the state or a text of a host's instance contains part.
+// waitInstance waits until the state or a string of a host's instance contains part.
 func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
 	r.t.Helper()
 	err := poll.Wait(r.ctx, host+" to show "+part, limit, func(context.Context) (bool, error) {

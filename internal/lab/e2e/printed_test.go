@@ -93,7 +93,7 @@ func (r *printedRig) sh(script string) string {
 	return string(out)
 }
 
-// page runs the block of commands of a page that begins with a text.
+// page runs the block of commands of a page that begins with a string.
 func (r *printedRig) page(begin string) {
 	r.t.Helper()
 	for _, b := range r.blocks {

@@ -98,7 +98,7 @@ func (r *rig) checkWaitReason(host string) {
 	}
 	for _, args := range [][]string{{"change", "list", "--host", host, "-o", "wide"}, {"machine", "show", host}, {"drift", "list", host}} {
 		out := r.muster(append(args, "-O", r.site.Org, "-E", r.site.Env)...)
-		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long texts
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long strings
 			r.t.Errorf("muster %s does not say why the host waits:\n%s", strings.Join(args, " "), out)
 		}
 	}

@@ -48,7 +48,7 @@ func startSite(t *testing.T, cfg site.Config) *rig {
 	return r
 }
 
-// logs prints the end of the log of each process. If the folder MUSTER_KEEP is set, it also dumps the
+// logs prints the end of the log of each process. If the directory MUSTER_KEEP is set, it also dumps the
 // goroutines of all processes and copies all files there.
 func (r *rig) logs() {
 	if keep := os.Getenv("MUSTER_KEEP"); keep != "" {

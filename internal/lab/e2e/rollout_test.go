@@ -29,7 +29,7 @@ echo "end $me" >> ../runs
 test ! -e "../fail-$me"
 `
 
-// rolloutRig is a cluster with agents that each manage a folder.
+// rolloutRig is a cluster with agents that each manage a directory.
 type rolloutRig struct{ *rig }
 
 // TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled installs an application on 50 hosts with the command line.

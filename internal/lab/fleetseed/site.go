@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
-// EditSite changes the state of a running site: it saves a snapshot, lets edit write to it, and restores it. bin is the folder
+// EditSite changes the state of a running site: it saves a snapshot, lets edit write to it, and restores it. bin is the directory
 // with the built programs.
 func EditSite(ctx context.Context, s *site.Site, bin string, edit func(state.Updater) error) error {
 	admin, err := s.Client(0)

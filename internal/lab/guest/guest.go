@@ -68,7 +68,7 @@ func Boot(t testing.TB, o Options) *Guest {
 		t.Fatalf("make the guests' root: %v", err)
 	}
 	g := &Guest{Name: uniqueName("g"), init: o.Init, exited: make(chan struct{})}
-	dir := t.TempDir() // before Close is registered, so that the folder is removed after Close
+	dir := t.TempDir() // before Close is registered, so that the directory is removed after Close
 	t.Cleanup(g.Close)
 	if err := g.boot(dir, base, o); err != nil {
 		t.Fatalf("boot a guest: %v\n%s", err, g.console())

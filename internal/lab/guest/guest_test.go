@@ -44,7 +44,7 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 	// The packet must be dropped: a refused connection would mean that it arrived.
 	out, err := n.Command("timeout", "1", "bash", "-c", "exec 3<>/dev/tcp/"+g.Address+"/22").CombinedOutput()
 	if err == nil || strings.Contains(string(out), "refused") {
-		t.Errorf("connecting to the guest: %v, %s, want no answer", err, out)
+		t.Errorf("connecting to the guest: %v, %s, want no response", err, out)
 	}
 }
 

@@ -26,7 +26,7 @@ import (
 const (
 	// Address is where machines reach programs that run with Prefix, and listeners of Listen.
 	Address = "192.168.122.1"
-	// PoolPath is the folder of the pool as libvirt sees it.
+	// PoolPath is the directory of the pool as libvirt sees it.
 	PoolPath = "/var/lib/libvirt/images"
 	// Packages are the Debian packages that this package needs.
 	Packages = "libvirt-daemon-system libvirt-clients libvirt-daemon-driver-qemu libvirt-daemon-driver-lxc dnsmasq-base " +
@@ -40,11 +40,11 @@ var daemonScript string
 type Hypervisor struct {
 	// Socket is the path of the daemon's socket.
 	Socket string
-	// Pool is the folder of the pool as this process sees it.
+	// Pool is the directory of the pool as this process sees it.
 	Pool string
 
 	dir    string
-	groups []string // folders of the daemon's control group
+	groups []string // directories of the daemon's control group
 	cmd    *exec.Cmd
 	exited chan struct{}
 }

@@ -40,7 +40,7 @@ if [ -n "$repository" ]; then
 fi
 umount "$work/root"`
 
-// Write writes the image to a sparse file in raw format. In the folder Hypervisor.Pool, its name is a value for a
+// Write writes the image to a sparse file in raw format. In the directory Hypervisor.Pool, its name is a value for a
 // distribution's setting "image".
 func (i Image) Write(ctx context.Context, path string) error {
 	base, err := baseImage(ctx, i.Packages)

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Runs libvirtd with all its state below the folder $1. It is process 1 of new namespaces.
+# Runs libvirtd with all its state below the directory $1. It is process 1 of new namespaces.
 set -eu
 dir=$1 cache=$2
 

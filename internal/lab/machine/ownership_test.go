@@ -23,7 +23,7 @@ func (r *rig) behaviour(name string, test func(r *rig)) {
 func (r *rig) predicted(verb string, args ...string) string {
 	r.t.Helper()
 	var out string
-	r.wait("the agent's answer", func() error { // a busy machine may miss the deadline
+	r.wait("the agent's response", func() error { // a busy machine may miss the deadline
 		if out = r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...); strings.Contains(out, "warning:") {
 			return errors.New(out)
 		}

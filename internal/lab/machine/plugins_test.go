@@ -94,7 +94,7 @@ func TestMisbehavingPluginsHarmNothingElse(t *testing.T) {
 	r.install(`{"name":"other","files":[{"name":"f","path":"/srv/other"}]}`)
 	r.sh("echo drift > /srv/other")
 	r.waitMuster([]string{"drift", "list", host, "-o", "json"},
-		"/srv/other", "printed more than 1 MiB", "wrong answer to read", "more than 32 MiB", "SIGSEGV", "supervisor failed")
+		"/srv/other", "printed more than 1 MiB", "wrong response to read", "more than 32 MiB", "SIGSEGV", "supervisor failed")
 	r.waitMuster([]string{"inventory", "fact", "show", host}, "plugin.floods.error", "plugin.lies.error", "debian")
 	r.expect("systemctl show -P NRestarts muster-agent", "0")
 

@@ -39,7 +39,7 @@ WantedBy=multi-user.target
 // rig is a node with an organization and an environment, and a guest.
 type rig struct {
 	t     *testing.T
-	bin   string // folder of the programs
+	bin   string // directory of the programs
 	dir   string // working directory of the command muster
 	net   *guest.Network
 	site  *site.Site

@@ -24,8 +24,8 @@ import (
 
 // Config describes the installation.
 type Config struct {
-	Bin    string   // folder with muster and muster-agent
-	Dir    string   // folder for everything that the site writes
+	Bin    string   // directory with muster and muster-agent
+	Dir    string   // directory for everything that the site writes
 	Nodes  int      // default 3
 	Host   string   // address of all nodes; default 127.0.0.1
 	Prefix []string // put before each node's command line, for example to enter a network namespace
@@ -302,7 +302,7 @@ type AgentConfig struct {
 	Root      string   // "" manages the whole machine
 	Buses     []string // default: the embedded buses of all nodes
 	Prefix    []string // put before the command line
-	Bin       string   // default: the site's folder of programs
+	Bin       string   // default: the site's directory of programs
 	Args      []string
 }
 

@@ -92,7 +92,7 @@ func newLab(t *testing.T, bin string) *lab {
 	return l
 }
 
-// saveLogs copies the nodes' logs to the folder MUSTER_KEEP, if that is set.
+// saveLogs copies the nodes' logs to the directory MUSTER_KEEP, if that is set.
 func (l *lab) saveLogs() {
 	dir := os.Getenv("MUSTER_KEEP")
 	if dir == "" {

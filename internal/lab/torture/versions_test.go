@@ -38,7 +38,7 @@ func build(t *testing.T, version, tags string) string {
 // upgrade is a cluster whose nodes may run different builds.
 type upgrade struct {
 	*lab
-	bins     [3]string // for each node a folder with a link to the build that it runs
+	bins     [3]string // for each node a directory with a link to the build that it runs
 	old, new string    // paths of the two builds
 }
 

@@ -38,7 +38,7 @@ server {
 }
 `
 
-// machineSet is a set of real agents in the test's process, each on a folder of its own. They outlive a killed node.
+// machineSet is a set of real agents in the test's process, each on a directory of its own. They outlive a killed node.
 type machineSet struct {
 	*Server
 	driver *simulate.Driver
@@ -56,8 +56,8 @@ func startMachines(s *Server, hosts ...string) *machineSet {
 	return m
 }
 
-// quietDir returns a folder in memory, if there is one. Agents wait for the disk at each step, and watch the folders above their files,
-// so each would wake for all that other tests do in the usual temporary folder.
+// quietDir returns a directory in memory, if there is one. Agents wait for the disk at each step, and watch the directories above their files,
+// so each would wake for all that other tests do in the usual temporary directory.
 func quietDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("/dev/shm", "muster-machines")
 	if err != nil {
@@ -111,7 +111,7 @@ func (m *machineSet) edit(hosts ...string) {
 	}
 }
 
-// block puts a folder with content in the place of the managed file, so that writing it fails until unblock.
+// block puts a directory with content in the place of the managed file, so that writing it fails until unblock.
 func (m *machineSet) block(hosts ...string) {
 	m.t.Helper()
 	m.unblock(hosts...)
@@ -173,7 +173,7 @@ func waitText(p *Page, selector, want string) {
 	p.Wait(call(`((selector, want) => [...document.querySelectorAll(selector)].map((e) => e.innerText.replace(/\s+/g, " ").trim()).join("|") === want)`, selector, want))
 }
 
-// waitFocus waits until the focused element matches a selector and contains a text.
+// waitFocus waits until the focused element matches a selector and contains a string.
 func waitFocus(p *Page, selector, text string) {
 	p.t.Helper()
 	p.Wait(call("document.activeElement.matches", selector) + " && " + call("document.activeElement.innerText.includes", text))

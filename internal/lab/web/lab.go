@@ -2,8 +2,8 @@
 
 // Package web tests the web interface in Chromium, against the built server.
 //
-// MUSTER_TEST_BIN names a folder with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
-// folder. MUSTER_WEB_SHOTS names a folder for screenshots.
+// MUSTER_TEST_BIN names a directory with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
+// directory. MUSTER_WEB_SHOTS names a directory for screenshots.
 package web
 
 import (
@@ -51,7 +51,7 @@ func (l *Lab) Close() {
 	l.stopServer()
 }
 
-// Bin returns the folder of muster and muster-agent. It skips the test if it cannot run here.
+// Bin returns the directory of muster and muster-agent. It skips the test if it cannot run here.
 func (l *Lab) Bin(t testing.TB) string {
 	t.Helper()
 	if _, err := findChromium(); err != nil {

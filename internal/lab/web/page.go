@@ -147,7 +147,7 @@ func (p *Page) finish() {
 	}
 }
 
-// Allow accepts the browser's errors that contain one of the texts.
+// Allow accepts the browser's errors that contain one of the strings.
 func (p *Page) Allow(texts ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,9 +218,9 @@ func (p *Page) eval(expression string) (string, error) {
 	return chromedp.Run(ctx, chromedp.Evaluate[string](script, chromedp.EvalAwaitPromise))
 }
 
-// call returns the source of a call with texts as arguments.
+// call returns the source of a call with strings as arguments.
 func call(function string, args ...string) string {
-	list, _ := json.Marshal(args) // texts never fail
+	list, _ := json.Marshal(args) // strings never fail
 	return fmt.Sprintf("%s(%s)", function, list[1:len(list)-1])
 }
 
@@ -251,7 +251,7 @@ func (p *Page) See(texts ...string) {
 	}
 }
 
-// Gone waits until a text is not visible.
+// Gone waits until a string is not visible.
 func (p *Page) Gone(text string) {
 	p.t.Helper()
 	p.Wait("!" + call("probe.text().includes", text))
@@ -319,7 +319,7 @@ func (p *Page) Axe() {
 	}
 }
 
-// Screenshot writes NAME.png to the folder MUSTER_WEB_SHOTS, if that is set.
+// Screenshot writes NAME.png to the directory MUSTER_WEB_SHOTS, if that is set.
 func (p *Page) Screenshot(name string) {
 	p.t.Helper()
 	dir := os.Getenv("MUSTER_WEB_SHOTS")

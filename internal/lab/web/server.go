@@ -160,7 +160,7 @@ func (s *Server) Upload(path, content string) {
 	}
 }
 
-// WaitFor waits until the answer to a GET contains a text.
+// WaitFor waits until the response to a GET contains a string.
 func (s *Server) WaitFor(path, text string) {
 	s.t.Helper()
 	poll.Until(s.t, text+" in "+path, func() bool {

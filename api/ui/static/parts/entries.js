@@ -51,7 +51,7 @@ function entryForm(collection, entry) {
       pretty: "Attributes",
       description: `${collection?.description ?? "As a JSON object."} Texts may use settings, like \${port}.`,
     },
-    verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Use the texts as they are, not as templates." },
+    verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Use the strings as they are, not as templates." },
     place: choice("Place", {
       Default: undefined,
       "Before packages": "before-packages",

@@ -96,7 +96,7 @@ function CauseDrift({ org, host }) {
   if (properties?.some(({ key }) => key === "simulated")) {
     return html`
       <div class="form">
-        <p>This machine is simulated, so its files are in the folder <code>muster-dev</code>, or that of <code>--data</code>. Edit one:</p>
+        <p>This machine is simulated, so its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:</p>
         <${CommandLine} text="echo 'Somebody added this line.' | tee -a muster-dev/machines/*/root${greeting}" />
         <${Status} kind="running">The agent is watching the file<//>
       </div>

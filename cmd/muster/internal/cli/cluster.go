@@ -135,7 +135,7 @@ func clusterStatus(s *session) error {
 		}
 	}
 	if best == nil {
-		for _, err := range errs { // a refusal is an answer, too
+		for _, err := range errs { // a refusal is a response, too
 			if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
 				return err
 			}

@@ -20,7 +20,7 @@ import (
 )
 
 // command describes a client command. Most commands call one route of the API. Arguments and flags fill in the path; flags with
-// the name of a query parameter are sent; and the answer is printed.
+// the name of a query parameter are sent; and the response is printed.
 type command struct {
 	use, short, long, example string // use has the arguments in capitals, optional ones in brackets
 
@@ -28,10 +28,10 @@ type command struct {
 	level   func(s *session) (string, error) // for a route with several levels: returns the level from the flags
 	extra   int                              // number of last arguments that are not in the path
 	request func(s *session, op *client.Op) error
-	columns []model.Column                       // of the answer; nil prints nothing
-	list    bool                                 // the answer is a list
-	raw     bool                                 // print the answer unchanged
-	send    func(s *session, op client.Op) error // calls the route, if printing the answer is not enough
+	columns []model.Column                       // of the response; nil prints nothing
+	list    bool                                 // the response is a list
+	raw     bool                                 // print the response unchanged
+	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
 
 	run      func(s *session) error // instead of calling the route
 	access   access
@@ -230,7 +230,7 @@ func (c command) execute(s *session) (err error) {
 	return s.printPlan(s.proposeHost(host, err))
 }
 
-// call calls the route, and prints the answer.
+// call calls the route, and prints the response.
 func (c command) call(s *session) error {
 	op, err := c.operation(s)
 	if err != nil {
@@ -249,7 +249,7 @@ func (c command) call(s *session) error {
 	return s.waitForHost(op.Params, newest)
 }
 
-// print calls the route and prints the answer. For a write, it also prints on standard error what was done and where.
+// print calls the route and prints the response. For a write, it also prints on standard error what was done and where.
 func (c command) print(s *session, op client.Op) error {
 	answer, err := c.printAnswer(s, op)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
@@ -261,7 +261,7 @@ func (c command) print(s *session, op client.Op) error {
 	return err
 }
 
-// printAnswer calls the route and prints the answer, which it returns unless send has handled it.
+// printAnswer calls the route and prints the response, which it returns unless send has handled it.
 func (c command) printAnswer(s *session, op client.Op) (answer []byte, err error) {
 	if c.send != nil {
 		return nil, c.send(s, op)

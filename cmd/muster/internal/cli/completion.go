@@ -76,7 +76,7 @@ func (s *session) namesOf(t model.Type) []string {
 	return s.names(op, t.NameField)
 }
 
-// names returns the names in the answer to a list; nil after an error.
+// names returns the names in the response to a list; nil after an error.
 func (s *session) names(op client.Op, field string) (names []string) {
 	items, _ := client.List[map[string]any](s.ctx, s.cl, op)
 	for _, item := range items {

@@ -34,7 +34,7 @@ func (p printer) writeCSV(rows [][]string) error {
 	return csv.NewWriter(p.w).WriteAll(rows)
 }
 
-// csvCell makes a text of another user harmless: it removes control characters except newlines, and puts an apostrophe before what a
+// csvCell makes a string of another user harmless: it removes control characters except newlines, and puts an apostrophe before what a
 // spreadsheet would run as a formula.
 func csvCell(text string) string {
 	lines := strings.Split(text, "\n")

@@ -41,16 +41,16 @@ exit status is then 1. The last entries may never have been committed.`},
 		}}
 }
 
-// openFolder opens the cluster's folder in a data folder.
-func openFolder(data string) (*cluster.Folder, error) {
-	dir := clusterFolder(data)
+// openDataDir opens the cluster's folder in a data directory.
+func openDataDir(data string) (*cluster.DataDir, error) {
+	dir := clusterDir(data)
 	if _, err := os.Stat(dir); err != nil {
 		dir = data
 	}
 	if _, err := os.Stat(filepath.Join(dir, "raft")); err != nil {
 		return nil, usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
 	}
-	return cluster.OpenFolder(dir, orchestrate.Tables())
+	return cluster.OpenDataDir(dir, orchestrate.Tables())
 }
 
 // errDamage is returned after damage was printed.
@@ -62,7 +62,7 @@ func debugLog(s *session) (err error) {
 	}
 	from, fromErr := s.cmd.Flags().GetUint64("from")
 	to, toErr := s.cmd.Flags().GetUint64("to")
-	f, err := openFolder(s.args[0])
+	f, err := openDataDir(s.args[0])
 	if err = errors.Join(fromErr, toErr, err); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 const maskedValue = `"(secret)"`
 
 func debugState(s *session) (err error) {
-	f, err := openFolder(s.args[0])
+	f, err := openDataDir(s.args[0])
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func debugState(s *session) (err error) {
 	return nil
 }
 
-func (s *session) printState(f *cluster.Folder, view *state.View, at []string) error {
+func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) error {
 	sizes := map[string]state.TableSize{}
 	var items []json.RawMessage
 	found := false
@@ -194,7 +194,7 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 }
 
 // shown returns a value without secrets.
-func shown(f *cluster.Folder, r state.RawRow) []byte {
+func shown(f *cluster.DataDir, r state.RawRow) []byte {
 	if seal.Sealed(r.Value) {
 		if doc, ok := sealedValue(r.Value); ok {
 			return doc

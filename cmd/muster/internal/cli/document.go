@@ -17,7 +17,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 )
 
-const documentHelp = `A document is the answer of one host to one inventory command. It gets a new version when the answer changes.
+const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when the response changes.
 Agents keep facts, packages and commands current by themselves; muster inventory run asks for the others.
 
 WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d.`
@@ -115,7 +115,7 @@ func forDocument(route string, c command) command {
 
 func documentCommand() command {
 	const example = "  muster inventory document diff web1 packages --from 7d"
-	return command{use: "document", alias: "documents", short: "The stored answers to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
+	return command{use: "document", alias: "documents", short: "The stored responses to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
 		{use: "list [COMMAND]", short: "List documents of many hosts, or one value of each", run: listDocuments,
 			example: "  muster inventory document list -q name:web1\n  muster inventory document list facter --path kernelrelease -q env:prod -o csv",
 			flags:   func(f *pflag.FlagSet) { queryFlag(f); partFlags(f) }},
@@ -192,7 +192,7 @@ func describeVersion(d spec.Document) string {
 	return oneLine(fmt.Sprintf("%s of %s/%s, version %d of %s", d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
 }
 
-// valueLines returns a document for people: texts and lists of lines as they were printed, other values as YAML.
+// valueLines returns a document for people: strings and lists of lines as they were printed, other values as YAML.
 func valueLines(value json.RawMessage) (lines []string, err error) {
 	var text string
 	if value != nil && json.Unmarshal(value, &lines) != nil {

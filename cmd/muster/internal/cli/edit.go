@@ -68,7 +68,7 @@ func (n noun) edit(s *session) error {
 	}
 }
 
-// send sends the text as the new document, and prints the answer.
+// send sends the text as the new document, and prints the response.
 func (n noun) send(s *session, op client.Op, text []byte) error {
 	v, err := ordered.DecodeYAML(text)
 	if err != nil {

@@ -40,7 +40,7 @@ func TestEdit(t *testing.T) {
 	if now := sh.db.Local().Index(); now != before {
 		t.Error("something was written")
 	}
-	// A text that is wrong comes back with the reason, then it is taken.
+	// A string that is wrong comes back with the reason, then it is taken.
 	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen + `2; sed -i 's/^oops$/description: mended/; s/^name: .*/name: Dev/' "$1"
 else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	sh.ok("environment edit Dev")

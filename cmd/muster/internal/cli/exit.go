@@ -18,7 +18,7 @@ const (
 	exitWaitOver    = 4  // timeout of a wait; the work continues
 	exitConflict    = 6  // the name is taken, the object is in use or in the wrong state
 	exitUsage       = 64 // invalid command line or file
-	exitUnreachable = 69 // no answer, or the cluster has no leader
+	exitUnreachable = 69 // no response, or the cluster has no leader
 	exitNotAllowed  = 77 // wrong credentials, or no right
 )
 

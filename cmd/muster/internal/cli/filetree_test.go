@@ -42,7 +42,7 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	})
 	sh.ok("application tree upload t " + source + " --application site")
 	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
-		t.Errorf("upload of a text: %d %s", code, errs)
+		t.Errorf("upload of a string: %d %s", code, errs)
 	}
 	dir, file := filepath.Join(sh.dir, "export"), filepath.Join(sh.dir, "acme.tar.zst")
 	sh.ok("application clone site twin")

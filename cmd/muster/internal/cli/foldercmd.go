@@ -282,7 +282,7 @@ func (s *session) tryApply(org string, all []folder.Difference) error {
 	return nil
 }
 
-// printDifferences prints differences. Tables have a line for each object and field, and diffs of texts.
+// printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
 func (s *session) printDifferences(all []folder.Difference) error {
 	if s.whole() || s.form == "name" {
 		items := make([]json.RawMessage, 0, len(all))

@@ -113,7 +113,7 @@ func TestFolderRoundTrip(t *testing.T) {
 	}
 }
 
-// edit replaces a text in a file, which must contain it.
+// edit replaces a string in a file, which must contain it.
 func edit(t *testing.T, file, old, now string) {
 	t.Helper()
 	b, err := os.ReadFile(file)

@@ -12,20 +12,20 @@ import (
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
-// jsonPath is the parsed value of -o jsonpath=...: texts and expressions.
+// jsonPath is the parsed value of -o jsonpath=...: strings and expressions.
 type jsonPath struct {
 	parts []pathPart
 	lines bool // a single expression without braces prints a line for each value
 }
 
-// pathPart is an expression, or a text if the expression is nil.
+// pathPart is an expression, or a string if the expression is nil.
 type pathPart struct {
 	text string
 	expr jp.Expr
 }
 
-// parseJSONPath reads an expression ($.name, .name, [*].name), or a text with expressions in braces ({.name}: {.state}),
-// where {"\n"} is a text with escapes. The error is a usageError.
+// parseJSONPath reads an expression ($.name, .name, [*].name), or a string with expressions in braces ({.name}: {.state}),
+// where {"\n"} is a string with escapes. The error is a usageError.
 func parseJSONPath(s string) (*jsonPath, error) {
 	if s == "" {
 		return nil, usagef("-o jsonpath= needs an expression, like jsonpath='[*].name': see muster help output")
@@ -147,7 +147,7 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 	return err
 }
 
-// pathText returns a text unchanged, and other values as JSON.
+// pathText returns a string unchanged, and other values as JSON.
 func pathText(v any) (string, error) {
 	if s, ok := v.(string); ok {
 		return s, nil

@@ -60,7 +60,7 @@ func exportKeys(s *session) error {
 	if clear && s.hasPassphrase() {
 		return usagef("give a passphrase or --clear, not both")
 	}
-	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterFolder(data)))
+	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(data)))
 	if err != nil {
 		return usageError(fmt.Errorf("%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
 	}
@@ -119,7 +119,7 @@ func importKeys(s *session) error {
 	if err != nil {
 		return err
 	}
-	added, err := cluster.ImportKeys(clusterFolder(data), ring)
+	added, err := cluster.ImportKeys(clusterDir(data), ring)
 	if err != nil {
 		return err
 	}

@@ -223,7 +223,7 @@ func contextCommand(env func(string) string) *cobra.Command {
 	list := func(s *session, all contexts, names []string) (items []json.RawMessage) {
 		for _, name := range names {
 			at := all.Contexts[name]
-			doc, _ := json.Marshal(map[string]any{"name": name, "current": name == all.Current, "user": at.User, "server": at.Server, // of texts it never fails
+			doc, _ := json.Marshal(map[string]any{"name": name, "current": name == all.Current, "user": at.User, "server": at.Server, // of strings it never fails
 				"organization": at.Organization, "environment": at.Environment})
 			items = append(items, doc)
 		}

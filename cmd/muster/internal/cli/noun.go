@@ -252,7 +252,7 @@ func upload(s *session, op client.Op) error {
 	return s.cl.Upload(s.ctx, op, filepath.Base(path), content)
 }
 
-// download writes the answer to the file in the last argument.
+// download writes the response to the file in the last argument.
 func download(s *session, op client.Op) error {
 	var b []byte
 	if err := s.cl.Call(s.ctx, op, &b); err != nil {

@@ -439,15 +439,15 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: 1.50\nschema: {type: string}") + " --application web")
 	sh.ok("setting delete v -E Dev")
 	if got := sh.ok("host render web1 web motd -E Dev"); got != "1.50" {
-		t.Errorf("the default 1.50 of a text is rendered as %q", got)
+		t.Errorf("the default 1.50 of a string is rendered as %q", got)
 	}
 	for _, v := range []string{"3.10", "8080", "true", `{"a": 1}`, `["<b>",  2]`, "null"} {
 		if got := render("v", v); got != v {
-			t.Errorf("%q, where the schema wants a text, is rendered as %q", v, got)
+			t.Errorf("%q, where the schema wants a string, is rendered as %q", v, got)
 		}
 	}
 	if got := render("v", "3.10", "--json"); got != "3.10" {
-		t.Errorf("the number 3.10, where the schema wants a text, is rendered as %q", got)
+		t.Errorf("the number 3.10, where the schema wants a string, is rendered as %q", got)
 	}
 }
 

@@ -211,7 +211,7 @@ func (p *listPrinter) end() error {
 	return err
 }
 
-// notTextInYAML11 matches texts that many programs read as a boolean or number unless they are quoted.
+// notTextInYAML11 matches strings that many programs read as a boolean or number unless they are quoted.
 var notTextInYAML11 = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^([yn]|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+(\.[0-9_]*)?)$`)
 })
@@ -316,7 +316,7 @@ func firstOf(m map[string]any, names ...string) any {
 	return nil
 }
 
-// oneLine removes newlines, tabs and control characters from a text, with which names from other users could manipulate the terminal.
+// oneLine removes newlines, tabs and control characters from a string, with which names from other users could manipulate the terminal.
 func oneLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r >= 0x7f && r < 0xa0 {

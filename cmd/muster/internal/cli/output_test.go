@@ -65,6 +65,6 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 	}
 	out.Reset()
 	if err := (printer{&out, "yaml"}).printDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil || out.String() != "- \"yes\"\n- \"no\"\n- \"on\"\n- \"12:30:00\"\n- \"y\"\n" {
-		t.Errorf("texts that are another type in YAML 1.1:\n%s%v", &out, err)
+		t.Errorf("strings that are another type in YAML 1.1:\n%s%v", &out, err)
 	}
 }

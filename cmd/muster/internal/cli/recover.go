@@ -53,7 +53,7 @@ func recoverNode(s *session) error {
 		return err
 	}
 	done, err := cluster.Recover(s.ctx, cluster.Config{
-		Name: name, DataDir: clusterFolder(data), ClusterAdvertise: address, Version: s.cmd.Root().Version, Tables: orchestrate.Tables(),
+		Name: name, DataDir: clusterDir(data), ClusterAdvertise: address, Version: s.cmd.Root().Version, Tables: orchestrate.Tables(),
 	})
 	if err != nil {
 		return err
@@ -67,12 +67,12 @@ func recoverNode(s *session) error {
 	return err
 }
 
-// clusterFolder returns the cluster's folder in a server's data folder.
-func clusterFolder(data string) string { return filepath.Join(data, "cluster") }
+// clusterDir returns the cluster's folder in a server's data directory.
+func clusterDir(data string) string { return filepath.Join(data, "cluster") }
 
-// nodeIn returns the name of the node in a data folder.
+// nodeIn returns the name of the node in a data directory.
 func nodeIn(data string) (string, error) {
-	path := filepath.Join(clusterFolder(data), "node.json")
+	path := filepath.Join(clusterDir(data), "node.json")
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return "", usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))

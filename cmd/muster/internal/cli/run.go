@@ -27,12 +27,12 @@ and commands are built in. muster inventory document show HOST commands lists wh
 The command ends when all connected hosts have answered. Offline hosts are named, and answer when they return within 7 days.
 The exit status is 3 if the command failed on a host, and 4 after --timeout.`
 
-// previewLines is how much of each answer is shown without --full.
+// previewLines is how much of each response is shown without --full.
 const previewLines = 12
 
 func followFlags(f *pflag.FlagSet) {
 	f.Bool("full", false, "show whole answers, not their first lines")
-	f.Bool("summary", false, "show the outcome of each host without its answer")
+	f.Bool("summary", false, "show the outcome of each host without its response")
 }
 
 func runCommand() command {
@@ -54,7 +54,7 @@ func runsCommand() command {
 	return command{use: "runs", short: "Earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
 		{use: "list", short: "List the runs, newest first", route: "inventory.runs.list", list: true, columns: columns(
 			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
-		{use: "show RUN", short: "Show the answers to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
+		{use: "show RUN", short: "Show the responses to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
 			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
 			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
 		{use: "cancel RUN", short: "Stop asking the hosts that have not answered", route: "inventory.runs.cancel"},
@@ -127,7 +127,7 @@ func (s *session) previewRun(request spec.RunRequest) error {
 	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
 }
 
-// followRun prints the answers to a run: for people as they come, for programs as one list at the end.
+// followRun prints the responses to a run: for people as they come, for programs as one list at the end.
 func (s *session) followRun(org, id string) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
@@ -164,7 +164,7 @@ func (s *session) followRun(org, id string) error {
 	return cmp.Or(err, s.finishRun(last, answers))
 }
 
-// valueOfAnswer returns the value of an answer. It fetches one for which the progress had no room.
+// valueOfAnswer returns the value of a response. It fetches one for which the progress had no room.
 func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	if a.Value != nil || a.Hidden || a.Version == 0 {
 		return a.Value
@@ -175,7 +175,7 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
 	}
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
-		s.note("the answer of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
+		s.note("the response of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
 	}
 	return doc.Value
 }
@@ -217,7 +217,7 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 		return err
 	}
 	if names := waitingNames(p, false); names != "" {
-		s.note("%d without an answer: %s", p.Hosts-p.Answered-p.Offline, names)
+		s.note("%d without a response: %s", p.Hosts-p.Answered-p.Offline, names)
 	}
 	if p.Offline > 0 {
 		s.note("%d offline: %s", p.Offline, waitingNames(p, true))

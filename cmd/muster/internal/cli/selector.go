@@ -224,7 +224,7 @@ func selectorTopic() *cobra.Command {
   setting.port:8443        the effective value for an application of the host; never a secret
   fact.os:debian           fact.cpus>=8
   package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does
-  document.facter.a.b:x    a value in the answer to an inventory command; document:facter is any answer
+  document.facter.a.b:x    a value in the response to an inventory command; document:facter is any response
   group:shop               a saved selector: see muster host selector
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double

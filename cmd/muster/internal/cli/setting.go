@@ -98,7 +98,7 @@ func settingBody(key string, value any) any {
 	return map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": value}}}
 }
 
-// sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a text that reads as JSON. It
+// sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a string that reads as JSON. It
 // prints the value before and after.
 func sendSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)

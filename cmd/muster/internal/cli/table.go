@@ -81,7 +81,7 @@ func shrink(widths []int, most int) {
 	}
 }
 
-// wrap splits a text into lines of at most width columns, at spaces and after slashes where possible. If there are more than most lines, the last
+// wrap splits a string into lines of at most width columns, at spaces and after slashes where possible. If there are more than most lines, the last
 // ends with "…"; 0 means any number.
 func wrap(text string, width, most int) (lines []string) {
 	for runewidth.StringWidth(text) > width {
@@ -101,7 +101,7 @@ func wrap(text string, width, most int) (lines []string) {
 	return append(lines, text)
 }
 
-// readableTime returns a timestamp of the API without fractions of a second and the zone, which is always UTC. Other texts are
+// readableTime returns a timestamp of the API without fractions of a second and the zone, which is always UTC. Other strings are
 // returned unchanged.
 func readableTime(text string) string {
 	for _, layout := range []string{spec.TimeFormat, time.RFC3339} {

@@ -96,7 +96,7 @@ func TestTablesFit100Columns(t *testing.T) {
 	}
 }
 
-// letters removes spaces, which change when a text is wrapped.
+// letters removes spaces, which change when a string is wrapped.
 func letters(r rune) rune {
 	if r == ' ' || r == '\n' {
 		return -1

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// noteWritten prints to standard error what a write did, and where. answer is the server's answer, if it is known. later says that
+// noteWritten prints to standard error what a write did, and where. answer is the server's response, if it is known. later says that
 // the write only requested something.
 func (s *session) noteWritten(op client.Op, answer []byte, later bool) {
 	route := routeNamed(op.Name, op.Level)
@@ -25,7 +25,7 @@ func (s *session) noteWritten(op client.Op, answer []byte, later bool) {
 		Done                      bool
 		Name, Key, Username, UUID string
 	}
-	_ = json.Unmarshal(answer, &doc) // some answers are texts
+	_ = json.Unmarshal(answer, &doc) // some responses are strings
 	name := cmp.Or(doc.Name, doc.Key, doc.Username, doc.UUID)
 	if n := len(s.args); n > 0 && !slices.Contains(slices.Collect(maps.Values(op.Params)), s.args[n-1]) {
 		name = s.args[n-1]

@@ -89,7 +89,7 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *was
 	if err := b.checkSpace(); err != nil {
 		if status.Error = err.Error(); !strings.HasPrefix(was.Error, pausedPrefix) {
-			b.log.Error("scheduled snapshots are paused", "folder", b.dir, "error", err)
+			b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", err)
 		}
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
@@ -100,13 +100,13 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	}
 	if err != nil {
 		status.Error = err.Error()
-		b.log.Error("a scheduled snapshot failed and will be retried", "folder", b.dir, "error", err)
+		b.log.Error("a scheduled snapshot failed and will be retried", "directory", b.dir, "error", err)
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
 	if err := b.prune(time.Now()); err != nil {
 		done.Error = err.Error()
-		b.log.Error("old snapshots could not be removed", "folder", b.dir, "error", err)
+		b.log.Error("old snapshots could not be removed", "directory", b.dir, "error", err)
 	}
 	b.last.Store(done)
 	return b.every
@@ -193,7 +193,7 @@ func (b *backups) tempPrefix() string { return ".muster-" + b.name + "-new-" }
 func (b *backups) removeUnfinished() {
 	files, err := os.ReadDir(b.dir)
 	if err != nil {
-		return // there is no folder yet, or writing reports the error
+		return // there is no directory yet, or writing reports the error
 	}
 	for _, f := range files {
 		number, ok := strings.CutPrefix(f.Name(), b.tempPrefix())

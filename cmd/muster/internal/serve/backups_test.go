@@ -83,7 +83,7 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 // The new snapshot is reported together with the error.
 func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 1, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace}
-	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a folder with something in it
+	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
 	if err := os.MkdirAll(stuck, 0o700); err != nil {
 		t.Fatal(err)
 	}

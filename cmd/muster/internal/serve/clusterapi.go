@@ -158,7 +158,7 @@ func (c clusterAPI) Leave(ctx context.Context, force bool) error {
 	return nil
 }
 
-// markLeft records in the data folder that its node is no longer a member.
+// markLeft records in the data directory that its node is no longer a member.
 func (c config) markLeft(log *slog.Logger) {
 	if err := atomicfile.Write(c.leftFile(), []byte(time.Now().UTC().Format(time.RFC3339)+"\n")); err != nil {
 		log.Warn("the directory could not be marked as one that left its cluster", "error", err)
@@ -275,7 +275,7 @@ func (m *server) reopen(ctx context.Context) error {
 	return err
 }
 
-// enrolTokens creates the texts of enrolment tokens, which alone contain the private key. ca is the digest of the CA that agents
+// enrolTokens encodes enrolment tokens, which alone contain the private key. ca is the digest of the CA that agents
 // accept, "" for the system's.
 type enrolTokens struct{ ca string }
 

@@ -61,7 +61,7 @@ type config struct {
 	PlatformAllow string
 
 	version string       // of this program
-	scratch string       // of muster dev: the folder for agents on this machine
+	scratch string       // of muster dev: the directory for agents on this machine
 	drivers *drivers.Set // nil: those of an ordinary server
 	joining func()       // called when the ports are open and the node begins to wait for others; may be nil
 }

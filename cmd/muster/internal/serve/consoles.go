@@ -50,7 +50,7 @@ type consoleAPI struct {
 
 // Output implements api.Consoles.
 func (c consoleAPI) Output(ctx context.Context, hostID, after string) (text, cursor string, err error) {
-	question, _ := json.Marshal(consoleQuestion{hostID, after}) // texts cannot fail
+	question, _ := json.Marshal(consoleQuestion{hostID, after}) // strings cannot fail
 	answer, err := c.n.QueryLeader(ctx, question)
 	if err != nil {
 		return "", "", err

@@ -107,7 +107,7 @@ type dev struct {
 	out     io.Writer
 	members []*server
 
-	packages string // folder of the agent's packages
+	packages string // directory of the agent's packages
 	uiDir    string
 	simulate bool
 	machines machineDriver // of simulated machines; nil without --simulate

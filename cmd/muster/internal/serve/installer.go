@@ -82,7 +82,7 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 	return line, warnings
 }
 
-// scratchLine returns the shell command that runs an agent on a new folder below dir. It needs no root and installs nothing.
+// scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs nothing.
 func scratchLine(dir string, bus []string, token string) string {
 	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && echo ` + quoted(token) + ` > "$d/token" && exec ` + quoted(agentProgram()) + " run"
 	for _, address := range bus {

@@ -104,7 +104,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	return m, nil
 }
 
-// serveHTTP serves the REST API until shutdown. Without a core it answers 503.
+// serveHTTP serves the REST API until shutdown. Without a core it returns 503.
 func (m *server) serveHTTP() {
 	m.http = api.NewHTTPServer(http.HandlerFunc(m.serve), m.log)
 	go func() {
@@ -178,7 +178,7 @@ func (m *server) end(err error) {
 	}
 }
 
-// bootstrap returns how to start if the data folder is empty.
+// bootstrap returns how to start if the data directory is empty.
 func (c config) bootstrap() (cluster.Bootstrap, error) {
 	var b cluster.Bootstrap
 	if c.isMember() { // the flags of the first start may stay; the token's file may be gone
@@ -218,16 +218,16 @@ func (c config) clusterDir() string { return filepath.Join(c.Data, "cluster") }
 
 func (c config) passwordFile() string { return filepath.Join(c.Data, "admin-password") }
 
-// isMember reports whether the data folder belongs to a member of a cluster.
+// isMember reports whether the data directory belongs to a member of a cluster.
 func (c config) isMember() bool {
 	_, err := os.Stat(filepath.Join(c.clusterDir(), "node.json"))
 	return err == nil
 }
 
-// leftFile exists if the folder's node left its cluster.
+// leftFile exists if the directory's node left its cluster.
 func (c config) leftFile() string { return filepath.Join(c.clusterDir(), "left") }
 
-// prepareDataDir refuses the folder of a node that left its cluster. After a crash during a join it either completes the join or restores
+// prepareDataDir refuses the directory of a node that left its cluster. After a crash during a join it either completes the join or restores
 // the previous state.
 func (c config) prepareDataDir() error {
 	if b, err := os.ReadFile(c.leftFile()); err == nil {

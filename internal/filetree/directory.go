@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Read reads the folder or archive with a name in a file system. It follows no links. If there is none, the error wraps fs.ErrNotExist;
+// Read reads the directory or archive with a name in a file system. It follows no links. If there is none, the error wraps fs.ErrNotExist;
 // other errors are those of Unpack.
 func Read(fsys fs.FS, name string) (*Tree, error) {
 	info, err := fs.Lstat(fsys, name)
@@ -20,9 +20,9 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the tree: %w", err)
 	case info.IsDir():
-		return readFolder(fsys, name)
+		return readDir(fsys, name)
 	case !info.Mode().IsRegular() || info.Size() > MaxArchive:
-		return nil, model.Errorf(model.Invalid, "this must be a folder, or an archive of at most %d bytes", MaxArchive)
+		return nil, model.Errorf(model.Invalid, "this must be a directory, or an archive of at most %d bytes", MaxArchive)
 	}
 	archive, err := fs.ReadFile(fsys, name)
 	if err != nil {
@@ -31,7 +31,7 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	return Unpack(archive)
 }
 
-func readFolder(fsys fs.FS, top string) (*Tree, error) {
+func readDir(fsys fs.FS, top string) (*Tree, error) {
 	b := newBuilder()
 	err := fs.WalkDir(fsys, top, func(at string, d fs.DirEntry, err error) error {
 		var info fs.FileInfo
@@ -43,7 +43,7 @@ func readFolder(fsys fs.FS, top string) (*Tree, error) {
 			return unreadable(at, err)
 		case at == top:
 			return nil
-		case d.IsDir() && d.Name() == gitFolder:
+		case d.IsDir() && d.Name() == gitDir:
 			return fs.SkipDir
 		}
 		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), func() (io.ReadCloser, error) { return fsys.Open(at) })
@@ -54,7 +54,7 @@ func readFolder(fsys fs.FS, top string) (*Tree, error) {
 	return b.tree(), nil
 }
 
-// Write writes the tree into an empty folder below root, with its modes whatever the umask is.
+// Write writes the tree into an empty directory below root, with its modes whatever the umask is.
 func (t *Tree) Write(root *os.Root, folder string) error {
 	for _, e := range t.Entries {
 		name := path.Join(folder, e.Path)

@@ -26,8 +26,8 @@ func checkRoundTrip[T any](t *testing.T, decode func([]byte) (T, error), text []
 	}
 }
 
-// FuzzFolder tests the decoders for files of a data folder and for JSON from other nodes.
-func FuzzFolder(f *testing.F) {
+// FuzzDataDir tests the decoders for files of a data directory and for JSON from other nodes.
+func FuzzDataDir(f *testing.F) {
 	f.Add([]byte(`{"node":"n1","instance":"x","clusterId":"c","mode":"join","peers":[{"name":"n2","cluster":"a:1"}]}`))
 	f.Add([]byte(`{"name":"n1","clusterAddr":"a:1","schema":2,"certExpires":"2026-01-01T00:00:00Z","gossipKeys":["a"]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
