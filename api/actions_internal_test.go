@@ -72,7 +72,7 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		{dialogs, "const actions = {", "\n};", `(?m)^  "?([a-z-]+)"?: \{`, names, []string{"configure", "unset", "service", "package", "revoke"}},
 		{dialogs, "const powerVerbs = [", "];", `value: "(\w+)"`, power, nil},
 		{"ui/static/screens/jobs.js", "const actions = {", "};", `(\w+): "`, comodit, nil},
-		{"../docs/reference/api-contract.md", "| action | fields", "\n\n", "(?m)(?:^  \\||[,;]) `([a-z-]+)`", names, nil},
+		{"../docs/reference/api-contract.md", "| action | fields", "\n*", "(?m)(?:^  \\||[,;]) `([a-z-]+)`", names, nil},
 	} {
 		source, err := os.ReadFile(c.file)
 		if err != nil {

@@ -154,8 +154,14 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 	return done{true}, err
 }
 
+// jobResult is the state in which the rollout of a job has ended, stopped or paused.
+type jobResult struct {
+	Rollout string             `json:"rollout"`
+	Result  model.RolloutState `json:"result"`
+}
+
 // awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For a job with a
-// selector it returns Conflict unless the rollout has succeeded.
+// selector it returns a jobResult.
 func awaitJob(c *call) (any, error) {
 	onSelection := c.rollout != nil && c.rollout.Action != nil
 	if !c.flag("wait", false) || c.waitFor == "" && !onSelection {
@@ -173,12 +179,8 @@ func awaitJob(c *call) (any, error) {
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().Watched(ws)
 		if onSelection {
-			switch now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now {
-			case model.RolloutSucceeded:
-				return done{true}, nil
-			case model.RolloutRunning:
-			default:
-				return nil, model.Errorf(model.Conflict, "%s", jobs.DescribeFailure(c.rollout.ID, now))
+			if now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now != model.RolloutRunning {
+				return jobResult{Rollout: c.rollout.ID, Result: now}, nil
 			}
 		} else if !jobs.Busy(view, c.waitFor) {
 			return done{true}, nil

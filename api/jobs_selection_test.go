@@ -47,15 +47,14 @@ func TestJobStopsAtItsLimitOfFailures(t *testing.T) {
 	w.expect(w.write("PUT", acmeJobs+"j/_run", ""), "stopped", model.RolloutCounts{Succeeded: 1, Failed: 2, Pending: 1})
 }
 
-func TestJobRunWithWaitFailsWithItsRollout(t *testing.T) {
+func TestJobRunWithWaitReturnsTheResultOfItsRollout(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.write("POST", acmeJobs, `{"name": "j", "q": "name:h*", `+restartNginx+`}`)
 	for _, c := range []struct {
 		failing []string
-		status  int
 		result  string
-	}{{nil, 200, "succeeded"}, {[]string{"h01"}, 409, "failed"}} {
+	}{{nil, "succeeded"}, {[]string{"h01"}, "failed"}} {
 		w.Failing = c.failing
 		ws := state.NewWatchSet()
 		state.Keys[model.RolloutRow](w.db.Local().Watched(ws), model.ActiveRollouts)
@@ -67,7 +66,7 @@ func TestJobRunWithWaitFailsWithItsRollout(t *testing.T) {
 		case <-waited(t, ws):
 		}
 		w.Settle()
-		if a := <-got; a.status != c.status {
+		if a := <-got; !strings.Contains(a.body, `"result":"`+c.result+`"`) {
 			t.Errorf("with failing hosts %v: %d %s", c.failing, a.status, a.body)
 		}
 		w.expectJob(`"lastResult":"` + c.result + `"`)

@@ -34,15 +34,11 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 	case j.Rollout != "":
 		doc.LastResult = rollout.StateOf(state.Committed(r), j.OrgID, j.Rollout)
 		if doc.LastResult == model.RolloutFailed || doc.LastResult == model.RolloutStopped {
-			doc.LastError = DescribeFailure(j.Rollout, doc.LastResult)
+			// It names no hosts, since some readers of the job may not see them.
+			doc.LastError = "the state of its rollout is " + string(doc.LastResult) + ": see muster rollout show " + j.Rollout
 		}
 	}
 	return doc
-}
-
-// DescribeFailure says that the rollout of a job has not succeeded. It names no hosts, since some readers of the job may not see them.
-func DescribeFailure(id string, now model.RolloutState) string {
-	return "the state of its rollout is " + string(now) + ": see muster rollout show " + id
 }
 
 func newJob(orgID string, doc model.Job) *model.JobRow {
