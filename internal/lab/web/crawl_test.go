@@ -133,9 +133,7 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 		})
 	}
 	site := *p.server
-	shared, err := lab.shared()
-	must(t, err)
-	site.User, site.Password = shared.User, shared.Password
+	site.User, site.Password = lab.shared.User, lab.shared.Password
 	p = site.Open("/users")
 	for _, address := range []string{"/users", "/users/target", "/organizations"} {
 		p.Visit(address)

@@ -19,7 +19,6 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
