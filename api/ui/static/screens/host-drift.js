@@ -172,7 +172,9 @@ export default function HostDrift(props) {
   const current = items.find((item) => item.key === param("resource")) ?? items[0];
   const drifted = items.filter((item) => item.found && !item.found.waiver).length;
   const all =
-    act && drifted > 1 && html`<button class="btn s" onClick=${() => act("reapply-drift")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
+    act &&
+    drifted > 1 &&
+    html`<button class="btn s" onClick=${() => act("reapply-drift")}><${Icon} name="undo" />Reapply all ${drifted}</button>`;
   const entry = (item) => html`
     <li key=${item.key} data-row tabindex="-1">
       <a href=${urlWith({ resource: item.key })} data-replace aria-current=${item === current || undefined}>

@@ -60,7 +60,10 @@ function selectionFields(definitions) {
     argumentsOf(action).map(({ key, name, help, type, required, values }) => {
       const common = { required, description: sentence(help), when: (form) => onSelection(form) && form.chosen === action.name };
       const boolean = { type: "boolean", pretty: sentence(name), ...common };
-      return [key, type === "boolean" ? boolean : textField(`Argument ${name}`, { ...common, ...(values && { enum: values, select: true }) })];
+      return [
+        key,
+        type === "boolean" ? boolean : textField(`Argument ${name}`, { ...common, ...(values && { enum: values, select: true }) }),
+      ];
     });
   const when = onSelection;
   return {
@@ -160,5 +163,7 @@ const kind = {
 export default function Jobs(props) {
   const environments = useFleet(props.org).environments.map(({ value }) => value);
   const { data, error } = useData(orgPath(props.org, "actions", ""), { on: [] });
-  return (data || error) && html`<${Collection} kind=${{ ...kind, form: formOfJob(props.org, environments, data?.items ?? []) }} ...${props} />`;
+  return (
+    (data || error) && html`<${Collection} kind=${{ ...kind, form: formOfJob(props.org, environments, data?.items ?? []) }} ...${props} />`
+  );
 }
