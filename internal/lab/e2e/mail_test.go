@@ -323,7 +323,7 @@ func (r *rig) checkHeader(l message, to string) {
 			r.t.Errorf("the message has the header field %s: %q", name, l.header[name])
 		}
 	}
-	if l.header.Get("To") != to || l.header.Get("Envelope-To") != to || !strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
+	if l.header.Get("To") != "<"+to+">" || l.header.Get("Envelope-To") != to || !strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
 		r.t.Errorf("the message to %s has the header %q", to, l.header)
 	}
 }
