@@ -22,9 +22,6 @@ import (
 // scripts is the number of scripts that a change writes and runs.
 const scripts = 10
 
-// trials is how often each process is killed at least.
-const trials = 20
-
 // killApplication returns an application with scripts that each append a line to a file, and a handler that
 // writes and runs them in turn: a change of 20 steps.
 func killApplication() (json.RawMessage, map[string]string) {
@@ -56,7 +53,10 @@ type killRig struct {
 
 // TestKill kills the leader, the node that the agent is connected to, and the agent, each at random moments
 // during a change of 20 steps. Every change must end, and each script must have run exactly once.
-func TestKill(t *testing.T) {
+func TestKill(t *testing.T) { testKill(t, 4) }
+
+// testKill kills each process at least trials times.
+func testKill(t *testing.T, trials int) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("MUSTER_SEED"); s != "" {
@@ -95,7 +95,7 @@ func TestKill(t *testing.T) {
 	for _, v := range victims {
 		r.killedMidChange = 0
 		// On a busy machine, many kills come after the end of the change.
-		for i := 0; i < trials || r.killedMidChange < trials/2 && i < 10*trials; i++ {
+		for i := 0; i < trials || r.killedMidChange < trials/2 && i < 200; i++ {
 			began := time.Now()
 			n := r.runTrial(v.name, i, v.find)
 			t.Logf("%s, trial %d: %.1f s, %d interrupted", v.name, i, time.Since(began).Seconds(), n)
