@@ -21,11 +21,11 @@ func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, e
 	return last, err
 }
 
-// blockFor is how long the server may wait for something new before it answers.
+// blockFor is how long the server may wait for something new before it responds.
 const blockFor = 30 * time.Second
 
 // changesAfter returns a host's changes with a number above after once there is something newer than position at, or immediately if at
-// is "". coming means that more changes are being planned. next is the position of this answer.
+// is "". coming means that more changes are being planned. next is the position of this response.
 func (c *Client) changesAfter(ctx context.Context, host map[string]string, after int, at string) (list []model.ChangeView, coming bool, next string, err error) {
 	q := url.Values{"show_processed": {"true"}, "from": {strconv.Itoa(max(after+1, 0))}}
 	if at != "" {
@@ -50,8 +50,8 @@ func (c *Client) changesAfter(ctx context.Context, host map[string]string, after
 }
 
 // WaitChanges waits until all changes of a host with a number above after are processed, and returns them. report, unless nil, is
-// called with each answer. If the server does not answer, or is unavailable, WaitChanges tries again after the interval, so that
-// it survives the loss of a node. If ctx ends, it returns the last answer and the cause.
+// called with each response. If the server does not respond, or is unavailable, WaitChanges tries again after the interval, so that
+// it survives the loss of a node. If ctx ends, it returns the last response and the cause.
 func (c *Client) WaitChanges(ctx context.Context, host map[string]string, after int, interval time.Duration, report func([]model.ChangeView)) ([]model.ChangeView, error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()

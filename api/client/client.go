@@ -29,8 +29,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// maxAnswer is the largest answer in bytes.
-const maxAnswer = 256 << 20
+// maxResponse is the largest response in bytes.
+const maxResponse = 256 << 20
 
 // Config is the address of the API and the credentials.
 type Config struct {
@@ -105,8 +105,8 @@ type Op struct {
 	header http.Header // additional headers
 }
 
-// answer is the body and the tag of an answer.
-type answer struct {
+// response is the body and the tag of a response.
+type response struct {
 	body   []byte
 	header http.Header
 }
@@ -114,15 +114,15 @@ type answer struct {
 // URL returns the root of the API.
 func (c *Client) URL() string { return strings.TrimRight(c.cfg.URL, "/") }
 
-// Call calls an operation and decodes its answer into out, unless out is nil. The error is a *model.Error of the server, or an
+// Call calls an operation and decodes its response into out, unless out is nil. The error is a *model.Error of the server, or an
 // *UnreachableError.
 func (c *Client) Call(ctx context.Context, op Op, out any) error {
 	_, err := c.CallTagged(ctx, op, out)
 	return err
 }
 
-// CallTagged is like Call, and returns the answer's tag (ETag), which a later write to the same path can send as IfMatch. It is
-// "" if the answer has none. Only reads without a query have a tag that fits.
+// CallTagged is like Call, and returns the response's tag (ETag), which a later write to the same path can send as IfMatch. It is
+// "" if the response has none. Only reads without a query have a tag that fits.
 func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, err error) {
 	var body []byte
 	if op.Body != nil {
@@ -137,7 +137,7 @@ func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, er
 	return a.header.Get("ETag"), op.decode(a.body, out)
 }
 
-// decode decodes an answer.
+// decode decodes a response.
 func (op Op) decode(b []byte, out any) error {
 	if p, ok := out.(*[]byte); ok {
 		*p = b
@@ -147,7 +147,7 @@ func (op Op) decode(b []byte, out any) error {
 		return nil
 	}
 	if err := json.Unmarshal(b, out); err != nil {
-		return fmt.Errorf("the answer to %s is not what was expected: %w", op.Name, err)
+		return fmt.Errorf("the response to %s is not what was expected: %w", op.Name, err)
 	}
 	return nil
 }
@@ -169,15 +169,15 @@ func uploadForm(filename string, content []byte) (body []byte, contentType strin
 	return form.Bytes(), w.FormDataContentType()
 }
 
-// List calls an operation that answers a list, and returns its items.
+// List calls an operation that returns a list, and returns its items.
 func List[T any](ctx context.Context, c *Client, op Op) ([]T, error) {
 	var l spec.List[T]
 	err := c.Call(ctx, op, &l)
 	return l.Items, err
 }
 
-// Stream calls an operation whose body or answer may be too large for memory. It sends size bytes of body, unless that is nil,
-// and writes the answer to w. It has no timeout except that of ctx. After an error, w may have a part of the answer. It returns
+// Stream calls an operation whose body or response may be too large for memory. It sends size bytes of body, unless that is nil,
+// and writes the response to w. It has no timeout except that of ctx. After an error, w may have a part of the response. It returns
 // the errors of Call.
 func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, w io.Writer) error {
 	route, path, err := c.target(op)
@@ -238,13 +238,13 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 }
 
 // send sends a request, with retries if it is a write.
-func (c *Client) send(ctx context.Context, op Op, body []byte, contentType string) (answer, error) {
+func (c *Client) send(ctx context.Context, op Op, body []byte, contentType string) (response, error) {
 	route, path, err := c.target(op)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	once := func(key string) (answer, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
-	var a answer
+	once := func(key string) (response, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
+	var a response
 	if c.cfg.RetryFor == 0 || route.Method == spec.GET || route.NoTransaction {
 		a, err = once("")
 	} else {
@@ -259,21 +259,21 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	return a, err
 }
 
-// once sends one request and reads the answer.
-func (c *Client) once(ctx context.Context, method, path string, body []byte, contentType, key string, op Op) (answer, error) {
+// once sends one request and reads the response.
+func (c *Client) once(ctx context.Context, method, path string, body []byte, contentType, key string, op Op) (response, error) {
 	if key != "" {
 		op.header = http.Header{spec.HeaderIdempotencyKey: {key}} // only streams, which are not retried, have other headers
 	}
 	resp, err := c.do(ctx, c.cfg.HTTP, method, path, bytes.NewReader(body), int64(len(body)), contentType, op)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
-		return answer{}, c.connectionError(ctx, resp.Request, err)
+		return response{}, c.connectionError(ctx, resp.Request, err)
 	}
-	return answer{b, resp.Header}, c.planError(b)
+	return response{b, resp.Header}, c.planError(b)
 }
 
 // do sends a request and returns a successful response. The caller must close its body.
@@ -312,7 +312,7 @@ func (c *Client) do(ctx context.Context, with *http.Client, method, path string,
 	return nil, decodeError(resp, b)
 }
 
-// connectionError returns the error for a request without a complete answer.
+// connectionError returns the error for a request without a complete response.
 func (c *Client) connectionError(ctx context.Context, req *http.Request, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("%s %s: %w", req.Method, req.URL.Path, context.Cause(ctx))
@@ -338,12 +338,12 @@ func (c *Client) authorize(req *http.Request, code string) {
 	}
 }
 
-// decodeError returns the server's error from its answer.
+// decodeError returns the server's error from its response.
 func decodeError(resp *http.Response, b []byte) error {
 	var p spec.Problem
 	e := &model.Error{Code: spec.CodeOf(resp.StatusCode), RetryAfter: retryAfter(resp.Header)}
 	if json.Unmarshal(b, &p) != nil || len(p.Error) == 0 {
-		e.Messages = []string{fmt.Sprintf("%s answered %s: is it the root of a Muster API? It ends in /api", resp.Request.URL.Redacted(), resp.Status)}
+		e.Messages = []string{fmt.Sprintf("%s responded with %s: is it the root of a Muster API? It ends in /api", resp.Request.URL.Redacted(), resp.Status)}
 		return e
 	}
 	if e.Messages = p.Error; p.Code != "" {

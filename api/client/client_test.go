@@ -57,10 +57,10 @@ func TestRequestFormat(t *testing.T) {
 
 func TestServerErrors(t *testing.T) {
 	for _, c := range []struct {
-		status int
-		body   string
-		code   model.Code
-		text   string
+		status  int
+		body    string
+		code    model.Code
+		message string
 	}{
 		{409, `{"error":["a","b"],"code":"conflict"}`, model.Conflict, "a; b"},
 		{404, `{"error":["gone"]}`, model.NotFound, "gone"},
@@ -76,7 +76,7 @@ func TestServerErrors(t *testing.T) {
 		})
 		err := cl.Call(t.Context(), show("x"), nil)
 		var e *model.Error
-		if !errors.As(err, &e) || e.Code != c.code || !strings.Contains(e.Error(), c.text) {
+		if !errors.As(err, &e) || e.Code != c.code || !strings.Contains(e.Error(), c.message) {
 			t.Errorf("%d %s: %v, want code %s", c.status, c.body, err, c.code)
 		}
 		if strings.Contains(err.Error(), "pw") {
@@ -146,13 +146,13 @@ func TestWrongUseIsRefusedBeforeSending(t *testing.T) {
 // Waiting continues after errors, and only returns changes after the given number.
 func TestWaitChanges(t *testing.T) {
 	var n atomic.Int32
-	answers := []string{
+	responses := []string{
 		`{"count":1,"items":[{"orderNum":1,"tasks":[{"status":"ERROR"}]},{"orderNum":2,"tasks":[{"status":"PENDING"}]}]}`,
 		"unavailable",
 		`{"count":1,"items":[{"orderNum":1,"tasks":[{"status":"ERROR"}]},{"orderNum":2,"tasks":[{"status":"OK"},{"orderNum":1,"status":"ERROR","error":"x"}]}]}`,
 	}
 	c := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		a := answers[min(int(n.Add(1)), len(answers))-1]
+		a := responses[min(int(n.Add(1)), len(responses))-1]
 		if a == "unavailable" {
 			w.WriteHeader(503)
 		}
@@ -164,7 +164,7 @@ func TestWaitChanges(t *testing.T) {
 	if err != nil || len(got) != 1 || got[0].OrderNum != 2 || !got[0].Failed() || got[0].Pending() || reports != 2 {
 		t.Errorf("%+v, %d reports, %v", got, reports, err)
 	}
-	answers = answers[:1]
+	responses = responses[:1]
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	report := func([]model.ChangeView) { cancel(errors.New("enough")) }
@@ -176,7 +176,7 @@ func TestWaitChanges(t *testing.T) {
 // TestWaitChangesBlocks checks that the client first reads the changes, then waits for newer ones, and starts again in a new epoch.
 func TestWaitChangesBlocks(t *testing.T) {
 	const pending = `{"count":1,"items":[{"orderNum":2,"tasks":[{"status":"PENDING"}]}]}`
-	answers := []struct{ index, wait, epoch, body string }{
+	responses := []struct{ index, wait, epoch, body string }{
 		{"", "", "7", pending},
 		{"7-1", "30s", "7", pending},
 		{"7-2", "30s", "", `{"error":["another epoch"],"code":"gone"}`},
@@ -185,11 +185,11 @@ func TestWaitChangesBlocks(t *testing.T) {
 	}
 	n := 0
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if n >= len(answers) {
+		if n >= len(responses) {
 			t.Errorf("asked again: %s", r.URL)
 			return
 		}
-		a, q := answers[n], r.URL.Query()
+		a, q := responses[n], r.URL.Query()
 		n++
 		if q.Get("index") != a.index || q.Get("wait") != a.wait {
 			t.Errorf("question %d asks for index %q and wait %q", n, q.Get("index"), q.Get("wait"))
@@ -203,7 +203,7 @@ func TestWaitChangesBlocks(t *testing.T) {
 		_, _ = w.Write([]byte(a.body))
 	})
 	got, err := c.WaitChanges(t.Context(), map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
-	if err != nil || len(got) != 1 || n != len(answers) {
+	if err != nil || len(got) != 1 || n != len(responses) {
 		t.Errorf("%+v after %d questions, %v", got, n, err)
 	}
 }

@@ -124,7 +124,7 @@ func ExampleClient_Call() {
 	// <nil>
 }
 
-// Errors have a code for programs, and texts for people.
+// Errors have a code for programs, and messages for people.
 func ExampleClient_Call_errors() {
 	c, stop := begin()
 	defer stop()
@@ -190,7 +190,7 @@ func ExampleConfig_dryRun() {
 	// not_found
 }
 
-// The cursor of an answer continues the events on any node.
+// The cursor of a response continues the events on any node.
 func ExampleClient_ListSiteEvents() {
 	c, stop := begin()
 	defer stop()

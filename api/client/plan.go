@@ -18,7 +18,7 @@ func (e *PlanError) Error() string {
 	return fmt.Sprintf("nothing was done: it was only tried; %d hosts would get changes", e.Plan.Count)
 }
 
-// planError returns the *PlanError for an answer with a plan. It returns nil for other answers, since requests that change
+// planError returns the *PlanError for a response with a plan. It returns nil for other responses, since requests that change
 // nothing have no plan.
 func (c *Client) planError(body []byte) error {
 	e := PlanError{Raw: body}

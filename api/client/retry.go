@@ -20,18 +20,18 @@ const (
 )
 
 // worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After a refused
-// connection it is only true if the server answered before.
-func worthRetrying(err error, answered bool) bool {
+// connection it is only true if the server responded before.
+func worthRetrying(err error, responded bool) bool {
 	switch model.CodeOf(err) {
 	case model.Unavailable, model.Unknown:
 		return true
 	}
 	var op *net.OpError
-	return IsUnreachable(err) && (answered || !errors.As(err, &op) || op.Op != "dial")
+	return IsUnreachable(err) && (responded || !errors.As(err, &op) || op.Op != "dial")
 }
 
-// retry repeats a write with the same key until it is answered, or for c.cfg.RetryFor.
-func (c *Client) retry(ctx context.Context, once func(key string) (answer, error)) (answer, error) {
+// retry repeats a write with the same key until it gets a response, or for c.cfg.RetryFor.
+func (c *Client) retry(ctx context.Context, once func(key string) (response, error)) (response, error) {
 	key, began, pause := rand.Text(), time.Now(), firstPause
 	for tried := false; ; tried = true {
 		a, err := once(key)

@@ -47,7 +47,7 @@ func (f *Rollout) InWaves() (ids []string) {
 	return ids
 }
 
-// note adds the changes that the answer to a write names.
+// note adds the changes that the response to a write names.
 func (f *Rollout) note(org, id string, inWaves bool) {
 	if f == nil || id == "" || org == "" {
 		return
@@ -95,7 +95,7 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 }
 
 // Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress. report, unless nil, is
-// called with each progress. While no node answers or leads, Wait tries again. If ctx ends, the error is its cause.
+// called with each progress. While no node responds or leads, Wait tries again. If ctx ends, the error is its cause.
 func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(model.RolloutProgress)) (last model.RolloutProgress, err error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each answer is
+// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each result of a host is
 // reported once, with its value if values is set. FollowRun tries again while the server is unavailable. If ctx ends, it returns the cause.
 func (c *Client) FollowRun(ctx context.Context, org, id string, values bool, report func(spec.RunProgress) (more bool, err error)) error {
 	op := Op{Name: "inventory.runs.show", Params: map[string]string{"org": org, "run": id}, Query: url.Values{"values": {strconv.FormatBool(values)}}}
@@ -17,7 +17,7 @@ func (c *Client) FollowRun(ctx context.Context, org, id string, values bool, rep
 	if limit := c.cfg.HTTP.Timeout; limit > 0 {
 		wait = min(wait, limit/2)
 	}
-	for answered := false; ctx.Err() == nil; answered = true {
+	for responded := false; ctx.Err() == nil; responded = true {
 		pause := firstPause / 2
 		switch a, err := c.send(ctx, op, nil, "application/json"); {
 		case err == nil:
@@ -31,7 +31,7 @@ func (c *Client) FollowRun(ctx context.Context, org, id string, values bool, rep
 			op.Query.Set("after", strconv.Itoa(progress.Next))
 			op.Query.Set("index", a.header.Get(spec.HeaderEpoch)+"-"+a.header.Get(spec.HeaderIndex))
 			op.Query.Set("wait", wait.String())
-		case ctx.Err() == nil && !worthRetrying(err, answered):
+		case ctx.Err() == nil && !worthRetrying(err, responded):
 			return err
 		default:
 			pause = maxPause / 2

@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// UnreachableError means that there was no answer: the connection was refused, or it broke. In the latter case a write may have been done.
+// UnreachableError means that there was no response: the connection was refused, or it broke. In the latter case a write may have been done.
 type UnreachableError struct {
 	URL string
 	Err error
@@ -24,11 +24,11 @@ func (e *UnreachableError) Error() string {
 	if request := (*url.Error)(nil); errors.As(cause, &request) {
 		cause = request.Err // without the address again
 	}
-	text := fmt.Sprintf("the API at %s cannot be reached: %s", e.URL, cause)
+	message := fmt.Sprintf("the API at %s cannot be reached: %s", e.URL, cause)
 	if hint := hintFor(e.Err); hint != "" {
-		text += ": " + hint
+		message += ": " + hint
 	}
-	return text
+	return message
 }
 
 // Unwrap returns the cause.
@@ -63,7 +63,7 @@ func hintFor(err error) string {
 	return ""
 }
 
-// wantsTLS reports whether this is how Go's TLS server answers a request without TLS.
+// wantsTLS reports whether this is how Go's TLS server responds to a request without TLS.
 func wantsTLS(resp *http.Response, b []byte) bool {
 	return resp.StatusCode == http.StatusBadRequest && resp.Request.URL.Scheme == "http" && strings.HasPrefix(string(b), "Client sent an HTTP request to an HTTPS server")
 }

@@ -126,7 +126,7 @@ type TOTPSecret struct {
 // IdentityLink starts linking a login at the OpenID provider to the caller's account.
 type IdentityLink struct {
 	Return  string `json:"return"`            // path of this site to return to; default /
-	Address string `json:"address,omitempty"` // in the answer: address for the browser
+	Address string `json:"address,omitempty"` // in the response: address for the browser
 }
 
 // TOTPCode is a one-time code.

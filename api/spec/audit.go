@@ -65,9 +65,9 @@ type Delivery struct {
 	Object    string `json:"object"`         // that the event is about
 	URL       string `json:"url"`            // without parameters
 	Attempt   int    `json:"attempt"`        // from 1
-	Status    int    `json:"status"`         // HTTP status of the answer; 0 without an answer
+	Status    int    `json:"status"`         // HTTP status of the response; 0 without a response
 	Error     string `json:"error"`          // "" for success
-	TookMs    int64  `json:"tookMs"`         // until the answer
+	TookMs    int64  `json:"tookMs"`         // until the response
 	Next      string `json:"next,omitempty"` // time of the next attempt
 	Cursor    string `json:"cursor"`
 }

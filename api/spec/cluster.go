@@ -2,7 +2,7 @@ package spec
 
 // ClusterStatus is what a node knows about its cluster. Durations are in milliseconds, sizes in bytes.
 type ClusterStatus struct {
-	Node      string          `json:"node"`                    // the node that answers
+	Node      string          `json:"node"`                    // the node that responds
 	Cluster   string          `json:"cluster"`                 // id of the cluster
 	Leader    string          `json:"leader"`                  // name of the leader; "" if there is none
 	Term      uint64          `json:"term"`                    // of Raft
@@ -30,7 +30,7 @@ type ClusterKey struct {
 	Resealing int    `json:"resealing"`      // of these, being rotated
 }
 
-// ClusterMember is one node of a cluster. Without an answer from the node, some fields are missing.
+// ClusterMember is one node of a cluster. Without a response from the node, some fields are missing.
 type ClusterMember struct {
 	Name          string `json:"name"`
 	Address       string `json:"address"`                                  // for other nodes
@@ -59,7 +59,7 @@ type JoinTokenRequest struct {
 	Uses    *int   `json:"uses,omitempty"` // how many nodes may join with it; default 1, 0 is any number
 }
 
-// JoinToken lets nodes join. Token is only in the answer to its creation.
+// JoinToken lets nodes join. Token is only in the response to its creation.
 type JoinToken struct {
 	ID      string `json:"id"`
 	Token   string `json:"token,omitempty"` // the secret

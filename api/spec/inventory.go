@@ -100,7 +100,7 @@ type Document struct {
 	Size       int             `json:"size"`             // of the value, in bytes
 	Digest     string          `json:"digest,omitempty"` // of the value
 	Error      string          `json:"error,omitempty"`
-	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value, digest and error text
+	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value, digest and error message
 	Value      json.RawMessage `json:"value,omitempty"`  // what the command reported
 }
 
@@ -160,7 +160,7 @@ type Run struct {
 	Hosts    int       `json:"hosts"`                                               // number of hosts that were asked
 	Answered int       `json:"answered"`                                            // number of hosts that have reported
 	Failed   int       `json:"failed"`                                              // number of hosts on which the command failed
-	// WithoutAgent counts the selected hosts that were left out. Only the answer to the creation has it.
+	// WithoutAgent counts the selected hosts that were left out. Only the response to the creation has it.
 	WithoutAgent int `json:"withoutAgent,omitempty"`
 }
 
@@ -182,7 +182,7 @@ type RunAnswer struct {
 	DurationMS int64           `json:"durationMs"`                             // how long the command took
 	ExitStatus int             `json:"exitStatus"`                             // of the command
 	Error      string          `json:"error,omitempty"`
-	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value and error text
+	Hidden     bool            `json:"hidden,omitempty"` // the caller may not see value and error message
 	Value      json.RawMessage `json:"value,omitempty"`  // with values=true, as long as the response has room
 }
 

@@ -50,11 +50,11 @@ func SortKey(item any) string {
 		return ""
 	}
 	if about := v.FieldByName("Subject"); about.Kind() == reflect.Struct { // of a waiver or a question
-		return text(about, "Environment") + "\x00" + text(about, "Host") + "\x00" + text(about, "Resource")
+		return sortable(about, "Environment") + "\x00" + sortable(about, "Host") + "\x00" + sortable(about, "Resource")
 	}
 	place := ""
 	for _, name := range identifiers() {
-		if place = text(v, name); place != "" {
+		if place = sortable(v, name); place != "" {
 			break
 		}
 	}
@@ -63,16 +63,16 @@ func SortKey(item any) string {
 	}
 	// Items with the same identifier differ in these fields, which never change.
 	for _, name := range []string{"UUID", "ID"} {
-		place += "\x00" + text(v, name)
+		place += "\x00" + sortable(v, name)
 	}
 	if v.FieldByName("ExpectedState").IsValid() { // the name of a compliance error is unique in its application and type
-		place += "\x00" + text(v, "Application") + "\x00" + text(v, "Type")
+		place += "\x00" + sortable(v, "Application") + "\x00" + sortable(v, "Type")
 	}
 	return place
 }
 
-// text returns a field as a text that sorts like its value; "" if the field does not exist.
-func text(v reflect.Value, name string) string {
+// sortable returns a field as a string that sorts like its value; "" if the field does not exist.
+func sortable(v reflect.Value, name string) string {
 	f := v.FieldByName(name)
 	switch {
 	case !f.IsValid():

@@ -26,6 +26,6 @@ func TestPlacesDiffer(t *testing.T) {
 		}
 	}
 	if p := spec.SortKey("text"); p != "" {
-		t.Errorf("a text has the place %q", p)
+		t.Errorf("a string has the place %q", p)
 	}
 }

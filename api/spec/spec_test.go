@@ -92,7 +92,7 @@ func TestNamesNameOneRow(t *testing.T) {
 }
 
 // Every route is found by its own path, in every spelling of slashes that the page asks for, except
-// where a rename or a more exact row answers in its place.
+// where a rename or a more exact row responds in its place.
 func TestEveryRouteIsFound(t *testing.T) {
 	m := spec.NewMatcher(spec.Routes())
 	names := regexp.MustCompile(`\{(\w+)(\.\.\.)?\}`)
@@ -111,7 +111,7 @@ func TestEveryRouteIsFound(t *testing.T) {
 			same := got.Name == r.Name && got.Level == r.Level
 			renamed := strings.HasSuffix(r.Name, ".rename") && got.Name == strings.TrimSuffix(r.Name, "rename")+"update"
 			if !same && !renamed {
-				t.Errorf("%s %s answers as %s (%s), not %s (%s)", r.Method, path, got.Name, got.Level, r.Name, r.Level)
+				t.Errorf("%s %s responds as %s (%s), not %s (%s)", r.Method, path, got.Name, got.Level, r.Name, r.Level)
 			}
 			for _, name := range names.FindAllStringSubmatch(got.Pattern, -1) {
 				if params[name[1]] == "" {
@@ -162,7 +162,7 @@ func TestStatus(t *testing.T) {
 	}
 	for _, r := range spec.Routes() {
 		if s, ok := want[r.Name]; ok && r.Status != s {
-			t.Errorf("%s answers %d, want %d", r.Name, r.Status, s)
+			t.Errorf("%s responds with %d, want %d", r.Name, r.Status, s)
 		}
 	}
 }
@@ -180,7 +180,7 @@ func FuzzSplitPath(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		_, _ = spec.SplitPath(name) // any text: no panic
+		_, _ = spec.SplitPath(name) // any string: no panic
 		segs, err := spec.SplitPath(spec.Path("/organizations/{org}/", map[string]string{"org": name}))
 		if err != nil {
 			t.Fatalf("what Path wrote for %q cannot be read: %v", name, err)

@@ -24,7 +24,7 @@ func StatusOf(code model.Code) int {
 	return http.StatusInternalServerError
 }
 
-// CodeOf returns the error code of an HTTP status, for answers without a code, such as a proxy's.
+// CodeOf returns the error code of an HTTP status, for responses without a code, such as a proxy's.
 func CodeOf(status int) model.Code {
 	for code, of := range statuses() {
 		if of == status {

@@ -65,7 +65,7 @@ type FileDiff struct {
 	Note  string `json:"note,omitempty"` // why there is no diff
 }
 
-// Problem is the body of an error, with the contract's error texts and the fields of RFC 9457.
+// Problem is the body of an error, with the contract's error messages and the fields of RFC 9457.
 type Problem struct {
 	Error     []string   `json:"error"`  // messages that say what to change
 	Type      string     `json:"type"`   // URI of the kind of error
@@ -85,7 +85,7 @@ const (
 	HeaderTOTP   = "X-ComodIT-TotpToken"
 )
 
-// Headers of answers. Index and Epoch are those of the state that was read, or of the write. For a stale read,
+// Headers of responses. Index and Epoch are those of the state that was read, or of the write. For a stale read,
 // Age is how old that state may be in milliseconds, or "unknown".
 const (
 	HeaderRequestID = "X-Request-Id"
@@ -95,7 +95,7 @@ const (
 	HeaderReplayed  = "Idempotency-Replayed"
 	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
 	HeaderRollout   = "X-Muster-Rollout"  // of a write that causes changes: their id in GET {O}/rollouts/{rollout}
-	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its answer: "under way"
+	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its response: "under way"
 	HeaderWarning   = "X-Muster-Warning"  // of a write whose changes have warnings: one for each
 	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"
 )
@@ -160,7 +160,7 @@ type EnrolTokenRequest struct {
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
 }
 
-// EnrolToken is an enrolment token. Token, Line and Warnings are only in the answer to its creation.
+// EnrolToken is an enrolment token. Token, Line and Warnings are only in the response to its creation.
 type EnrolToken struct {
 	ID           string `json:"id"`
 	Organization string `json:"organization"`
