@@ -182,6 +182,9 @@ func problems(r Route) []int {
 	} else {
 		all = append(all, 408, 409, 412, 413, 415, 422, 504)
 	}
+	if r.Status == http.StatusSwitchingProtocols {
+		all = append(all, 426)
+	}
 	if r.Public {
 		all = append(all, 409, 410, 413, 502)
 	}
