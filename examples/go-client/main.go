@@ -1,0 +1,74 @@
+// Command go-client shows the typed Go client. It lists the hosts of an environment, gives the environment a setting, and waits
+// until the rollout has reached the hosts.
+//
+//	export MUSTER_API=http://127.0.0.1:8000/api MUSTER_USER=admin MUSTER_PASSWORD_FILE=admin-password
+//	go run ./examples/go-client ORGANIZATION ENVIRONMENT KEY VALUE
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func main() {
+	if err := run(context.Background(), os.Args[1:], os.Getenv, os.Stdout); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, args []string, getenv func(string) string, out io.Writer) error {
+	if len(args) != 4 {
+		return errors.New("usage: go-client ORGANIZATION ENVIRONMENT KEY VALUE")
+	}
+	org, env, key, value := args[0], args[1], args[2], args[3]
+	password, err := os.ReadFile(getenv("MUSTER_PASSWORD_FILE"))
+	if err != nil {
+		return fmt.Errorf("read MUSTER_PASSWORD_FILE: %w", err)
+	}
+	c, err := client.New(client.Config{
+		URL: getenv("MUSTER_API"), User: getenv("MUSTER_USER"), Password: strings.TrimSpace(string(password)),
+		RetryFor: 30 * time.Second, // writes survive the election of a new leader
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+
+	hosts, err := c.ListHosts(ctx, org, env)
+	if err != nil {
+		return fmt.Errorf("list the hosts: %w", err)
+	}
+	for _, h := range hosts {
+		fmt.Fprintln(out, h.Name, h.Applications)
+	}
+
+	c, rollout := c.TrackRollout()
+	settings := []model.Setting{{Key: key, Value: model.ToJSON(value)}}
+	// This creates the setting or replaces its value. Without WithNoDelete it would delete all others.
+	if _, err := c.SetEnvironmentSettings(ctx, org, env, model.SettingBulk{Settings: &settings}, client.WithNoDelete(true)); err != nil {
+		return fmt.Errorf("set %s: %w", key, err)
+	}
+
+	progress, err := rollout.Wait(ctx, 200*time.Millisecond, nil)
+	if err != nil {
+		return fmt.Errorf("wait for the rollout: %w", err)
+	}
+	for _, f := range progress.Failures {
+		fmt.Fprintf(out, "%s failed: %s\n", f.Host, f.Error)
+	}
+	if progress.Failed > 0 {
+		return fmt.Errorf("the rollout failed on %d hosts", progress.Failed)
+	}
+	fmt.Fprintln(out, "hosts changed:", progress.Processed)
+	return nil
+}
