@@ -151,21 +151,15 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 		state.Admit(tx, at.org.ID)
 	}
 	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
-	return done{true}, err
-}
-
-// jobResult is the state in which the rollout of a job has ended, stopped or paused.
-type jobResult struct {
-	Rollout string             `json:"rollout"`
-	Result  model.RolloutState `json:"result"`
+	return spec.JobResult{Done: true}, err
 }
 
 // awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For a job with a
-// selector it returns a jobResult.
+// selector it returns the state of the rollout.
 func awaitJob(c *call) (any, error) {
 	onSelection := c.rollout != nil && c.rollout.Action != nil
 	if !c.flag("wait", false) || c.waitFor == "" && !onSelection {
-		return done{true}, nil
+		return spec.JobResult{Done: true}, nil
 	}
 	ctx, cancel := context.WithCancel(c.req.Context())
 	defer cancel()
@@ -180,10 +174,10 @@ func awaitJob(c *call) (any, error) {
 		view := c.srv.cfg.Store.Local().Watched(ws)
 		if onSelection {
 			if now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now != model.RolloutRunning {
-				return jobResult{Rollout: c.rollout.ID, Result: now}, nil
+				return spec.JobResult{Done: true, Rollout: c.rollout.ID, Result: now}, nil
 			}
 		} else if !jobs.Busy(view, c.waitFor) {
-			return done{true}, nil
+			return spec.JobResult{Done: true}, nil
 		}
 		if err := ws.Wait(ctx); err != nil {
 			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: see muster job show")

@@ -2230,8 +2230,11 @@ func (c *Client) DeleteJob(ctx context.Context, org string, job string, opts ...
 //
 // Options:
 //   - [WithWait]: Respond when the job's work is finished.
-func (c *Client) RunJob(ctx context.Context, org string, job string, opts ...Option) error {
-	return c.request("jobs.run", "", opts, org, job).run(ctx)
+//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that gets the change first, and alone.
+func (c *Client) RunJob(ctx context.Context, org string, job string, opts ...Option) (spec.JobResult, error) {
+	return result[spec.JobResult](ctx, c.request("jobs.run", "", opts, org, job))
 }
 
 // ListHostgroups returns every host group that the caller may see.

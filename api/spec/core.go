@@ -357,8 +357,8 @@ func coreFiles() []Row {
 
 func coreJobs() []Row {
 	return slices.Concat(typeRows("job", objects{}), []Row{
-		{Name: "jobs.run", Method: PUT, Path: "{O}/jobs/{job}//_run", Status: 200, Response: jsonOf[Done](),
-			Query: []Param{param[bool]("wait", "Respond when the job's work is finished.")},
+		{Name: "jobs.run", Method: PUT, Path: "{O}/jobs/{job}//_run", Status: 200, Response: jsonOf[JobResult](),
+			Query: waveParams(param[bool]("wait", "Respond when the job's work is finished.")),
 			Func:  "RunJob", Doc: "runs a job now."},
 	})
 }

@@ -31,6 +31,13 @@ type Done struct {
 	Done bool `json:"done"` // always true
 }
 
+// JobResult is the response to running a job. It has the rollout only for a job with a selector that was run with wait.
+type JobResult struct {
+	Done    bool               `json:"done"`              // always true: the job was run
+	Rollout string             `json:"rollout,omitempty"` // id of its rollout
+	Result  model.RolloutState `json:"result,omitempty"`  // the state in which that rollout has ended, stopped or paused
+}
+
 // Verification is the response to valid credentials.
 type Verification struct {
 	Username string `json:"username,omitempty"` // without a one-time code: who the caller is
