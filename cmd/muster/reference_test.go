@@ -29,6 +29,7 @@ func section(b *strings.Builder, cmd *cobra.Command, depth int) {
 	if cmd.Long != "" && cmd.Long != cmd.Short {
 		fmt.Fprintf(b, "%s\n\n", prose(cmd.Long))
 	}
+	local := cmd.LocalFlags() // also merges the inherited flags, without which UseLine omits "[flags]"
 	if cmd.Runnable() && !cmd.HasSubCommands() {
 		fmt.Fprintf(b, "```\n%s\n```\n\n", cmd.UseLine())
 	}
@@ -36,7 +37,7 @@ func section(b *strings.Builder, cmd *cobra.Command, depth int) {
 		fmt.Fprintf(b, "Examples:\n\n```\n%s\n```\n\n", undent(cmd.Example))
 	}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError) // all but --help
-	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+	local.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "help" && !f.Hidden {
 			flags.AddFlag(f)
 		}

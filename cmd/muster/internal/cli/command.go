@@ -360,9 +360,10 @@ func routeNamed(name, level string) spec.Route {
 		t, _ := model.TypeNamed(level)
 		otherNames = []string{level + "." + name, t.Route + "." + name}
 	}
-	for _, r := range routes() {
-		if r.Name == name && (level == "" || r.Level == level || r.Level == "" && level == "organization") || r.Level == "" && slices.Contains(otherNames, r.Name) {
-			return r
+	all := routes()
+	for i := range all { // a route is large, so it is not copied
+		if r := &all[i]; r.Name == name && (level == "" || r.Level == level || r.Level == "" && level == "organization") || r.Level == "" && slices.Contains(otherNames, r.Name) {
+			return *r
 		}
 	}
 	return spec.Route{}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	_ "embed"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -53,10 +54,15 @@ func addUsageExamples(cmd *cobra.Command) {
 	if cmd.Flags().Lookup("wait") != nil {
 		words = append(words, "--wait")
 	}
-	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Annotations[flagNeeded] != nil {
-			words = append(words, "--"+f.Name+" "+sampleOf(strings.ToUpper(f.Name)))
-		}
+	var needed []string
+	cmd.VisitParents(func(parent *cobra.Command) { // InheritedFlags would copy all flags for each command
+		parent.PersistentFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Annotations[flagNeeded] != nil && cmd.Flag(f.Name) == f {
+				needed = append(needed, "--"+f.Name+" "+sampleOf(strings.ToUpper(f.Name)))
+			}
+		})
 	})
+	slices.Sort(needed)
+	words = append(words, needed...)
 	cmd.Example = "  " + strings.Join(words, " ")
 }

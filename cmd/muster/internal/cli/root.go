@@ -45,7 +45,11 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 	root.AddCommand(helpTopics()...)
 	addGroups(root)
 	checkArguments(root)
-	completeFlags(root, env)
+	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		if cmd.Name() == cobra.ShellCompRequestCmd { // registering completions is slow, and cobra never frees them
+			completeFlags(root, env)
+		}
+	}
 	addExamples(root)
 	refuseUnknownTopics(root)
 	return root
