@@ -76,6 +76,7 @@ func (a *auditWatch) missing() []string {
 func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		seen := &statusWriter{ResponseWriter: w, status: http.StatusOK}
+		before := db.Local().Index()
 		h.ServeHTTP(seen, r)
 		id := w.Header().Get(spec.HeaderRequestID)
 		rest, ok := strings.CutPrefix(r.URL.EscapedPath(), "/api")
@@ -91,12 +92,15 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 			t.Errorf("%s declares that its responses hold no secrets, and answered one: %s", route.Name, found)
 		}
 		user, _, _ := r.BasicAuth()
-		a.check(t, db.Local(), route, id, user, seen, r)
+		var recs []model.AuditRecord
+		if v := db.Local(); v.Index() != before { // searching the logs is slow
+			recs = recordsOf(t, v, id)
+		}
+		a.check(t, recs, route, user, seen, r)
 	})
 }
 
-func (a *auditWatch) check(t testing.TB, v *state.View, route spec.Route, id, user string, w *statusWriter, r *http.Request) {
-	recs := recordsOf(t, v, id)
+func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Route, user string, w *statusWriter, r *http.Request) {
 	done := w.status < 300 && w.Header().Get(spec.HeaderReplayed) == "" && !strings.Contains(strings.ToLower(r.URL.RawQuery), "dry_run=true")
 	done = done && (route.Name != "rollouts.start" || !strings.HasPrefix(w.body.String(), `{"dryRun":true`))
 	switch {

@@ -15,7 +15,10 @@ import (
 // does not quote the body, or accepts it, but never fails.
 func TestFieldsOfEveryWrite(t *testing.T) {
 	t.Parallel()
-	w := newHostileSite(t)
+	newHostileSite(t).tryFields(t)
+}
+
+func (w *hostileSite) tryFields(t *testing.T) {
 	statuses, mutants := map[int]int{}, 0
 	untried := []string{"organizations.export", "host.preview"} // they only write an audit record
 	for i, r := range spec.Routes() {
@@ -25,7 +28,7 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		doc := w.document(r, path)
 		for j, m := range mutated(doc, "") {
-			if (i+j)%4 != 0 || testing.Short() && (i+j)%32 != 0 { // all 19,000 take 10 s
+			if (i+j)%4 != 0 || !w.exhaustive && (i+j)%32 != 0 { // all 19,000 take 10 s
 				continue
 			}
 			body, err := json.Marshal(m.doc)

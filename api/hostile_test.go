@@ -165,7 +165,10 @@ func (w *hostileSite) unchanged(what string) func() {
 // TestHostileInputOnEveryRoute sends malicious requests to every route.
 func TestHostileInputOnEveryRoute(t *testing.T) {
 	t.Parallel()
-	w := newHostileSite(t)
+	newHostileSite(t).tryHostileInput(t)
+}
+
+func (w *hostileSite) tryHostileInput(t *testing.T) {
 	t.Run("bodies", w.bodies)
 	t.Run("names", w.names)
 	t.Run("queries", w.queries)
@@ -185,7 +188,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range kinds[takes(r)] {
-			if testing.Short() && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
+			if !w.exhaustive && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
 				continue
 			}
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
@@ -203,7 +206,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 		check()
 	}
 	for kind := range kinds {
-		if sent[kind] == 0 && !testing.Short() {
+		if sent[kind] == 0 && w.exhaustive {
 			t.Errorf("no route takes a %s: then there is something wrong here", kind)
 		}
 	}
@@ -221,7 +224,7 @@ func (w *hostileSite) names(t *testing.T) {
 		check := w.unchanged(r.Name)
 		for j, name := range []string{"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000), strings.Repeat("/", 10_000), strings.Repeat("n", 300), "a\nb", " "} {
 			for k, place := range keys {
-				if (i+j+k)%3 != 0 || testing.Short() && (i+j+k)%9 != 0 { // each route gets a third of the names
+				if (i+j+k)%3 != 0 || !w.exhaustive && (i+j+k)%9 != 0 { // each route gets a third of the names
 					continue
 				}
 				if _, common := commonNames()[place]; common && place != "flavor" {
@@ -270,7 +273,7 @@ func (w *hostileSite) queries(t *testing.T) {
 		}
 		check := w.unchanged(r.Name)
 		for j, q := range queries {
-			if (testing.Short() || j == 0) && (i+j)%8 != 0 {
+			if (!w.exhaustive || j == 0) && (i+j)%8 != 0 {
 				continue
 			}
 			tried++
@@ -286,7 +289,7 @@ func (w *hostileSite) queries(t *testing.T) {
 			check()
 		}
 	}
-	if !testing.Short() && tried < 2000 {
+	if w.exhaustive && tried < 2000 {
 		t.Errorf("only %d requests were tried", tried)
 	}
 }
@@ -322,7 +325,7 @@ func (w *hostileSite) texts(t *testing.T) {
 			{"{" + strings.ReplaceAll(naming("N"), `"N"`, "18446744073709551617") + "}", ""},
 			{"{" + strings.ReplaceAll(naming("N"), `"N"`, `{"x": 1}`) + "}", ""},
 		} {
-			if testing.Short() && (i+j)%8 != 0 {
+			if !w.exhaustive && (i+j)%8 != 0 {
 				continue
 			}
 			a := w.send(r.Method, path, c.body)

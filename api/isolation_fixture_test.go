@@ -48,6 +48,9 @@ type twoOrganizations struct {
 	handler    http.Handler
 	acme, ours names
 	callers    []testCaller
+
+	// exhaustive makes tests try all combinations of routes with callers or inputs. Otherwise each route gets a sample of them.
+	exhaustive bool
 }
 
 func newTwoOrganizations(t testing.TB) *twoOrganizations {

@@ -184,7 +184,10 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 // not exist. The responses must have the same status, headers and body, except for the name.
 func TestOrganizationsAreIsolated(t *testing.T) {
 	t.Parallel()
-	w := newTwoOrganizations(t)
+	newTwoOrganizations(t).tryIsolation(t)
+}
+
+func (w *twoOrganizations) tryIsolation(t *testing.T) {
 	t.Run("what is asked for exists", w.exists)
 	t.Run("every route as every caller", w.everyRoute)
 	t.Run("references", w.references)
@@ -199,7 +202,7 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 				known++
 				continue
 			}
-			if testing.Short() && (i+j)%8 != 0 { // the run without -short tries all
+			if !w.exhaustive && (i+j)%8 != 0 {
 				tried++
 				continue
 			}

@@ -63,3 +63,20 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 		t.Errorf("the previews took %d MiB", taken)
 	}
 }
+
+// Without the tag load, each route gets only a sample of the callers and inputs.
+func TestEveryRouteWithEveryCallerAndInput(t *testing.T) {
+	for name, try := range map[string]func(*hostileSite, *testing.T){
+		"fields":    (*hostileSite).tryFields,
+		"hostile":   (*hostileSite).tryHostileInput,
+		"isolation": (*hostileSite).tryIsolation,
+		"roles":     (*hostileSite).tryGroups,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newHostileSite(t)
+			w.exhaustive = true
+			try(w, t)
+		})
+	}
+}

@@ -54,7 +54,10 @@ func mayWork() map[string][]string {
 // expects what the contract says. It also checks that callers who may not see secrets get none in any response.
 func TestGroupsAtEveryLevel(t *testing.T) {
 	t.Parallel()
-	w := newHostileSite(t)
+	newHostileSite(t).tryGroups(t)
+}
+
+func (w *hostileSite) tryGroups(t *testing.T) {
 	w.hideSecrets()
 	hash := cheapHasher().Hash(callerPassword)
 	levels := []struct{ where, name string }{{"acme", "org"}, {"acme/Dev", "env"}, {"acme/Dev/web1", "host"}}
@@ -83,7 +86,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			continue
 		}
 		for j, m := range members {
-			if testing.Short() && (i+j)%8 != 0 {
+			if !w.exhaustive && (i+j)%8 != 0 {
 				continue
 			}
 			index := w.db.Local().Index()
@@ -145,7 +148,7 @@ func TestGroupsAtEveryLevel(t *testing.T) {
 			}
 		}
 	}
-	if shown == 0 || shownOfOrg < 10 && !testing.Short() || shownOfOrg == 0 {
+	if shown == 0 || shownOfOrg < 10 && w.exhaustive || shownOfOrg == 0 {
 		t.Error("no response had a secret, so the test checks nothing")
 	}
 	t.Logf("%d requests of %d members, %d responses with a secret that the caller may see", tries, len(members), shown)
