@@ -57,6 +57,7 @@ func TestSmallCommitsOvertakeLargeOnes(t *testing.T) {
 
 // Each fault must show in the histories, and without faults the histories must be correct.
 func TestCheckerDetectsInjectedFaults(t *testing.T) {
+	t.Parallel()
 	c := clustertest.New(t, 3)
 	r := seedOf(t)
 	run := func(t *testing.T, l *load) int {
@@ -95,4 +96,7 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 	}
 }
 
-func TestLinearizableWithEachLogStore(t *testing.T) { runRounds(t, 2, 0) }
+func TestLinearizableWithEachLogStore(t *testing.T) {
+	t.Parallel()
+	runRounds(t, 2, 0)
+}

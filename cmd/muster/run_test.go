@@ -123,7 +123,7 @@ func (p *program) wait() int {
 	p.t.Helper()
 	select {
 	case <-p.ended:
-	case <-time.After(waitTimeout):
+	case <-time.After(poll.Timeout):
 		p.t.Fatalf("the program did not end:\n%s", p.stderr.String())
 	}
 	return p.code
