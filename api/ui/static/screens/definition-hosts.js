@@ -26,7 +26,7 @@ export default function DefinitionHosts({ org, kind, name }) {
       class: "truncate",
       width: "22%",
     },
-    { title: "State", cell: ({ status }) => html`<${HostStatus} status=${status} />`, width: 150 },
+    { title: "Status", cell: ({ status }) => html`<${HostStatus} status=${status} />`, width: 150 },
     { title: "Reason", value: (host) => sentence(host.reason), class: "muted truncate" },
     { title: "Environment", value: (host) => host.environment, class: "truncate", width: "18%" },
   ];

@@ -26,7 +26,7 @@ function columnsOf(org) {
   const since = (row) => row.since ?? row.lastChange?.time;
   return [
     { title: "Name", class: "host-name truncate", value: (row) => row.name, href: (row) => hostURL(org, row.environment, row.name) },
-    { title: "State", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },
+    { title: "Status", key: "state", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },
     { title: "Reason", class: "host-reason muted truncate", value: (row) => sentence(row.reason) },
     { title: "Environment", class: "host-environment muted truncate", value: (row) => row.environment },
     { title: "Address", class: "host-address mono muted truncate", value: (row) => row.address },
@@ -44,7 +44,7 @@ function columnsOf(org) {
 /** hostFacets describes the facets of an answer for Facets. */
 export const hostFacets = (facets) =>
   [
-    { key: "state", title: "State", label: (status) => HostStatus({ status }) },
+    { key: "state", title: "Status", label: (status) => HostStatus({ status }) },
     { key: "environment", title: "Environment" },
     { key: "application", title: "Application" },
     { key: "os", title: "Operating system", label: sentence },

@@ -88,7 +88,7 @@ function Attention({ org, states }) {
   const cause = (row) =>
     html`<a class="name" href=${row.review} title=${row.cause}>${row.cause}</a><span class="muted">${row.origin}</span>`;
   const columns = [
-    { title: "State", width: 92, cell: HostStatus },
+    { title: "Status", width: 92, cell: HostStatus },
     { title: "Cause", class: "cause truncate", cell: cause },
     { title: "Hosts", class: "truncate optional", width: 128, cell: hostsLink },
     {

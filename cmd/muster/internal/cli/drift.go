@@ -16,15 +16,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const syncHelp = `A host is IN_SYNC only if none of these applies:
+const syncHelp = `Show the status of a host, as muster host list and the browser do, with the reason. A host is in-sync only if its agent
+is connected, no change is on its way, and each resource was applied, can be checked and has not drifted.
 
-  DRIFTED            the machine changed
-  CANNOT_BE_CHECKED  the agent fails to compare a resource
-  PENDING            a change is on its way
-  NOT_APPLIED        the description changed, and the machine did not get it
-  UNKNOWN            the agent is offline, so drift would not be reported
-
--o json also prints each resource, with the command that brings it in sync.`
+-o json prints each resource that is not in sync, with the command that repairs it.`
 
 const diffHelp = `(+1 −2) means that the machine has one line that it should not have, and lacks two. The diff of a drifted file leads
 from what was applied to the machine; that of a file that is not applied leads from the machine to the description.
@@ -53,9 +48,24 @@ func driftCommand() command {
 				}},
 			command{use: "show HOST RESOURCE", short: "Show what differs at one resource, with the diff of a file", route: "host.compliance.list", extra: 1,
 				long: diffHelp, run: showDrift, example: "  muster drift show web1 applications/nginx/files/nginx.conf"},
-			command{use: "status HOST", short: "Show whether a host is in sync, or why not", route: "host.sync.show", long: syncHelp, columns: columns("SYNC", "sync", "REASON", "reason")},
+			command{use: "status HOST", short: "Show whether a host is in sync, or why not", route: "host.sync.show", long: syncHelp, send: showSync},
 			command{use: "delete HOST [RESOURCE]", short: "Delete the report of a drifted resource, or all of a host", route: "host.compliance.clear", extra: 1, run: deleteDrift,
 				flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all reports of the host") }})}
+}
+
+// showSync prints the status of a host, or as a document what keeps it from being in sync.
+func showSync(s *session, op client.Op) error {
+	var doc, host json.RawMessage
+	err := s.cl.Call(s.ctx, op, &doc)
+	if err == nil && !s.whole() {
+		if err = s.cl.Call(s.ctx, client.Op{Name: "hosts.show", Params: op.Params}, &host); err == nil {
+			doc, err = s.withStatus(op, field(parse(host), "uuid"), doc)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
 }
 
 // listDrift lists the drift of one host, or without HOST that of many.

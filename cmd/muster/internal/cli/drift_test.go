@@ -117,6 +117,10 @@ func TestDriftIsReadable(t *testing.T) {
 		}
 	}
 
+	if got := sh.ok("drift status web1"); !strings.HasPrefix(got, "STATUS  drifted\nREASON  ") || strings.Contains(got, "DRIFTED") {
+		t.Errorf("muster drift status:\n%s", got)
+	}
+
 	// Readers see no content.
 	pw := sh.file("ray", "ray's password")
 	sh.ok("user create ray --new-password-file " + pw)

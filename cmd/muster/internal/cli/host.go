@@ -94,7 +94,7 @@ func showHost(s *session, op client.Op) error {
 	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
 	if !s.whole() && s.form != "name" {
 		var err error
-		if whole, err = s.withStatus(op, whole); err != nil {
+		if whole, err = s.withStatus(op, field(parse(whole), "uuid"), whole); err != nil {
 			return err
 		}
 	}
@@ -137,9 +137,9 @@ func showHost(s *session, op client.Op) error {
 	return nil
 }
 
-// withStatus adds the status from the list of hosts to the document of a host.
-func (s *session) withStatus(op client.Op, doc json.RawMessage) (json.RawMessage, error) {
-	query := url.Values{"q": {model.Term("id", field(parse(doc), "uuid"))}}
+// withStatus adds the status from the list of hosts to a document about a host.
+func (s *session) withStatus(op client.Op, hostID string, doc json.RawMessage) (json.RawMessage, error) {
+	query := url.Values{"q": {model.Term("id", hostID)}}
 	var list spec.HostList
 	if err := s.cl.Call(s.ctx, client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": op.Params["org"]}, Query: query}, &list); err != nil {
 		return nil, err
