@@ -178,35 +178,34 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{errors.New("internal error"), model.Errorf(model.Unavailable, "no leader"), state.ErrFenced} {
 		t.Run(failure.Error(), func(t *testing.T) {
-			inVirtualTime(t, func(t *testing.T, r *rig) {
-				r.stopDispatch()
-				f := &failingStore{DB: r.db}
-				r.store = f
-				r.startDispatch()
-				a := r.newAgent()
-				a.enrol(r.newToken(0), "web1")
-				s, ds := a.connect()
-				id := r.queueChange(a, 1)
-				o, _ := a.nextOrder(ds)
-				f.fail.Store(&failure)
-				f.tries.Store(0)
-				reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
-				a.send(s, wire.KindResult, bus.TopicReply, reply)
-				poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
-				if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
-					began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
-					<-spin.C
-					if n, took := f.tries.Load(), time.Since(began); n > 4+int64(2*took/time.Second) {
-						t.Errorf("%d tries in %s", n, took)
-					}
+			r := newRig(t) // in real time: a fenced leader retries without a pause, which would stop a virtual clock
+			r.stopDispatch()
+			f := &failingStore{DB: r.db}
+			r.store = f
+			r.startDispatch()
+			a := r.newAgent()
+			a.enrol(r.newToken(0), "web1")
+			s, ds := a.connect()
+			id := r.queueChange(a, 1)
+			o, _ := a.nextOrder(ds)
+			f.fail.Store(&failure)
+			f.tries.Store(0)
+			reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
+			a.send(s, wire.KindResult, bus.TopicReply, reply)
+			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
+			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
+				began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
+				<-spin.C
+				if n, took := f.tries.Load(), time.Since(began); n > 4+int64(2*took/time.Second) {
+					t.Errorf("%d tries in %s", n, took)
 				}
-				f.fail.Store(nil)
-				a.send(s, wire.KindResult, bus.TopicReply, reply) // as an agent does that got no receipt
-				a.waitForReceipt(ds, 1)
-				if !r.getChange(id).Done {
-					t.Error("the reply is not recorded")
-				}
-			})
+			}
+			f.fail.Store(nil)
+			a.send(s, wire.KindResult, bus.TopicReply, reply) // as an agent does that got no receipt
+			a.waitForReceipt(ds, 1)
+			if !r.getChange(id).Done {
+				t.Error("the reply is not recorded")
+			}
 		})
 	}
 }

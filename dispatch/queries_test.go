@@ -21,6 +21,15 @@ type runningQuery struct {
 	done   chan struct{}
 }
 
+// newQueryRig returns a rig whose agents stay up without heartbeats. Queries to an agent that is down fail.
+func newQueryRig(t *testing.T) *rig {
+	r := newRig(t)
+	r.stopDispatch()
+	r.heartbeat = time.Hour
+	r.startDispatch()
+	return r
+}
+
 // query starts a query to the agent of a host.
 func (r *rig) query(hostID string, limit time.Duration) *runningQuery {
 	a, d := &runningQuery{done: make(chan struct{})}, r.dispatcher
@@ -77,7 +86,7 @@ func (r *rig) hostOf(a *FakeAgent) string {
 
 func TestQueryIsAnswered(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newQueryRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	s, ds := a.connect()
@@ -119,7 +128,7 @@ func TestQueryIsAnswered(t *testing.T) {
 
 func TestQueryWithoutAnswerFails(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newQueryRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	s, ds := a.connect()
@@ -149,7 +158,7 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 
 func TestForeignAnswersAreIgnored(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newQueryRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	b.enrol(r.newToken(0), "web2")
@@ -174,7 +183,7 @@ func TestForeignAnswersAreIgnored(t *testing.T) {
 
 func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newQueryRig(t)
 	a := r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	s, ds := a.connect()
@@ -199,7 +208,7 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 
 func TestQueriesPerAgentAreLimited(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newQueryRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	a.enrol(r.newToken(0), "web1")
 	b.enrol(r.newToken(0), "web2")
