@@ -218,3 +218,17 @@ func (s *site) lastOf(org string) model.AuditRecord {
 	s.t.Fatalf("nothing was done to %q", org)
 	return model.AuditRecord{}
 }
+
+func TestMaskedReadsAreNotAudited(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	before := s.db.Local().Index()
+	for _, a := range []answer{s.raw("GET", inAcme+"?obfuscate=true", ""), s.raw("POST", web1+"/_preview?obfuscate=true", `{"template": "a"}`)} {
+		if a.status != 200 || strings.Contains(a.body, "secretKey") {
+			t.Errorf("%d %s", a.status, a.body)
+		}
+	}
+	if s.db.Local().Index() != before {
+		t.Error("a masked read was recorded")
+	}
+}

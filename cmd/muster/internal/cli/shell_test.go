@@ -1,0 +1,134 @@
+package cli
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/statetest"
+)
+
+// shell runs client commands with an API server and a real store.
+type shell struct {
+	t   *testing.T
+	db  *statetest.DB
+	dir string
+	env map[string]string
+}
+
+func newShell(t *testing.T) *shell {
+	t.Helper()
+	return newShellWith(t, nil)
+}
+
+func newShellWith(t *testing.T, agents api.Agents) *shell {
+	t.Helper()
+	sh := &shell{t: t, db: statetest.New(t, orchestrate.Tables()...), dir: t.TempDir()}
+	cheap := auth.Hasher{MemoryKiB: 8}
+	a, err := api.New(api.Config{Store: sh.db, Hasher: cheap, Log: discard(), Agents: agents, EnrolToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
+		pub, _, err := ed25519.GenerateKey(rand.Reader)
+		if err != nil {
+			return "", "", err
+		}
+		_, err = orchestrate.CreateEnrolToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
+		return "t1", "muster-enrol-1.abc", err
+	}})
+	if err != nil {
+		t.Fatalf("make the API: %v", err)
+	}
+	server := httptest.NewServer(a.Handler())
+	t.Cleanup(server.Close)
+	hash := cheap.Hash("correct horse")
+	if err := sh.db.Update(t.Context(), func(tx *state.Tx) error {
+		_, err := account.FirstStart(tx, "admin", hash)
+		return err
+	}); err != nil {
+		t.Fatalf("first start: %v", err)
+	}
+	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "admin",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "correct horse\n"), "MUSTER_ORGANIZATION": "acme"}
+	return sh
+}
+
+func (sh *shell) file(name, content string) string {
+	sh.t.Helper()
+	path := filepath.Join(sh.dir, name)
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		sh.t.Fatal(err)
+	}
+	return path
+}
+
+// run runs a command line, which is split at spaces.
+func (sh *shell) run(line string) (stdout, stderr string, code int) {
+	sh.t.Helper()
+	return sh.runArgs(strings.Fields(line)...)
+}
+
+// runArgs runs a command.
+func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
+	sh.t.Helper()
+	root := Root("dev", func(k string) string { return sh.env[k] })
+	var out, errs bytes.Buffer
+	root.SetOut(&out)
+	root.SetErr(&errs)
+	root.SetArgs(args)
+	err := root.ExecuteContext(sh.t.Context())
+	if err != nil && !errors.Is(err, errDifferences) {
+		fmt.Fprintln(&errs, err)
+	}
+	return out.String(), errs.String(), exitStatus(err)
+}
+
+// ok runs a command line, which must succeed.
+func (sh *shell) ok(line string) string {
+	sh.t.Helper()
+	out, errs, code := sh.run(line)
+	if code != exitDone {
+		sh.t.Fatalf("muster %s: exit %d, %s", line, code, errs)
+	}
+	return out
+}
+
+// seed creates an organization with an enrolled host.
+func (sh *shell) seed() *shell {
+	sh.ok("organization create acme")
+	sh.ok("environment create Dev --description x")
+	sh.ok("application create -f " + sh.file("web.yaml", `
+name: web
+files: [{name: motd, path: /etc/motd, owner: root, group: root, mode: "644", template: {name: motd}}]
+services: [{name: nginx, enabled: true}]
+handlers: [{name: again, on: [greeting], do: [{action: update, resource: "file://motd"}]}]
+`))
+	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\n") + " --application web")
+	if err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
+		o, err := lookup.OrganizationByName(tx, "acme")
+		if err != nil {
+			return err
+		}
+		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
+		if err != nil {
+			return err
+		}
+		_, err = orchestrate.AdoptHost(tx, o.ID, e.ID, "web1")
+		return err
+	}); err != nil {
+		sh.t.Fatalf("adopt: %v", err)
+	}
+	return sh
+}
