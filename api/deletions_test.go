@@ -132,7 +132,7 @@ func TestDeletingManyHosts(t *testing.T) {
 	})
 	s.play([]exchange{
 		{"DELETE", big, "", 409, "Big/h04999"},
-		{"DELETE", big + "?dry_run=true", "", 409, "with an instance"},
+		{"DELETE", big + "?dry_run=true", "", 409, "with a machine"},
 	})
 	if n := hosts(); n != all {
 		t.Fatalf("a refused deletion took %d hosts", all-n)

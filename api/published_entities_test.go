@@ -212,7 +212,7 @@ func TestPublishedDeletions(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{
-		{"DELETE", inAcme + "/environments/Dev", "", 409, `1 host(s) with an instance: delete or forget the instances first","Dev/web1"]`},
+		{"DELETE", inAcme + "/environments/Dev", "", 409, `1 host(s) with a machine: destroy or forget the machines first","Dev/web1"]`},
 		{"DELETE", inAcme, "", 409, `"Dev/web1"]`},
 		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is named by 1 orchestration(s): change them first","roll"]`},
 		{"DELETE", inAcme + "/applications/web", "", 409, `is named by 1 orchestration(s)`},

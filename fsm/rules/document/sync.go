@@ -73,10 +73,7 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		return out
 	}
 	rebuild := "muster host reapply --wait " + host.Arguments()
-	repair, enforced := rebuild, enforcedResources(r, h)
-	if len(state.Keys[model.WaiverRow](r, model.ObjectsOf(h.ID))) > 0 { // a rebuild would undo what is waived
-		repair = "muster drift reapply --wait " + host.Arguments()
-	}
+	enforced := enforcedResources(r, h)
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
 			c = agents.WithOutput(c)
@@ -84,7 +81,7 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {
-			res.Command = repair
+			res.Command = "muster drift reapply --wait " + host.Arguments()
 		}
 		if enforced[res.ID] {
 			res.Message += "; its drift mode is enforce"

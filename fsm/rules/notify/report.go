@@ -67,7 +67,7 @@ func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, text)
 }
 
-// Compliant reports that a resource is compliant again.
+// Compliant reports that a resource is in sync again.
 func Compliant(tx *state.Tx, hostID string, o model.Origin) error {
-	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.ID()+" is compliant again")
+	return Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, o.ID()+" is in sync again")
 }

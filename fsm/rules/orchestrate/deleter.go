@@ -34,10 +34,10 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
 		with := instancesIn(tx, e)
-		return errInUse(tx, with, "environment %q has %d host(s) with an instance: delete or forget the instances first", e.Name, len(with))
+		return errInUse(tx, with, "environment %q has %d host(s) with a machine: destroy or forget the machines first", e.Name, len(with))
 	}
 	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
-	if err := errInUse(tx, with, "organization %q has %d host(s) with an instance: delete or forget the instances first", o.Name, len(with)); err != nil {
+	if err := errInUse(tx, with, "organization %q has %d host(s) with a machine: destroy or forget the machines first", o.Name, len(with)); err != nil {
 		return err
 	}
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOf(o.ID))); n > 0 {

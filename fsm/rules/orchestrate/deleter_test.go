@@ -56,7 +56,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 						}
 					}
 				})
-				if err := w.Try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with an instance") {
+				if err := w.Try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with a machine") {
 					t.Fatalf("with an instance created at the same time: %v", err)
 				}
 				host, err := lookup.HostByName(w.DB.Local(), w.Org, w.Env, "h00001")

@@ -111,7 +111,7 @@ func TestHostLogs(t *testing.T) {
 		t.Errorf("the agents' log: %q", got)
 	}
 	got := lines(model.NotificationLogOf(w.Org))
-	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || !strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") || got[2] != "Default/h1: applications/web/services/httpd is compliant again" {
+	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || !strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") || got[2] != "Default/h1: applications/web/services/httpd is in sync again" {
 		t.Errorf("notices: %q", got)
 	}
 }

@@ -84,7 +84,7 @@ func TestOrganizations(t *testing.T) {
 	}
 	h := w.Host("h1")
 	w.Refused(model.Conflict, "1 host(s)", func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, w.Org, w.Env) })
-	w.Refused(model.Conflict, "with an instance", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
+	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	if n := len(lookup.Organizations(w.DB.Local())); n != 0 {

@@ -72,7 +72,7 @@ func TestRefusals(t *testing.T) {
 			_, err := orchestrate.UpdateOrganization(tx, w.Org, []byte(`{"name":"Other"}`))
 			return err
 		}},
-		"organization with machines": {model.Conflict, "1 host(s) with an instance", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) }},
+		"organization with machines": {model.Conflict, "1 host(s) with a machine", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) }},
 		"environment twice": {model.Conflict, "choose another", func(tx *state.Tx) error {
 			_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Second"})
 			return err

@@ -12,8 +12,7 @@ import { Time } from "../parts/time.js";
 
 const limit = 500;
 
-const describe = ({ kind, message }) =>
-  inWords(kind === "edit" ? describeRecord(message).join(" ") : message.replace(/ is compliant again$/, " is in sync again"));
+const describe = ({ kind, message }) => inWords(kind === "edit" ? describeRecord(message).join(" ") : message);
 
 function Result({ result }) {
   const state = result === "done" ? "succeeded" : result;

@@ -98,6 +98,9 @@ func TestDriftIsReadable(t *testing.T) {
 	if got := sh.ok("drift list web1"); !strings.Contains(got, "service nginx: stopped instead of running") {
 		t.Errorf("the list:\n%s", got)
 	}
+	if _, hint, _ := sh.run("drift list web1"); !strings.Contains(hint, "muster drift reapply --wait web1") {
+		t.Errorf("the hint: %s", hint)
+	}
 	if got := sh.ok("drift list web1 -o json"); !strings.Contains(got, `"sha256:1f"`) {
 		t.Errorf("the documents: %s", got)
 	}

@@ -19,19 +19,19 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runHelp = `Ask hosts to execute an inventory command, and show their answers as they come. Each answer is stored: see muster inventory document.
+const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored: see muster inventory document.
 
 Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages
 and commands are built in. muster inventory document show HOST commands lists what a machine has.
 
-The command ends when all connected hosts have answered. Offline hosts are named, and answer when they return within 7 days.
+The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return within 7 days.
 The exit status is 3 if the command failed on a host, and 4 after --timeout.`
 
 // previewLines is how much of each response is shown without --full.
 const previewLines = 12
 
 func followFlags(f *pflag.FlagSet) {
-	f.Bool("full", false, "show whole answers, not their first lines")
+	f.Bool("full", false, "show whole responses, not their first lines")
 	f.Bool("summary", false, "show the outcome of each host without its response")
 }
 
@@ -57,7 +57,7 @@ func runsCommand() command {
 		{use: "show RUN", short: "Show the responses to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
 			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
 			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
-		{use: "cancel RUN", short: "Stop asking the hosts that have not answered", route: "inventory.runs.cancel"},
+		{use: "cancel RUN", short: "Stop asking the hosts that have not responded", route: "inventory.runs.cancel"},
 	}}
 }
 
