@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/archive"
-	"github.com/muster-hq/muster/api/client/folder"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/folder"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/internal/ordered"
 )
