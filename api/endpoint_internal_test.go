@@ -34,6 +34,15 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 	}
 }
 
+func TestReadsThatWriteAreDeclared(t *testing.T) {
+	all := endpoints()
+	for _, r := range spec.Routes() {
+		if e := all[r.Name]; r.Built() && r.Method == spec.GET && e.changes(r.Method) != r.Writes {
+			t.Errorf("%s declares Writes: %t, unlike its endpoint", r.Name, r.Writes)
+		}
+	}
+}
+
 func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
 	declared := map[string]bool{"max-failures": true, "maxFailures": true} // read only to refuse them
 	for _, r := range spec.Routes() {

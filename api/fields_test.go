@@ -36,7 +36,7 @@ func (w *hostileSite) tryFields(t *testing.T) {
 				t.Fatal(err)
 			}
 			index := w.db.Local().Index()
-			a := w.send(r.Method, path+"?dry_run=true", string(body))
+			a := w.send(r.Method, path+"?dry_run=true", string(body), headerInvalidBody, "true")
 			statuses[a.Code]++
 			mutants++
 			text := problem(a)

@@ -103,7 +103,7 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 	if err != nil {
 		return nil
 	}
-	if method == http.MethodHead {
+	if method == http.MethodHead || method == http.MethodOptions {
 		return nil
 	}
 	route, _, _, ok := c.matcher.Match(method, segs)
@@ -171,6 +171,9 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	}
 }
 
+// headerInvalidBody marks a request whose body has wrong types on purpose. The server accepts them in fields that it ignores.
+const headerInvalidBody = "X-Test-Invalid-Body"
+
 // checked fails the test for each request or response that differs from the OpenAPI document.
 func checked(t testing.TB, next http.Handler) http.Handler {
 	c, err := readContract()
@@ -183,6 +186,7 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rec := &recorder{ResponseWriter: w, status: http.StatusOK}
 		body := &tee{ReadCloser: r.Body}
+		r = r.WithContext(r.Context()) // a copy: net/http needs the original body for "Expect: 100-continue"
 		r.Body = body
 		path, isAPI := strings.CutPrefix(r.URL.EscapedPath(), "/api")
 		coded := r.Header.Get("Content-Encoding") != ""
@@ -191,7 +195,7 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 			return
 		}
 		sent := body.b.Bytes()
-		if coded {
+		if coded || r.Header.Get(headerInvalidBody) != "" {
 			sent = nil
 		}
 		plain, err := rec.plain()

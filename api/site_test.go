@@ -87,7 +87,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	server := httptest.NewUnstartedServer(nil)
 	handler := a.Handler()
 	if _, fuzzed := t.(*testing.F); !fuzzed { // checked calls methods of t that a fuzz target may not call
-		handler = watch.wrap(t, s.db, handler)
+		handler = checked(t, watch.wrap(t, s.db, handler))
 	}
 	server.Config = api.NewHTTPServer(handler, log)
 	server.Start()

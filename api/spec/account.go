@@ -42,10 +42,10 @@ func account() []Section {
 			{Name: "login.code", Method: POST, Path: "/login/code", Status: 200, Public: true, NoTransaction: true, Body: jsonOf[SignInCode](),
 				Response: jsonOf[Done](),
 				Doc:      "redeems a sign-in code, and sets the cookie of a session."},
-			{Name: "login.oidc.begin", Method: GET, Path: "/login/oidc", Status: 302, Public: true,
+			{Name: "login.oidc.begin", Method: GET, Path: "/login/oidc", Status: 302, Writes: true, Public: true,
 				Query: []Param{param[string]("return", "Path of this site to return to.")},
 				Doc:   "redirects a browser to the OpenID provider, and sets a cookie."},
-			{Name: "login.oidc.callback", Method: GET, Path: "/login/oidc/callback", Status: 302, Public: true,
+			{Name: "login.oidc.callback", Method: GET, Path: "/login/oidc/callback", Status: 302, Writes: true, Public: true,
 				Query: []Param{
 					param[string]("code", "Authorization code of the provider."),
 					param[string]("state", "State that the login began with."),

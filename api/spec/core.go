@@ -30,7 +30,7 @@ func core() []Section {
 
 func coreAccount() []Row {
 	return []Row{
-		{Name: "account.verify", Method: GET, Path: "/account/_verify", Status: 200, Response: jsonOf[Verification](),
+		{Name: "account.verify", Method: GET, Path: "/account/_verify", Status: 200, Writes: true, Response: jsonOf[Verification](),
 			Func: "VerifyAccount", Doc: "checks the credentials. With a one-time code it opens a session."},
 	}
 }
@@ -134,13 +134,13 @@ func coreContexts() []Row {
 			Func: "RenderPlatformFile", Doc: "returns a file of the platform as it is rendered for a host."},
 		{Name: "host.distribution.files.show", Method: GET, Path: "{H}/distribution/files/{file}", Status: 200, Response: raw(MediaBytes),
 			Func: "RenderDistributionFile", Doc: "returns a file of the distribution as it is rendered for a host."},
-		{Name: "host.applications.files.link.show", Method: GET, Path: "{H}/applications/{app}/files/{file}/link", Status: 200,
+		{Name: "host.applications.files.link.show", Method: GET, Path: "{H}/applications/{app}/files/{file}/link", Status: 200, Writes: true,
 			Response: jsonOf[FileLink](), Query: linkParams(),
 			Func: "LinkApplicationFile", Doc: "creates a one-time link to a rendered file of an application."},
-		{Name: "host.platform.files.link.show", Method: GET, Path: "{H}/platform/files/{file}/link", Status: 200, Response: jsonOf[FileLink](),
+		{Name: "host.platform.files.link.show", Method: GET, Path: "{H}/platform/files/{file}/link", Status: 200, Writes: true, Response: jsonOf[FileLink](),
 			Query: linkParams(),
 			Func:  "LinkPlatformFile", Doc: "creates a one-time link to a rendered file of the platform."},
-		{Name: "host.distribution.files.link.show", Method: GET, Path: "{H}/distribution/files/{file}/link", Status: 200,
+		{Name: "host.distribution.files.link.show", Method: GET, Path: "{H}/distribution/files/{file}/link", Status: 200, Writes: true,
 			Response: jsonOf[FileLink](), Query: linkParams(),
 			Func: "LinkDistributionFile", Doc: "creates a one-time link to a rendered file of the distribution."},
 	})

@@ -178,7 +178,7 @@ func headerParameters() map[string]jsonObject {
 func problems(r Route) []int {
 	all := []int{400, 401, 403, 404, 414, 429, 500, 501, 503}
 	if r.Method == GET {
-		all = append(all, 410, 504) // some GETs write, too
+		all = append(all, 409, 410, 413, 504) // some GETs write, or ask a machine
 	} else {
 		all = append(all, 408, 409, 412, 413, 415, 422, 504)
 	}
@@ -205,10 +205,11 @@ func (s *schemas) responses(r Route) jsonObject {
 		out[strconv.Itoa(status)] = response
 	}
 	content, plan := s.content(r.Response, false), s.of(reflect.TypeFor[model.Plan](), false)
-	switch {
-	case r.Method == GET && r.Status == http.StatusOK:
+	if r.Method == GET && r.Status == http.StatusOK {
 		respond(http.StatusNotModified, "Not modified.", nil)
-	case r.Method == GET:
+	}
+	switch {
+	case r.Method == GET && !r.Writes:
 	case r.Status != http.StatusOK:
 		respond(http.StatusOK, "The plan of a dry run.", map[string]jsonObject{MediaJSON: {"schema": plan}})
 	case content[MediaJSON] == nil:

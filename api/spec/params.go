@@ -49,12 +49,12 @@ func (r Route) Params() []Param {
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
 		}
-	default:
-		common = []Param{param[bool]("dry_run", "Change nothing, and return the Plan of the write.")}
-		if !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath) {
-			common = waveParams(common[0], param[time.Duration]("wait",
-				"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
-		}
+	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
+		common = waveParams(param[time.Duration]("wait",
+			"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
+	}
+	if r.Method != GET || r.Writes {
+		common = append(common, param[bool]("dry_run", "Change nothing, and return the Plan of the write."))
 	}
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }

@@ -46,6 +46,7 @@ type Row struct {
 	Body, Response Content
 
 	Public        bool // needs no credentials
+	Writes        bool // a GET that changes something, so it has a dry run
 	NoTransaction bool // a write that is no transaction, so it takes no idempotency key
 }
 
