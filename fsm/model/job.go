@@ -58,8 +58,24 @@ type Job struct {
 	preserved
 }
 
-// UnmarshalJSON keeps unknown fields and empty values.
-func (j *Job) UnmarshalJSON(data []byte) error { return decode(data, j) }
+// UnmarshalJSON keeps unknown fields and empty values. A field of the selection that the caller empties afterwards is written as
+// empty, since an update keeps the fields that its body lacks.
+func (j *Job) UnmarshalJSON(data []byte) error {
+	if err := decode(data, j); err != nil {
+		return err
+	}
+	keepIf := func(set bool, name, empty string) {
+		if set {
+			j.keep(name, json.RawMessage(empty))
+		}
+	}
+	keepIf(j.Query != "", "q", `""`)
+	keepIf(j.Arguments != nil, "arguments", "{}")
+	keepIf(j.Batch != "", "batch", `""`)
+	keepIf(j.MaxFailures != 0, "maxFailures", "0")
+	keepIf(j.Canary != "", "canary", `""`)
+	return nil
+}
 
 // MarshalJSON writes the document as it was given, with the fields that every job has.
 func (j Job) MarshalJSON() ([]byte, error) {

@@ -118,3 +118,18 @@ func TestJobDocument(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptiedFieldsOfAJobAreEmptiedByItsUpdate(t *testing.T) {
+	const stored = `{"name": "j", "q": "*", "arguments": {"for": "1h"}, "batch": "2", "maxFailures": 3, "canary": "web1"}`
+	var old, edited model.Job
+	for _, j := range []*model.Job{&old, &edited} {
+		if err := json.Unmarshal([]byte(stored), j); err != nil {
+			t.Fatal(err)
+		}
+	}
+	edited.Query, edited.Arguments, edited.Batch, edited.MaxFailures, edited.Canary = "", nil, "", 0, ""
+	got, err := model.Merge(old, model.ToJSON(edited))
+	if err != nil || got.Query != "" || len(got.Arguments) > 0 || got.Waves() != (model.Waves{}) {
+		t.Errorf("after the update: %s, %v", model.ToJSON(got), err)
+	}
+}
