@@ -151,12 +151,16 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 		state.Admit(tx, at.org.ID)
 	}
 	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
+	c.skipped = c.rollout == nil && row.Document.Query != ""
 	return spec.JobResult{Done: true}, err
 }
 
 // awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For a job with a
 // selector it returns the state of the rollout.
 func awaitJob(c *call) (any, error) {
+	if c.skipped {
+		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
+	}
 	onSelection := c.rollout != nil && c.rollout.Action != nil
 	if !c.flag("wait", false) || c.waitFor == "" && !onSelection {
 		return spec.JobResult{Done: true}, nil

@@ -35,7 +35,7 @@ type Done struct {
 type JobResult struct {
 	Done    bool               `json:"done"`              // always true: the job was run
 	Rollout string             `json:"rollout,omitempty"` // id of its rollout
-	Result  model.RolloutState `json:"result,omitempty"`  // the state in which that rollout has ended, stopped or paused
+	Result  model.RolloutState `json:"result,omitempty"`  // the state in which that rollout has ended, stopped or paused; skipped if no host matched
 }
 
 // Verification is the response to valid credentials.

@@ -255,6 +255,9 @@ func (c command) print(s *session, op client.Op) error {
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
 	}
+	if op.Name == "jobs.run" {
+		s.noteSkippedJob(answer)
+	}
 	if err == nil && s.tabular() && !c.raw && !s.reported && routeNamed(op.Name, op.Level).Method != spec.GET {
 		s.noteWritten(op, answer, c.waits == waitsForHost || c.waits == waitsItself)
 	}

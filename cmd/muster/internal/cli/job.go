@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
@@ -34,6 +35,14 @@ func runJobRequest(s *session, op *client.Op) error {
 		s.namedRollout = true
 	}
 	return err
+}
+
+// noteSkippedJob warns if the response to jobs.run says that no host matched.
+func (s *session) noteSkippedJob(response []byte) {
+	var ran spec.JobResult
+	if json.Unmarshal(response, &ran) == nil && ran.Result == model.RolloutSkipped {
+		s.note("warning: no host matches the selector of the job, so nothing was done")
+	}
 }
 
 func listActions(s *session, op client.Op) error {

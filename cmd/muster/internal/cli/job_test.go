@@ -25,6 +25,25 @@ func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 	}
 }
 
+func TestEmptyCanaryRemovesThatOfAJob(t *testing.T) {
+	sh := newShell(t).seed()
+	sh.ok("job create j --action resume -q name:web* --canary web1")
+	sh.ok("job update j --canary=")
+	if out := sh.ok("job show j -o json"); strings.Contains(out, "web1") {
+		t.Errorf("the job still has its canary: %s", out)
+	}
+}
+
+func TestJobRunWarnsIfNoHostMatches(t *testing.T) {
+	sh := newShell(t).seed()
+	sh.ok("job create j --action resume -q state:drifted")
+	for _, line := range []string{"job run j", "job run j --wait"} {
+		if _, errs, code := sh.run(line); code != exitDone || !strings.Contains(errs, "no host matches") {
+			t.Errorf("%s: exit status %d, %s", line, code, errs)
+		}
+	}
+}
+
 func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {
 	offered := map[string]bool{}
 	var walk func(all []command)

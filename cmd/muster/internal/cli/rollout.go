@@ -36,6 +36,9 @@ func (s *session) waves() url.Values {
 			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
 		}
 	}
+	if query.Get("canary") == "" && strings.HasSuffix(s.cmd.CommandPath(), " job update") { // it removes the canary of the job
+		query.Del("canary")
+	}
 	return query
 }
 
