@@ -3,6 +3,7 @@
 package jobs
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -118,7 +119,8 @@ func validateAction(doc *model.Job) error {
 	return nil
 }
 
-// Update changes the fields in patch, and the actor. Call Check afterwards. The errors are those of Create.
+// Update changes the fields in patch, and the actor. A disabled job keeps its actor unless its work changes, so that Check still
+// knows whose work it is when the job is enabled. Call Check afterwards. The errors are those of Create.
 func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
 	found, err := ByName(tx, orgID, name)
 	if err != nil {
@@ -132,6 +134,9 @@ func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor
 	doc.Normalize()
 	if doc.Date != j.Document.Date {
 		j.LastRun = time.Time{} // the job runs again at the new date
+	}
+	if on, _ := doc.On(); !on && bytes.Equal(workOf(&j.Document), workOf(&doc)) {
+		actor = j.Actor
 	}
 	due := j.Next
 	j.Document = doc

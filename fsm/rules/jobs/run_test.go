@@ -176,3 +176,56 @@ func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
 	})
 	s.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
 }
+
+func TestJobDoesNotRunWhileItsRolloutIsBeingReverted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 2)
+	s.Do(s.create(`"q": "name:h*", "action": "label", "arguments": {"labels": {"tier": "web"}}`))
+	s.Do(s.run)
+	s.Settle()
+	revert, err := s.TryRevert(s.job().Rollout, model.Waves{})
+	s.Must(err)
+	s.Refused(model.Conflict, revert+" of the last run is still running", s.run)
+	s.Settle()
+	s.Do(s.run)
+}
+
+func TestArgumentsAndCanaryFollowARenamedEnvironment(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.Do(s.create(`"q": "name:h*", ` + restartNginx))
+	s.Do(s.update(`{"action": "move", "arguments": {"environment": "Default"}, "canary": "Default/h00"}`))
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateEnvironment(tx, s.Org, s.Env, []byte(`{"name": "Test"}`)))
+	})
+	s.expectJob(`"environment":"Test"`, `"canary":"Test/h00"`)
+}
+
+func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 2)
+	w := s.world()
+	w.Select = func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) {
+		if req.Actor.Name == "ann" { // she does not see h01
+			req.Q += " name:h00"
+		}
+		return s.world().Select(tx, req)
+	}
+	byAdmin := func(patch string) rulestest.Write {
+		return func(tx *state.Tx) error {
+			j, err := jobs.Update(tx, s.Org, "j", []byte(patch), model.JobActor{Name: "admin"})
+			if err != nil {
+				return err
+			}
+			return jobs.Check(tx, j, w)
+		}
+	}
+	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", ` + restartNginx))
+	s.Refused(model.Conflict, "hosts like h01", byAdmin(`{"description": "d"}`))
+	s.Do(byAdmin(`{"enabled": false}`))
+	s.Refused(model.Conflict, "hosts like h01", byAdmin(`{"enabled": true}`))
+	s.Do(byAdmin(`{"enabled": true, "q": "name:h00,h01"}`))
+	if got := s.job().Actor.Name; got != "admin" {
+		t.Errorf("after a change of the selector the actor is %s", got)
+	}
+}

@@ -38,11 +38,14 @@ func (w World) selectHosts(tx *state.Tx, j *model.JobRow, actor model.JobActor) 
 }
 
 // Check returns the error that a job with a selector, which tx has written, would get if it ran now. It accepts an update that leaves
-// the work as it was, so that a job that has become impossible can still be disabled. Errors: Invalid, Forbidden.
+// the work as it was, so that a job that has become impossible can still be disabled. Errors: Invalid, Forbidden, Conflict.
 func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	old, existed := state.Get[model.JobRow](tx.Before(), j.ID)
-	if j.Document.Query == "" || existed && bytes.Equal(workOf(&old.Document), workOf(&j.Document)) {
+	if j.Document.Query == "" {
 		return nil
+	}
+	if existed && bytes.Equal(workOf(&old.Document), workOf(&j.Document)) {
+		return w.checkNoMoreHosts(tx, j, old.Actor)
 	}
 	req, selected, err := w.selectHosts(tx, j, j.Actor)
 	if err != nil {
@@ -60,6 +63,28 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 		}
 	}
 	return w.Actions.Check(tx, j.OrgID, &req.Action, selected.Hosts)
+}
+
+// checkNoMoreHosts returns Conflict if a job would reach more hosts only because it has another actor. Otherwise an administrator who
+// enables a job would run the work of its author on hosts that are hidden from the author.
+func (w World) checkNoMoreHosts(tx *state.Tx, j *model.JobRow, former model.JobActor) error {
+	if former == j.Actor {
+		return nil
+	}
+	_, before, errBefore := w.selectHosts(tx, j, former)
+	_, after, errAfter := w.selectHosts(tx, j, j.Actor)
+	if errBefore != nil || errAfter != nil {
+		return nil // a job that cannot run may be taken over, and its runs report the error
+	}
+	reached := map[string]bool{}
+	for _, h := range before.Hosts {
+		reached[h.ID] = true
+	}
+	if i := slices.IndexFunc(after.Hosts, func(h *model.HostRow) bool { return !reached[h.ID] }); i >= 0 {
+		return model.Errorf(model.Conflict, "with your rights the job would also reach hosts like %s, which it does not with those of %s: "+
+			"let them save it, or change q to the hosts that you mean", after.Hosts[i].Name, former.Name)
+	}
+	return nil
 }
 
 // workOf returns the fields that say what a job does on which hosts.
@@ -96,8 +121,8 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 // runOnSelection begins the rollout of a job. It returns nil if no host matches.
 func (w World) runOnSelection(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
 	// Another rollout would pass the canary or the limit of failures that stopped the last one.
-	if now := rollout.StateOf(tx.Before(), j.OrgID, j.Rollout); now.Open() {
-		return nil, model.Plan{}, model.Errorf(model.Conflict, "rollout %s of the last run is still %s: let it end, or cancel it", j.Rollout, now)
+	if err := checkEnded(tx.Before(), j); err != nil {
+		return nil, model.Plan{}, err
 	}
 	req, selected, err := w.selectHosts(tx, j, actor)
 	if err != nil || len(selected.Hosts) == 0 {
@@ -110,4 +135,19 @@ func (w World) runOnSelection(tx *state.Tx, j *model.JobRow, actor model.JobActo
 	ro, found, err := w.Actions.Start(tx, j.OrgID, model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
 	found.Waves.Canary = req.Canary
 	return ro, found, err
+}
+
+// checkEnded returns Conflict while the last rollout of a job is open, or one that reverts it.
+func checkEnded(r state.Reader, j *model.JobRow) error {
+	for id := j.Rollout; id != ""; {
+		ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(j.OrgID, id))
+		if !ok {
+			break
+		}
+		if now := rollout.StateOf(r, j.OrgID, id); now.Open() {
+			return model.Errorf(model.Conflict, "rollout %s of the last run is still %s: let it end, or cancel it", id, now)
+		}
+		id = ro.ReplacedBy
+	}
+	return nil
 }

@@ -117,6 +117,30 @@ func moveJobInputs(tx *state.Tx, orgID, was, is string) error {
 	})
 }
 
+// moveEnvironmentJobs rewrites the arguments and canaries of jobs that name a renamed environment.
+func moveEnvironmentJobs(tx *state.Tx, orgID, was, is string) error {
+	for _, j := range lookup.All[model.JobRow](tx, orgID) {
+		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
+		inArguments := err == nil && a.Environment == was
+		host, inCanary := strings.CutPrefix(j.Document.Canary, was+"/")
+		if !inArguments && !inCanary {
+			continue
+		}
+		j, _ = state.Edit[model.JobRow](tx, j.ID)
+		if inArguments {
+			j.Document.Arguments["environment"] = model.ToJSON(is)
+		}
+		if inCanary {
+			j.Document.Canary = is + "/" + host
+		}
+		j.Version++
+		if err := state.Put(tx, j); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // moveApplicationJobs rewrites the inputs and arguments of jobs that name a renamed application.
 func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
 	for _, j := range lookup.All[model.JobRow](tx, orgID) {

@@ -163,6 +163,7 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 	was, renamed := lookup.Path(tx, e), n.Name != e.Name
+	oldName := e.Name
 	e.Name, e.Description = n.Name, n.Description
 	e.Version++
 	if !renamed {
@@ -174,6 +175,9 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	is := lookup.Path(tx, e)
 	err = withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error {
 		if err := state.Put(tx, e); err != nil {
+			return err
+		}
+		if err := moveEnvironmentJobs(tx, orgID, oldName, e.Name); err != nil {
 			return err
 		}
 		return moveLinks(tx, orgID, was, is)
