@@ -102,12 +102,13 @@ func (f field) readOnly() bool {
 }
 
 // object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires only its name.
+// Handlers need no name.
 func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	_, preserves := t.FieldByName("preserved")
 	properties, required := jsonObject{}, []string{}
 	for _, f := range fieldsOf(t) {
 		properties[f.name] = s.property(f, input, preserves)
-		if !f.optional && !preserves || preserves && f.name == "name" {
+		if !f.optional && !preserves || preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]() {
 			required = append(required, f.name)
 		}
 	}
