@@ -190,3 +190,12 @@ func TestEditedSelectorSelectsOtherHosts(t *testing.T) {
 		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"name":"web1"`},
 	})
 }
+
+func TestSavedSelectorIsDeleted(t *testing.T) {
+	t.Parallel()
+	newSite(t).seed().play([]exchange{
+		{"POST", inAcme + "/selectors/", `{"name": "obsolete", "q": "app:web"}`, 201, ""},
+		{"DELETE", inAcme + "/selectors/obsolete", "", 204, ""},
+		{"GET", inAcme + "/selectors/obsolete", "", 404, ""},
+	})
+}
