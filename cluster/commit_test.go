@@ -136,8 +136,8 @@ func TestFullQueueRefusesWithRetryAfter(t *testing.T) {
 
 // Deadlines of a follower's clients pass while the leader's log is blocked. Commits that were not proposed by
 // then are reported as not done, and are not done later either.
+// It is not parallel: a refusal must return before the client's deadline, or the outcome is unknown.
 func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
-	t.Parallel()
 	c, _, f, release := blockedCluster(t, func(*cluster.Timing) {})
 	n := c.Node(f)
 	var wg sync.WaitGroup
