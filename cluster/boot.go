@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -74,9 +73,8 @@ type record struct {
 }
 
 const (
-	modeAlone  = "alone"
-	modeExpect = "expect"
-	modeJoin   = "join"
+	modeAlone = "alone"
+	modeJoin  = "join"
 )
 
 func recordPath(dir string) string { return filepath.Join(dir, "node.json") }
@@ -94,7 +92,7 @@ func decodeRecord(text []byte) (record, error) {
 	if err := json.Unmarshal(text, &r); err != nil {
 		return record{}, fmt.Errorf("decoding: %w", err)
 	}
-	if r.Mode != modeAlone && r.Mode != modeExpect && r.Mode != modeJoin {
+	if r.Mode != modeAlone && r.Mode != modeJoin {
 		return record{}, fmt.Errorf("the node began in the unknown way %q", r.Mode)
 	}
 	return r, validName(r.Node)
@@ -125,9 +123,11 @@ func (n *Node) updateRecord(change func(r *record)) error {
 type identity struct {
 	record
 	id        *pki.Identity
+	ca        *pki.Authority
 	gossipKey []byte
 	keys      *keyStore
 	given     *seal.Keyring // keys that the cluster gave to this joining node, or nil
+	clock     time.Time     // of the member that accepted this joining node
 	fresh     bool          // created by this start
 }
 
@@ -162,7 +162,10 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 		return nil, fmt.Errorf("the data directory %s has schema %d, and this software supports schemas up to %d: start %s",
 			cfg.DataDir, b.Schema, cfg.Schema, orLater(b.Version))
 	}
-	if b.id, err = pki.Load(pkiDir); err != nil {
+	if b.id, err = pki.Load(pkiDir); err == nil {
+		b.ca, err = pki.LoadAuthority(pkiDir, b.id)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir, err)
 	}
 	if b.gossipKey, err = os.ReadFile(filepath.Join(pkiDir, gossipKeyFile)); err != nil {
@@ -174,40 +177,30 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 
 const gossipKeyFile = "gossip-key"
 
-// newIdentity creates a cluster of one node, joins a cluster, or prepares to bootstrap with others.
-func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) (*identity, error) {
-	b, instance := &identity{record: record{Node: cfg.Name, Mode: modeAlone}}, rand.Text()
-	var ca *pki.Authority
-	var err error
+// newIdentity joins a cluster, or creates a cluster of one node.
+func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) (b *identity, err error) {
+	instance := rand.Text()
 	switch boot := cfg.Bootstrap; {
 	case boot.Token != "":
-		if b, err = join(ctx, cfg, self, instance); err != nil {
-			return nil, err
-		}
+		b, err = join(ctx, cfg, self, instance)
 	case boot.Expect > 1:
-		d, err := pki.Derive(boot.Secret)
-		if err != nil {
-			return nil, err
+		if b, err = joinOrFound(ctx, cfg, self, instance); err == nil {
+			b.Expect, b.Seeds = boot.Expect, boot.Join
 		}
-		b.Mode, b.Expect, b.Seeds, b.gossipKey, ca = modeExpect, boot.Expect, boot.Peers, d.GossipKey, d.Authority
 	default:
-		raw := make([]byte, 16+32)
-		_, _ = rand.Read(raw) // never fails
-		b.gossipKey = raw[16:]
-		if ca, err = pki.NewAuthority(hex.EncodeToString(raw[:16]), cfg.Now()); err != nil {
-			return nil, err
-		}
+		b, err = found(cfg.Name)
 	}
-	if ca != nil {
-		if b.id, err = ca.Issue(pki.Subject{Name: cfg.Name, Instance: instance, Life: cfg.CertLife}, cfg.Now()); err != nil {
-			return nil, err
-		}
-		if err := ca.Save(pkiDir); err != nil {
-			return nil, err
-		}
+	if err != nil {
+		return nil, err
+	}
+	if now := cfg.Now(); now.After(b.clock) { // the certificate must be valid by both clocks
+		b.clock = now
+	}
+	if b.id, err = b.ca.Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
+		return nil, err
 	}
 	b.ClusterID, b.Instance, b.fresh = b.id.ClusterID, instance, true
-	if err := b.id.Save(pkiDir); err != nil {
+	if err := errors.Join(b.ca.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
 		return nil, err
 	}
 	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.given != nil {
@@ -217,6 +210,14 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 		return nil, err
 	}
 	return b, storage.WriteFile(filepath.Join(pkiDir, gossipKeyFile), b.gossipKey)
+}
+
+// found returns the identity of the first node of a new cluster, whose id and keys are random.
+func found(name string) (*identity, error) {
+	raw := make([]byte, 16+32)
+	_, _ = rand.Read(raw) // never fails
+	ca, err := pki.NewAuthority(hex.EncodeToString(raw[:16]))
+	return &identity{record: record{Node: name, Mode: modeAlone}, ca: ca, gossipKey: raw[16:]}, err
 }
 
 // Forget deletes the log, snapshots and certificates of a stopped node, so that it can join a cluster. Other
@@ -244,13 +245,10 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 		if boot.HasLog {
 			return fmt.Errorf("the raft log in %s is gone, and with it what this node had stored: %s", n.cfg.DataDir, storage.RepairAdvice)
 		}
-		switch boot.Mode {
-		case modeAlone:
+		if boot.Mode == modeAlone {
 			if err := n.bootstrap([]peerAddr{n.self}); err != nil {
 				return err
 			}
-		case modeExpect:
-			n.spawn(func() { n.discoverPeers(ctx, boot.Seeds, boot.Expect) })
 		}
 	}
 	if servers := n.servers(); len(servers) == 1 && string(servers[0].ID) == n.cfg.Name {
@@ -279,38 +277,6 @@ func (n *Node) bootstrap(peers []peerAddr) error {
 		return fmt.Errorf("beginning the cluster: %w", err)
 	}
 	return nil
-}
-
-// discoverPeers finds the nodes that bootstrap together by exchanging lists of known nodes. Once all are known,
-// the one whose name sorts first bootstraps, and raft reaches the others.
-func (n *Node) discoverPeers(ctx context.Context, seeds []string, expect int) {
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
-	for n.raft.LastIndex() == 0 {
-		addrs := slices.Clone(seeds)
-		for _, p := range n.peers.list() {
-			addrs = append(addrs, p.Cluster)
-		}
-		for _, addr := range addrs {
-			if addr != n.self.Cluster {
-				n.exchangePeers(ctx, addr)
-			}
-		}
-		known := n.peers.list()
-		first := !slices.ContainsFunc(known, func(p peerAddr) bool { return p.Name < n.cfg.Name })
-		if len(known) > expect {
-			n.log.Error("more nodes want to begin this cluster than each of them expects: stop the ones that do not belong", "expected", expect, "found", len(known))
-		} else if len(known) == expect && first {
-			if err := n.bootstrap(known); err != nil {
-				n.log.Error("the cluster could not begin", "error", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
 }
 
 // exchangePeers exchanges the list of known nodes with another node.

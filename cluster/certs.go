@@ -2,75 +2,79 @@ package cluster
 
 import (
 	"context"
-	"fmt"
+	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/cluster/pki"
-	"github.com/muster-hq/muster/cluster/transport"
-	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
-// certificateRenewer returns a function that renews this node's certificate when a third of its lifetime is
-// left, by the leader's clock. New connections, including those of the bus, use the new certificate.
+// certificateRenewer returns a function that renews this node's certificate if that is due. It needs no leader, so nodes
+// that were off until their certificates expired find each other again.
 func (n *Node) certificateRenewer() func(context.Context) {
 	failed := 0
 	return func(ctx context.Context) {
-		id := n.id.Identity()
-		if !id.Renewable(n.now()) || !n.HasLeader() || n.store.Epoch() == 0 {
-			return
-		}
 		err := n.renewCertificate(ctx)
 		if err == nil || ctx.Err() != nil {
 			failed = 0
 			return
 		}
 		if failed++; failed&(failed-1) == 0 { // log with increasing intervals
-			n.log.Warn("this node's certificate could not be renewed yet", "expires", id.Expires(), "error", err)
+			n.log.Warn("this node's certificate could not be renewed yet", "expires", n.id.Identity().Expires(), "error", err)
 		}
 	}
 }
 
-// renewCertificate requests a certificate for a new key from the leader, stores both, and uses them.
+// clockSlack is by how much the clocks of nodes may differ before a certificate counts as issued by a wrong one.
+const clockSlack = 24 * time.Hour
+
+// renewCertificate issues a certificate for a new key when a third of the lifetime is left, or much more than all of it.
+// The members' clocks decide together. Without a majority of them a certificate is only extended: one that is too short
+// would cut the node off from those that can correct it.
 func (n *Node) renewCertificate(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
-	defer cancel()
-	req, err := pki.NewRequest(n.cfg.Name)
+	life, expires := n.cfg.CertLife, n.id.Identity().Expires()
+	tooShort := func(now time.Time) bool { return expires.Sub(now) < life/3 }
+	tooLong := func(now time.Time) bool { return expires.Sub(now) > life+clockSlack }
+	if own := n.cfg.Now(); !tooShort(own) && !tooLong(own) && !tooShort(n.now()) {
+		return nil
+	}
+	now, majority := n.medianClock(ctx)
+	if !tooShort(now) && (!majority || !tooLong(now)) {
+		return nil
+	}
+	id, err := n.ca.Issue(pki.Subject{Name: n.cfg.Name, Instance: n.instance}, now.Add(life))
 	if err != nil {
 		return err
-	}
-	der, err := n.callLeaderWithRetry(ctx, opRenew, req.CSR)
-	if err != nil {
-		return err
-	}
-	id, err := req.Identity(der, n.id.Identity().CA)
-	if err != nil {
-		return err
-	}
-	if id.Node != n.cfg.Name || id.Instance != n.instance {
-		return fmt.Errorf("the leader made a certificate for %s (%s)", id.Node, id.Instance)
 	}
 	if err := id.Save(n.pkiDir()); err != nil {
 		return err
 	}
 	n.id.Replace(id)
-	n.log.Info("this node's certificate was renewed", "expires", id.Expires())
+	n.log.Info("this node's certificate was renewed", "expires", id.Expires(), "was", expires)
 	return nil
 }
 
-// renew signs a member's new certificate on the leader.
-func (n *Node) renew(peer transport.Peer, csr []byte) ([]byte, error) {
-	view := n.Local()
-	m, ok := state.Get[Member](view, peer.Name)
-	if !ok || m.Instance != peer.Instance {
-		return nil, fmt.Errorf("%w: %s has no row yet", errNotDone, peer.Name)
+// medianClock returns the median of the clocks of this node and the voters that answer, the later one of two in the
+// middle. It reports whether they are a majority.
+func (n *Node) medianClock(ctx context.Context) (now time.Time, majority bool) {
+	var others []Member
+	for _, s := range n.otherVoters() {
+		others = append(others, Member{Name: string(s.ID), ClusterAddr: string(s.Address)})
 	}
-	ca, _, err := n.authority(view)
-	if err != nil {
-		return nil, err
+	clocks := []time.Time{n.cfg.Now()}
+	n.fetchInfos(ctx, others, func(_ *Member, in info, err error) {
+		if err == nil {
+			clocks = append(clocks, in.Clock)
+		}
+	})
+	slices.SortFunc(clocks, time.Time.Compare)
+	return clocks[len(clocks)/2], n.isVoter(n.cfg.Name) && len(clocks) > (len(others)+1)/2
+}
+
+// certificateWarning returns a warning if this node's certificate is long overdue for its renewal, else "".
+func (n *Node) certificateWarning() string {
+	expires := n.id.Identity().Expires()
+	if expires.Sub(n.cfg.Now()) >= n.cfg.CertLife/5 {
+		return ""
 	}
-	der, err := ca.Sign(csr, pki.Subject{Name: m.Name, Instance: m.Instance, Life: n.cfg.CertLife}, n.now())
-	if err != nil {
-		return nil, model.Errorf(model.Invalid, "%v", err)
-	}
-	return der, nil
+	return "the certificate of this node ends on " + expires.UTC().Format("2006-01-02 15:04 MST") + ", and was not renewed: check its clock, and look for the cause in its log"
 }

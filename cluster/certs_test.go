@@ -1,10 +1,10 @@
 package cluster_test
 
 import (
-	"crypto/tls"
 	"errors"
 	"net"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -70,23 +70,86 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	if now := c.Node(1).Members()[1].Instance; now != instance {
 		t.Errorf("the instance was %s, it is %s", instance, now)
 	}
-	bus := busCertificate(t, c.Node(1))
-	if bus.Sub(old["node-1"]) < 30*time.Minute {
-		t.Errorf("the bus still shows a certificate that ends at %s", bus)
+}
+
+// clocks returns an option that sets the clock of each node ahead, and the offsets.
+func clocks(n int) (clustertest.Option, []atomic.Int64) {
+	ahead := make([]atomic.Int64, n)
+	return clustertest.WithConfig(func(i int, cfg *cluster.Config) {
+		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead[i].Load())) }
+	}), ahead
+}
+
+// certificateLeft returns for how long the certificate on a node's disk is valid by the right clock.
+func certificateLeft(t *testing.T, c *clustertest.Cluster, i int) time.Duration {
+	t.Helper()
+	id, err := pki.Load(filepath.Join(c.DataDir(i), "pki"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if leaf := id.Certificate().Leaf; time.Now().Before(leaf.NotBefore) {
+		t.Fatalf("the certificate of node %d is not valid before %s", i, leaf.NotBefore)
+	}
+	return time.Until(id.Expires())
+}
+
+func TestAgentsAndNodesConnectAfterStartWithClockAhead(t *testing.T) {
+	t.Parallel()
+	option, ahead := clocks(2)
+	c := clustertest.New(t, 1, option)
+	pin := busPin(t, c.Node(0))
+	c.Kill(0)
+	ahead[0].Store(int64(400 * day))
+	c.Restart(0)
+	poll.Until(t, "a renewal by the wrong clock", func() bool { return certificateLeft(t, c, 0) > 700*day })
+	poll.Until(t, "the bus while the clock is wrong", func() bool { return dialBus(c.Node(0), pin) == nil })
+	c.Kill(0)
+	ahead[0].Store(0)
+	c.Restart(0)
+	poll.Until(t, "the bus", func() bool { return dialBus(c.Node(0), pin) == nil })
+	poll.Until(t, "a certificate for one year", func() bool { return certificateLeft(t, c, 0).Round(day) == pki.DefaultLife })
+	c.Add()
+}
+
+func TestOneWrongClockChangesNoCertificate(t *testing.T) {
+	t.Parallel()
+	option, ahead := clocks(3)
+	c := clustertest.New(t, 3, option, clustertest.LongAttempts())
+	for _, offset := range []time.Duration{300 * day, -400 * day} {
+		ahead[2].Store(int64(offset))
+		for i := range 3 {
+			if err := c.Node(i).RenewCertificate(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if left := certificateLeft(t, c, i); left.Round(day) != pki.DefaultLife {
+				t.Errorf("with a clock that is off by %s, node %d has a certificate for %s", offset, i, left)
+			}
+		}
+	}
+	c.Kill(0)
+	c.Kill(1)
+	if err := c.Node(2).RenewCertificate(t.Context()); err != nil || certificateLeft(t, c, 2).Round(day) != pki.DefaultLife {
+		t.Errorf("alone, the node whose clock is behind has a certificate for %s: %v", certificateLeft(t, c, 2), err)
 	}
 }
 
-// busCertificate returns the expiry of the certificate that a node presents to agents.
-func busCertificate(t *testing.T, n *cluster.Node) time.Time {
-	t.Helper()
-	a, b := net.Pipe()
-	defer func() { _ = a.Close(); _ = b.Close() }()
-	go func() { _ = tls.Server(b, n.BusTLS()).Handshake() }()
-	client := tls.Client(a, &tls.Config{InsecureSkipVerify: true}) // only to read it
-	if err := client.Handshake(); err != nil {
-		t.Fatal(err)
+func TestNodesElectLeaderAfterAllCertificatesExpired(t *testing.T) {
+	t.Parallel()
+	option, ahead := clocks(3)
+	c := clustertest.New(t, 3, option)
+	for i := range 3 {
+		c.Kill(i)
+		ahead[i].Store(int64(400 * day))
 	}
-	return client.ConnectionState().PeerCertificates[0].NotAfter
+	for i := range 3 {
+		c.Restart(i)
+	}
+	c.WaitVoters(3)
+	for i, n := range c.Nodes() {
+		if err := n.Update(t.Context(), put("x", i)); err != nil || len(n.Warnings()) > 0 && strings.Contains(n.Warnings()[0], "certificate") {
+			t.Errorf("%s: %v, %q", n.Name(), err, n.Warnings())
+		}
+	}
 }
 
 // testClient connects to the cluster port with an identity.
@@ -185,11 +248,11 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unknown, err := ca.Issue(pki.Subject{Name: "mallory", Instance: "x"}, time.Now())
+	unknown, err := ca.Issue(pki.Subject{Name: "mallory", Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
-	namesake, err := ca.Issue(pki.Subject{Name: leader.Name(), Instance: "x"}, time.Now())
+	namesake, err := ca.Issue(pki.Subject{Name: leader.Name(), Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +274,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 					t.Errorf("%s may connect to %s as %q", name, n.Name(), string(rune(k)))
 				}
 			}
-			for _, op := range []byte("cqtihxmr") {
+			for _, op := range []byte("cqtihxm") {
 				if v.call(n, op) {
 					t.Errorf("%s gets a response to %q from %s", name, string(rune(op)), n.Name())
 				}

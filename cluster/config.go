@@ -33,7 +33,7 @@ type Config struct {
 	APIAddr          string // published to other nodes and their clients
 	Version          string
 	Tables           []state.TableDef // in addition to the cluster's own
-	Bootstrap        Bootstrap        // if DataDir belongs to a member, only its Join is used
+	Bootstrap        Bootstrap        // if DataDir belongs to a member, only its Expect, Secret and Join are used
 	Duties           []NamedDuty      // run while this node leads
 	// HandleQuery answers QueryLeader on the leader. It must not change anything. After an error without a code
 	// the query is repeated, here or on the next leader. It may be nil.
@@ -63,11 +63,12 @@ type Disk struct {
 // Bootstrap configures how a node with an empty directory becomes a member. The zero value creates a cluster of
 // one node.
 type Bootstrap struct {
-	// Expect is the number of nodes that create a cluster together. Each has the same Secret (16 bytes or
-	// more), from which the authority's key is derived, and the cluster addresses of other nodes in Peers.
+	// Expect is the number of nodes that create a cluster together: those at the first Expect addresses of Join.
+	// If one of the addresses has a cluster already, the node joins that.
 	Expect int
-	Secret []byte
-	Peers  []string
+	// Secret returns the secret (16 bytes or more) that all nodes with Expect have. A member calls it for each node
+	// that wants to join with a secret, so the secret can be replaced while it runs. Nil admits no such node.
+	Secret func() ([]byte, error)
 
 	// Token is a join token of the cluster to join. Join lists cluster addresses of its members; if it is
 	// empty, the addresses in the token are used. A member that knows no leader looks for the others there,

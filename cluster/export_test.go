@@ -136,3 +136,6 @@ func ReadOK(r io.Reader) bool {
 	f, err := readFrame(r)
 	return err == nil && f.op == opOK
 }
+
+// RenewCertificate renews the node's certificate if that is due.
+func (n *Node) RenewCertificate(ctx context.Context) error { return n.renewCertificate(ctx) }

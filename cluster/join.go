@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -9,9 +11,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/cluster/pki"
@@ -60,23 +65,36 @@ func decodeToken(text string) (token, error) {
 	return t, nil
 }
 
-// joinRequest is sent by a joining node. joinAnswer is the response: a code and an error text, or the other
-// fields.
+// joinRequest is sent by a joining node, with either a token or a proof of the join secret.
 type joinRequest struct {
-	Token  string `json:"token"` // id
-	Secret []byte `json:"secret"`
-	CSR    []byte `json:"csr"`
+	Token  string `json:"token,omitempty"`  // id
+	Secret []byte `json:"secret,omitempty"` // of the token
+	Proof  []byte `json:"proof,omitempty"`
 	Member Member `json:"member"`
+
+	proven bool // the receiver has verified Proof
 }
 
+// joinAnswer is the response: a code and an error text, Waiting, or the other fields.
 type joinAnswer struct {
 	Code      model.Code `json:"code,omitempty"`
 	Error     string     `json:"error,omitempty"`
-	Cert      []byte     `json:"cert,omitempty"`
-	CA        []byte     `json:"ca,omitempty"` // PEM
+	Proof     []byte     `json:"proof,omitempty"` // of the join secret, if that of the request was right
+	Waiting   *waiting   `json:"waiting,omitempty"`
+	CA        []byte     `json:"ca,omitempty"`    // PEM
+	CAKey     []byte     `json:"caKey,omitempty"` // PEM
+	Clock     time.Time  `json:"clock,omitzero"`
 	GossipKey []byte     `json:"gossipKey,omitempty"`
 	Keys      []byte     `json:"keys,omitempty"` // the cluster's keys, in the format of their file
 	Peers     []peerAddr `json:"peers,omitempty"`
+}
+
+// err returns the error that the response reports, or nil.
+func (a *joinAnswer) err() error {
+	if a.Code == "" {
+		return nil
+	}
+	return model.Errorf(a.Code, "%s", a.Error)
 }
 
 // maxJoin is the maximum size of a join message in bytes.
@@ -92,9 +110,11 @@ func readJoin(r io.Reader, v any) error {
 // joinTimeout is how long a joining node may take to send its request. Any client can connect to join.
 const joinTimeout = 5 * time.Second
 
-// serveJoin handles joining nodes, a few at a time.
-func (n *Node) serveJoin(ctx context.Context) {
-	ln := n.mux.Listener(transport.Join)
+// serveJoin answers the requests on Join connections, a few at a time, until the listener is closed. It verifies the
+// proof of a request, and adds its own only if that was right: a stranger learns nothing about the secret.
+func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req joinRequest, remote string) *joinAnswer) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	slots := make(chan struct{}, 8)
 	for {
 		c, err := ln.Accept()
@@ -107,31 +127,56 @@ func (n *Node) serveJoin(ctx context.Context) {
 			_ = c.Close()
 			continue
 		}
-		n.spawn(func() {
+		wg.Go(func() {
 			defer func() { _ = c.Close(); <-slots }()
-			_ = c.SetDeadline(time.Now().Add(n.cfg.Timing.Deadline))
+			_ = c.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
 			_ = c.SetReadDeadline(time.Now().Add(joinTimeout))
 			var req joinRequest
 			if err := readJoin(c, &req); err != nil {
-				n.log.Debug("a join request cannot be read", "remote", c.RemoteAddr().String(), "error", err)
+				cfg.Log.Debug("a join request cannot be read", "remote", c.RemoteAddr().String(), "error", err)
 				return
 			}
-			jctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
-			defer cancel()
-			ans, err := n.acceptNode(jctx, req)
-			if err != nil {
-				n.log.Warn("a node was refused", "member", req.Member.Name, "remote", c.RemoteAddr().String(), "error", err)
-				ans = &joinAnswer{Code: model.CodeOf(err), Error: err.Error()}
+			var own []byte
+			if len(req.Proof) > 0 {
+				asker, answerer, err := secret.proofs(c)
+				if err != nil {
+					cfg.Log.Warn("a node wants to join with a secret, and this node has none", "remote", c.RemoteAddr().String(), "error", err)
+				} else if hmac.Equal(req.Proof, asker) {
+					req.proven, own = true, answerer
+				}
 			}
+			ans := answer(req, c.RemoteAddr().String())
+			ans.Proof = own
 			if err := json.NewEncoder(c).Encode(ans); err != nil {
-				n.log.Warn("a joining node did not get its response", "member", req.Member.Name, "error", err)
+				cfg.Log.Info("a joining node did not get its response", "member", req.Member.Name, "error", err)
 			}
 		})
 	}
 }
 
-// acceptNode checks a joining node's token, writes its row and signs its certificate. The leader gives it a
-// vote later.
+// admitNodes handles joining nodes until the port is closed.
+func (n *Node) admitNodes(ctx context.Context) {
+	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinAnswer {
+		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
+		defer cancel()
+		ans, err := (*joinAnswer)(nil), errOtherSecret
+		if req.proven || len(req.Proof) == 0 {
+			ans, err = n.acceptNode(ctx, req)
+		}
+		if err == nil {
+			return ans
+		}
+		level := slog.LevelWarn
+		if model.CodeOf(err) == model.Unavailable { // it asks again
+			level = slog.LevelInfo
+		}
+		n.log.Log(ctx, level, "a node was refused", "member", req.Member.Name, "remote", remote, "error", err)
+		return &joinAnswer{Code: cmp.Or(model.CodeOf(err), model.Internal), Error: err.Error()}
+	})
+}
+
+// acceptNode checks a joining node's token or proof, writes its row and returns the cluster's keys. The leader
+// gives it a vote later.
 func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, error) {
 	m := req.Member
 	if err := validName(m.Name); err != nil {
@@ -140,7 +185,7 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 	if err := CheckAddress(m.ClusterAddr); err != nil {
 		return nil, model.Errorf(model.Invalid, "the cluster address %v", err)
 	}
-	ans, ca := &joinAnswer{}, (*pki.Authority)(nil)
+	ans := &joinAnswer{}
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
 		if err := useToken(tx, req); err != nil {
 			return err
@@ -148,7 +193,7 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 		if err := checkSchema(tx, &m); err != nil {
 			return err
 		}
-		if ca, ans.GossipKey, err = n.authority(tx); err != nil {
+		if ans.GossipKey, err = currentGossipKey(tx); err != nil {
 			return err
 		}
 		if _, ok := state.Get[Member](tx, m.Name); ok && n.isVoter(m.Name) {
@@ -172,10 +217,10 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 	if err != nil {
 		return nil, err
 	}
-	if ans.Cert, err = ca.Sign(req.CSR, pki.Subject{Name: m.Name, Instance: m.Instance, Life: n.cfg.CertLife}, n.now()); err != nil {
+	if ans.CAKey, err = n.ca.KeyPEM(); err != nil {
 		return nil, err
 	}
-	ans.CA = ca.CertPEM()
+	ans.CA, ans.Clock = n.ca.CertPEM(), n.cfg.Now()
 	if len(n.keys.ring.IDs()) > 0 {
 		ans.Keys = n.keys.ring.Text()
 	}
@@ -183,25 +228,19 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 	return ans, nil
 }
 
-// authority returns the cluster's authority and the gossip key. The error's code is Unavailable while this node
-// lacks the cluster's key, and before the leader has written the rows.
-func (n *Node) authority(r state.Reader) (ca *pki.Authority, gossip []byte, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			bad, ok := state.Unreadable(p)
-			if !ok {
-				panic(p)
-			}
-			ca, gossip, err = nil, nil, bad
-		}
-	}()
-	key, ok1 := state.Get[secret](r, secretCAKey)
-	ring, ok2 := state.Get[gossipRing](r, gossipRingKey)
-	if !ok1 || !ok2 {
-		return nil, nil, model.Errorf(model.Unavailable, "the cluster is still starting; try again in a moment")
+// currentGossipKey returns the gossip key that encrypts. The error's code is Unavailable while this node lacks the
+// cluster's key, and before the leader has written the row.
+func currentGossipKey(r state.Reader) ([]byte, error) {
+	ring, err := getSealed[gossipRing](r, gossipRingKey)
+	if err != nil {
+		return nil, err
 	}
-	ca, err = pki.ParseAuthority(n.id.Identity().CAPEM(), key.Value)
-	return ca, ring.Keys[0], err
+	return ring.Keys[0], nil
+}
+
+// joiningMember returns the row that a joining node asks for.
+func joiningMember(cfg Config, self peerAddr, instance string) Member {
+	return Member{Name: cfg.Name, Instance: instance, ClusterAddr: self.Cluster, APIAddr: cfg.APIAddr, Version: cfg.Version, Schema: cfg.Schema}
 }
 
 // join requests a node's identity from a cluster. It writes nothing.
@@ -214,13 +253,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 	if len(addrs) == 0 {
 		addrs = t.Addrs
 	}
-	req, err := pki.NewRequest(cfg.Name)
-	if err != nil {
-		return nil, err
-	}
-	body := joinRequest{Token: t.ID, Secret: t.Secret, CSR: req.CSR, Member: Member{
-		Name: cfg.Name, Instance: instance, ClusterAddr: self.Cluster, APIAddr: cfg.APIAddr, Version: cfg.Version, Schema: cfg.Schema,
-	}}
+	body := joinRequest{Token: t.ID, Secret: t.Secret, Member: joiningMember(cfg, self, instance)}
 	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Deadline)
 	defer cancel()
 	for {
@@ -228,7 +261,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 		for _, addr := range addrs {
 			ans, err := joinAt(ctx, cfg, addr, t.CA, body)
 			if err == nil {
-				return ans.identity(cfg.Name, req)
+				return ans.identity(cfg.Name)
 			}
 			var me *model.Error
 			if errors.As(err, &me) && me.Code != model.Unavailable || errors.Is(err, pki.ErrOtherCluster) {
@@ -250,6 +283,16 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 		return nil, err
 	}
 	defer func() { _ = c.Close() }()
+	ans, err := exchangeJoin(ctx, cfg, c, req)
+	if err != nil {
+		return nil, err
+	}
+	return ans, ans.err()
+}
+
+// exchangeJoin sends a request and reads its response.
+func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) (*joinAnswer, error) {
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	if err := c.SetDeadline(time.Now().Add(cfg.Timing.Deadline)); err != nil {
 		return nil, fmt.Errorf("setting a deadline: %w", err)
 	}
@@ -260,25 +303,21 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 	if err := readJoin(c, &ans); err != nil {
 		return nil, err
 	}
-	if ans.Code != "" {
-		return nil, model.Errorf(ans.Code, "%s", ans.Error)
-	}
 	return &ans, nil
 }
 
-func (a *joinAnswer) identity(name string, req *pki.Request) (*identity, error) {
-	ca, err := pki.ParseCert(a.CA)
+func (a *joinAnswer) identity(name string) (*identity, error) {
+	ca, err := pki.ParseAuthority(a.CA, a.CAKey)
 	if err != nil {
 		return nil, fmt.Errorf("the cluster's authority: %w", err)
 	}
-	b := &identity{record: record{Node: name, Mode: modeJoin, Peers: a.Peers}, gossipKey: a.GossipKey}
+	b := &identity{record: record{Node: name, Mode: modeJoin, Peers: a.Peers}, ca: ca, gossipKey: a.GossipKey, clock: a.Clock}
 	if len(a.Keys) > 0 {
 		if b.given, err = seal.ParseKeyring(a.Keys); err != nil {
 			return nil, fmt.Errorf("the cluster's keys: %w", err)
 		}
 	}
-	b.id, err = req.Identity(a.Cert, ca)
-	return b, err
+	return b, nil
 }
 
 func (n *Node) pkiDir() string { return filepath.Join(n.cfg.DataDir, "pki") }

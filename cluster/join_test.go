@@ -113,36 +113,6 @@ func withOtherSecret(t *testing.T, token string) string {
 	return prefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
-func TestNodesBootstrapTogether(t *testing.T) {
-	t.Parallel()
-	secret := []byte("a secret of the installation")
-	first := freeAddr(t)
-	nodes := make([]*cluster.Node, 3)
-	for i, name := range []string{"alfa", "bravo", "carol"} {
-		cfg := cluster.Config{Name: name, DataDir: t.TempDir(), Bootstrap: cluster.Bootstrap{Expect: 3, Secret: secret, Peers: []string{first}}}
-		if i == 0 {
-			cfg.ClusterAddr = first
-		}
-		var err error
-		if nodes[i], err = open(t, cfg); err != nil {
-			t.Fatal(err)
-		}
-		if i < 2 && nodes[i].HasLeader() {
-			t.Errorf("%d of 3 nodes have a leader", i+1)
-		}
-	}
-	for _, n := range nodes {
-		if err := n.WaitReady(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	waitForVoters(t, nodes[2], 3)
-	poll.Until(t, "the secrets in the state", func() bool {
-		_, err := nodes[1].CreateJoinToken(t.Context(), time.Hour)
-		return err == nil
-	})
-}
-
 func TestHubConnections(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 2)
@@ -165,26 +135,6 @@ func TestHubConnections(t *testing.T) {
 	if _, err := c.Node(0).DialHub(t.Context(), "nobody"); err == nil {
 		t.Error("dialed an unknown member")
 	}
-}
-
-func TestBusCertificateIsPinned(t *testing.T) {
-	t.Parallel()
-	c := clustertest.New(t, 1)
-	ln, err := tls.Listen("tcp", "127.0.0.1:0", c.Node(0).BusTLS())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = ln.Close() }()
-	go func() {
-		if s, err := ln.Accept(); err == nil {
-			_ = s.(*tls.Conn).Handshake()
-		}
-	}()
-	conn, err := tls.Dial("tcp", ln.Addr().String(), pki.PinnedTLS(c.Node(0).Fingerprint(), pki.BusName))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = conn.Close()
 }
 
 func TestDataDirectoryIsLocked(t *testing.T) {

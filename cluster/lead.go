@@ -234,7 +234,8 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
 		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
 	if n.waitForKeys(ctx) {
-		start(NamedDuty{"secrets", n.storeSecrets}, NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"contents", n.collectContents})
+		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
+		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"contents", n.collectContents})
 		start(n.cfg.Duties...)
 	}
 	wg.Wait()

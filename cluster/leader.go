@@ -132,8 +132,6 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		if n.cfg.HandleQuery != nil {
 			return n.cfg.HandleQuery(ctx, body)
 		}
-	case opRenew:
-		return n.renew(peer, body)
 	case opTransfer:
 		return nil, n.handOver(ctx, string(body))
 	case opRemove, opForceRemove:

@@ -19,11 +19,10 @@ const (
 	opReadIndex   = 'q' // the sender's term -> readIndex; leader only
 	opTerm        = 't' // nothing -> the node's term
 	opInfo        = 'i' // nothing -> JSON of info
-	opPeers       = 'h' // JSON list of peers -> the same; before there is a cluster
+	opPeers       = 'h' // JSON list of peers -> the same; while there is no leader
 	opRemove      = 'x' // a name -> nothing; leader only
 	opForceRemove = 'X' // likewise, even if no majority remains
 	opTransfer    = 'm' // a name or nothing -> nothing: transfers the leadership; leader only
-	opRenew       = 'r' // a certificate request -> the certificate, both DER; leader only
 	opQuery       = 'a' // a query for Config.HandleQuery -> its response; leader only
 	opKeys        = 'k' // JSON ids of cluster keys -> those that the node has
 	opOK          = '+'

@@ -4,7 +4,6 @@ package cluster
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +33,8 @@ type Node struct {
 	cfg      Config
 	log      *slog.Logger
 	id       *pki.Holder
+	ca       *pki.Authority // of the nodes
+	secret   *joinSecret
 	instance string // see Member
 	self     peerAddr
 	record   savedRecord // content of node.json
@@ -110,6 +111,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
+	n.cfg.Listener, n.secret = ln, &joinSecret{read: n.cfg.Bootstrap.Secret}
 	boot, err := prepare(ctx, n.cfg, n.self)
 	if err != nil {
 		_ = ln.Close()
@@ -121,6 +123,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}()
 	n.record.record, n.id, n.instance, n.keys = boot.record, pki.NewHolder(boot.id, n.cfg.Now), boot.Instance, boot.keys
+	n.ca = boot.ca
 	n.membership.Store(&membership{})
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
 	n.cfg.Transport.Disconnected = n.peerDisconnected
@@ -142,7 +145,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.authorizing.Store(true)
 	bg, cancel := context.WithCancel(context.Background())
 	n.stop = cancel
-	for _, run := range []func(context.Context){n.watchLeader, n.watchLeaderProcess, n.watchLeadership, n.serveJoin, n.updateOwnRow, n.compact} {
+	for _, run := range []func(context.Context){n.watchLeader, n.watchLeaderProcess, n.watchLeadership, n.admitNodes, n.updateOwnRow, n.compact} {
 		n.spawn(func() { run(bg) })
 	}
 	for _, follow := range []func(*state.View) (time.Duration, error){n.updateMembership, n.recordSchema, n.applyGossipKeys} {
@@ -386,25 +389,14 @@ func (n *Node) stopAll() error {
 
 func (n *Node) Name() string { return n.cfg.Name }
 
-// ClusterID returns the id of the cluster, which its certificates name.
-func (n *Node) ClusterID() string { return n.id.Identity().ClusterID }
-
 // ClusterAddr returns the cluster address that other nodes dial.
 func (n *Node) ClusterAddr() string { return n.self.Cluster }
 
 // GossipAddr returns the gossip address that other nodes use, "" without gossip.
 func (n *Node) GossipAddr() string { return n.self.Gossip }
 
-// Fingerprint returns the SHA-256 of the authority's certificate in hex, which join tokens pin.
+// Fingerprint returns the SHA-256 of the certificate of the nodes' authority in hex, which join tokens pin.
 func (n *Node) Fingerprint() string { return n.id.Identity().Fingerprint() }
-
-// BusTLS returns the TLS configuration for the bus. The node's certificate has the name pki.BusName. The
-// authority's certificate is sent along for agents that know only its fingerprint.
-func (n *Node) BusTLS() *tls.Config {
-	c := n.id.ServerTLS()
-	c.ClientAuth = tls.NoClientCert
-	return c
-}
 
 // Store returns the node's state, for watches and for reads that may be stale.
 func (n *Node) Store() *state.Store { return n.store }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -146,29 +145,19 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 	return true, n.waitForRaft(n.raft.AddNonvoter(id, addr, 0, n.cfg.Timing.Deadline).Error)
 }
 
-// storeSecrets is a duty that writes the authority's key and the first gossip key to the state, if this node
-// has them on disk, so that any member can accept nodes.
+// storeSecrets is a duty that writes the first gossip key and the identity of a new cluster to the state.
 func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
-	ca, err := pki.LoadAuthority(n.pkiDir(), n.id.Identity())
-	if errors.Is(err, pki.ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	key, err := ca.KeyPEM()
-	if err != nil {
-		return err
-	}
 	gossipKey, err := n.gossipKey()
 	if err != nil {
 		return err
 	}
 	return lead.Update(ctx, func(tx *state.Tx) error {
-		if _, ok := state.Get[secret](tx, secretCAKey); ok {
-			return nil
+		if _, ok := state.Get[gossipRing](tx, gossipRingKey); !ok {
+			if err := state.Put(tx, &gossipRing{Keys: [][]byte{gossipKey}, Since: tx.Now()}); err != nil {
+				return err
+			}
 		}
-		return errors.Join(state.Put(tx, &secret{secretCAKey, key}), state.Put(tx, &gossipRing{Keys: [][]byte{gossipKey}, Since: tx.Now()}))
+		return createSite(tx, n.ca.ClusterID())
 	})
 }
 

@@ -80,8 +80,9 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 }
 
 // RestoreSealed replaces the cluster's state by that of a snapshot, on all nodes, and starts a new epoch. The
-// members, join tokens, certificates and keys of this cluster are kept; it may have another size than the
-// cluster of the snapshot. The whole snapshot is verified before anything changes. This node must be a voter
+// members, join tokens, node certificates and keys of this cluster are kept; it may have another size than the
+// cluster of the snapshot. Its id and the authority that agents pin become those of the snapshot.
+// The whole snapshot is verified before anything changes. This node must be a voter
 // and becomes the leader. Concurrent writes are refused, run again on the new state, or end with the code
 // Unknown.
 //

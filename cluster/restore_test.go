@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/poll"
@@ -49,7 +50,7 @@ func waitForSameState(t *testing.T, c *clustertest.Cluster) {
 // The restore runs through a follower.
 func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 	t.Parallel()
-	backups := map[int][]byte{}
+	backups, keys := map[int][]byte{}, map[int]*seal.Keyring{}
 	for _, size := range []int{1, 3} {
 		c := clustertest.New(t, size)
 		for i := range 50 * size { // the log of the larger cluster is longer than that of the new one
@@ -57,6 +58,7 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		keys[size] = exportedKeys(t, c)
 		backups[size] = saveSnapshot(t, c.Node(size-1))
 		for i := range size {
 			c.Kill(i)
@@ -77,8 +79,9 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			busPin(t, via)
 			before := via.Store().Epoch()
-			if err := via.RestoreSnapshot(t.Context(), bytes.NewReader(backups[s.from])); err != nil {
+			if err := via.RestoreSealed(t.Context(), bytes.NewReader(backups[s.from]), keys[s.from]); err != nil {
 				t.Fatal(err)
 			}
 			for i := range s.to {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/state"
@@ -9,7 +10,7 @@ import (
 
 // tables returns the given tables and the cluster's own.
 func tables(given []state.TableDef) (*state.Tables, error) {
-	t, err := state.NewTables(append(ownTables(), given...)...)
+	t, err := state.NewTables(slices.Concat(ownTables(), siteTables(), given)...)
 	if err != nil {
 		return nil, fmt.Errorf("the tables of the state: %w", err)
 	}
@@ -20,7 +21,6 @@ func tables(given []state.TableDef) (*state.Tables, error) {
 func ownTables() []state.TableDef {
 	return []state.TableDef{
 		state.Define[Member](state.TableOptions[Member]{}),
-		state.Define[secret](state.TableOptions[secret]{Secret: true, Sealed: sealedForCluster[secret]}),
 		state.Define[formerMember](state.TableOptions[formerMember]{}),
 		state.Define[gossipRing](state.TableOptions[gossipRing]{Secret: true, Sealed: sealedForCluster[gossipRing]}),
 		state.Define[joinToken](state.TableOptions[joinToken]{Secret: true}),
@@ -70,19 +70,6 @@ func (*formerMember) Table() string            { return "formermember" }
 func (f *formerMember) Key() string            { return f.Instance }
 func (*formerMember) Ranges() []string         { return []string{allFormerMembers} }
 func (*formerMember) Parent() (string, string) { return "", "" }
-
-// secret holds the key of the cluster's authority, which any member needs to accept new ones.
-type secret struct {
-	Name  string `json:"name"`
-	Value []byte `json:"value"`
-}
-
-const secretCAKey = "ca-key" // PEM
-
-func (*secret) Table() string            { return "clustersecret" }
-func (s *secret) Key() string            { return s.Name }
-func (*secret) Ranges() []string         { return nil }
-func (*secret) Parent() (string, string) { return "", "" }
 
 // joinToken is the row of a join token. Only the digest of its secret is stored.
 type joinToken struct {

@@ -32,6 +32,7 @@ type info struct {
 	DiskFree      int64     `json:"diskFree,omitempty"` // bytes
 	DiskTotal     int64     `json:"diskTotal,omitempty"`
 	CertExpires   time.Time `json:"certExpires,omitzero"`
+	Clock         time.Time `json:"clock,omitzero"`        // of its machine
 	GossipKeys    []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
 	ClusterKeys   []string  `json:"clusterKeys,omitempty"` // ids
 	Detail        string    `json:"detail,omitempty"`
@@ -51,7 +52,7 @@ func (n *Node) info() info {
 		},
 		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: string(leader), ContactMs: -1, LastIndex: n.raft.LastIndex(),
 		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), ClusterKeys: n.keys.ring.IDs(), Disk: n.disk.Disk.Problem(),
-		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(),
+		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(),
 	}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
@@ -83,8 +84,8 @@ func (n *Node) info() info {
 
 // Warnings returns what an administrator should look after on this node.
 func (n *Node) Warnings() (all []string) {
-	if p := n.id.Identity().ValidityProblem(n.cfg.Now()); p != "" {
-		all = append(all, "the certificate of this node "+p+", and was not renewed: the log says why; once it has expired, remove the node and let it join again")
+	if w := n.certificateWarning(); w != "" {
+		all = append(all, w)
 	}
 	if n.cfg.Warnings != nil {
 		all = append(all, n.cfg.Warnings()...)

@@ -124,7 +124,11 @@ func (t *joinToken) ends() time.Time {
 }
 
 // useToken checks a joining node's token and counts its use. A node that repeats its request counts once.
+// A node that has proven the join secret needs no token.
 func useToken(tx *state.Tx, req joinRequest) error {
+	if req.proven {
+		return nil
+	}
 	const another = "make a new one with `muster cluster token create` on a member"
 	t, ok := state.Get[joinToken](tx, req.Token)
 	digest := sha256.Sum256(req.Secret)

@@ -103,13 +103,13 @@ func TestMemberProblems(t *testing.T) {
 }
 
 func TestRPC(t *testing.T) {
-	ca, err := pki.NewAuthority("c", time.Now())
+	ca, err := pki.NewAuthority("c")
 	if err != nil {
 		t.Fatal(err)
 	}
 	stuck := make(chan struct{})
 	end := func(name string) *rpc {
-		id, err := ca.Issue(pki.Subject{Name: name}, time.Now())
+		id, err := ca.Issue(pki.Subject{Name: name}, pki.Never())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +248,13 @@ func FuzzJoin(f *testing.F) {
 			}
 		}
 		var req joinRequest
-		_ = readJoin(bytes.NewReader(msg), &req)
+		if _ = readJoin(bytes.NewReader(msg), &req); req.proven {
+			t.Error("a request claims that its proof was verified")
+		}
+		var ans joinAnswer
+		if readJoin(bytes.NewReader(msg), &ans) == nil {
+			_, _ = ans.identity("alfa")
+		}
 		if peers, err := decodePeers(hello); err == nil {
 			for _, p := range peers {
 				if validName(p.Name) != nil {

@@ -1,11 +1,9 @@
-// Package pki creates and stores the certificates of a cluster: one authority per cluster, one certificate per
-// node. All keys are Ed25519, in PEM files below DATA/pki with mode 0600.
+// Package pki creates and stores certificates. A cluster has two authorities: one that its nodes trust, and one that agents
+// pin. All keys are Ed25519; those of a node are in PEM files below DATA/pki with mode 0600.
 package pki
 
 import (
-	"bytes"
 	"crypto/ed25519"
-	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
@@ -26,13 +24,15 @@ const (
 	BusName  = "bus.muster"
 )
 
-// Lifetimes of certificates. They start in the past, since the clocks of nodes differ.
-const (
-	authorityYears = 30
-	// DefaultLife is the default lifetime of a node's certificate.
-	DefaultLife = 365 * 24 * time.Hour
-	clockSlack  = 24 * time.Hour
-)
+// DefaultLife is the default lifetime of a node's certificate.
+const DefaultLife = 365 * 24 * time.Hour
+
+// notBefore returns the start of every certificate. It depends on no clock, so a clock that is ahead cannot cause a
+// certificate that is not valid yet.
+func notBefore() time.Time { return time.Unix(0, 0).UTC() }
+
+// Never returns the end of a certificate that does not expire (RFC 5280, section 4.1.2.5).
+func Never() time.Time { return time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) }
 
 // Authority is a cluster's certificate authority, with its key. It is immutable and safe for concurrent use.
 type Authority struct {
@@ -40,59 +40,18 @@ type Authority struct {
 	key  ed25519.PrivateKey
 }
 
-// NewAuthority creates an authority with a random key for the cluster with that id.
-func NewAuthority(clusterID string, now time.Time) (*Authority, error) {
-	seed := make([]byte, ed25519.SeedSize)
-	if _, err := rand.Read(seed); err != nil {
+// NewAuthority creates an authority with a random key for the cluster with that id. It does not expire.
+func NewAuthority(clusterID string) (*Authority, error) {
+	_, key, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
 		return nil, fmt.Errorf("creating the authority's key: %w", err)
 	}
-	return newAuthority(clusterID, seed, now.Add(-clockSlack))
-}
-
-// Derived is the identity of a cluster that several nodes create together. Each computes it from the same
-// secret.
-type Derived struct {
-	ClusterID string
-	GossipKey []byte // 32 bytes
-	Authority *Authority
-}
-
-// Derive computes a cluster's identity from a secret that all its nodes share. The result is the same on each
-// node, so the secret must be protected like the authority's key. It must have 16 bytes or more.
-func Derive(secret []byte) (*Derived, error) {
-	secret = bytes.TrimSpace(secret)
-	if len(secret) < 16 {
-		return nil, errors.New("the cluster secret is too short: put at least 16 random characters into the file")
-	}
-	part := func(info string, n int) ([]byte, error) {
-		return hkdf.Key(sha256.New, secret, []byte("muster-bootstrap-1"), info, n)
-	}
-	id, err := part("cluster id", 16)
-	if err != nil {
-		return nil, fmt.Errorf("deriving the cluster id: %w", err)
-	}
-	gossip, err := part("gossip key", 32)
-	if err != nil {
-		return nil, fmt.Errorf("deriving the gossip key: %w", err)
-	}
-	seed, err := part("authority", ed25519.SeedSize)
-	if err != nil {
-		return nil, fmt.Errorf("deriving the authority: %w", err)
-	}
-	d := &Derived{ClusterID: hex.EncodeToString(id), GossipKey: gossip}
-	// Fixed dates: all nodes must make the same certificate.
-	d.Authority, err = newAuthority(d.ClusterID, seed, time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC))
-	return d, err
-}
-
-func newAuthority(clusterID string, seed []byte, from time.Time) (*Authority, error) {
-	key := ed25519.NewKeyFromSeed(seed)
 	sum := sha256.Sum256(key.Public().(ed25519.PublicKey))
 	tmpl := &x509.Certificate{
 		SerialNumber:          new(big.Int).SetBytes(sum[:15]),
 		Subject:               pkix.Name{CommonName: "muster cluster authority", Organization: []string{clusterID}},
-		NotBefore:             from.UTC().Truncate(time.Second),
-		NotAfter:              from.UTC().Truncate(time.Second).AddDate(authorityYears, 0, 0),
+		NotBefore:             notBefore(),
+		NotAfter:              Never(),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true,
@@ -141,39 +100,21 @@ func (a *Authority) ClusterID() string { return clusterOf(a.cert) }
 // Subject is the node that a certificate is issued for.
 type Subject struct {
 	Name     string
-	Instance string        // distinguishes the node from others with the same name
-	Life     time.Duration // lifetime from now; 0: DefaultLife
+	Instance string // distinguishes the node from others with the same name
 }
 
-// Sign creates a node's certificate from a certificate request (DER). It uses only the public key of the
-// request, so that the client cannot choose names or usages.
-func (a *Authority) Sign(request []byte, subject Subject, now time.Time) ([]byte, error) {
-	req, err := x509.ParseCertificateRequest(request)
+// Issue creates a key and its certificate, which is valid until the given time.
+func (a *Authority) Issue(subject Subject, until time.Time) (*Identity, error) {
+	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("the certificate request: %w", err)
-	}
-	if err := req.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("the certificate request: %w", err)
-	}
-	pub, ok := req.PublicKey.(ed25519.PublicKey)
-	if !ok {
-		return nil, errors.New("the certificate request: the key must be Ed25519")
+		return nil, fmt.Errorf("creating the node's key: %w", err)
 	}
 	serial := make([]byte, 15)
-	if _, err := rand.Read(serial); err != nil {
-		return nil, fmt.Errorf("creating a serial number: %w", err)
-	}
-	if subject.Life <= 0 {
-		subject.Life = DefaultLife
-	}
-	until := now.UTC().Add(subject.Life)
-	if until.After(a.cert.NotAfter) {
-		until = a.cert.NotAfter
-	}
+	_, _ = rand.Read(serial) // never fails
 	tmpl := &x509.Certificate{
 		SerialNumber: new(big.Int).SetBytes(serial),
 		Subject:      pkix.Name{CommonName: subject.Name, SerialNumber: subject.Instance, Organization: []string{a.ClusterID()}},
-		NotBefore:    now.UTC().Add(-clockSlack),
+		NotBefore:    notBefore(),
 		NotAfter:     until,
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -184,7 +125,7 @@ func (a *Authority) Sign(request []byte, subject Subject, now time.Time) ([]byte
 	if err != nil {
 		return nil, fmt.Errorf("signing the certificate of %s: %w", subject.Name, err)
 	}
-	return der, nil
+	return newIdentity(key, der, a.cert)
 }
 
 // Fingerprint returns the SHA-256 of a certificate's DER in lower-case hex, which join tokens pin.

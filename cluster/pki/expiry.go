@@ -22,6 +22,3 @@ func ValidityProblem(cert *x509.Certificate, now time.Time) string {
 	}
 	return ""
 }
-
-// ValidityProblem is like the function of that name, for the identity's certificate.
-func (id *Identity) ValidityProblem(now time.Time) string { return ValidityProblem(id.cert, now) }

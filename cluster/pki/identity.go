@@ -2,10 +2,8 @@ package pki
 
 import (
 	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -35,56 +33,24 @@ type Identity struct {
 	key       ed25519.PrivateKey
 }
 
-// Request is a new key with a certificate request, which a joining node sends. The key never leaves the node.
-type Request struct {
-	key ed25519.PrivateKey
-	CSR []byte // DER
-}
-
-// NewRequest creates a key and the request for its certificate.
-func NewRequest(name string) (*Request, error) {
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("creating the node's key: %w", err)
-	}
-	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, key)
-	if err != nil {
-		return nil, fmt.Errorf("creating the certificate request: %w", err)
-	}
-	return &Request{key: key, CSR: csr}, nil
-}
-
-// Identity combines the request's key with the certificate that was issued for it (DER). It refuses a
-// certificate of another authority, for another key, or without a cluster id.
-func (r *Request) Identity(certDER []byte, ca *x509.Certificate) (*Identity, error) {
+// newIdentity combines a key with its certificate (DER). It refuses a certificate of another authority, for another
+// key, or without a cluster id.
+func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (*Identity, error) {
 	cert, err := x509.ParseCertificate(certDER)
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificate: %w", err)
 	}
-	if pub, ok := cert.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(r.key.Public()) {
+	if pub, ok := cert.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(key.Public()) {
 		return nil, errors.New("the node's key does not belong to its certificate")
 	}
 	if err := errors.Join(ca.CheckSignatureFrom(ca), cert.CheckSignatureFrom(ca)); err != nil {
 		return nil, fmt.Errorf("the node's certificate is not of this cluster's authority: %w", err)
 	}
-	id := &Identity{Node: cert.Subject.CommonName, Instance: cert.Subject.SerialNumber, ClusterID: clusterOf(cert), CA: ca, cert: cert, key: r.key}
+	id := &Identity{Node: cert.Subject.CommonName, Instance: cert.Subject.SerialNumber, ClusterID: clusterOf(cert), CA: ca, cert: cert, key: key}
 	if id.Node == "" || id.ClusterID == "" || id.ClusterID != clusterOf(ca) {
 		return nil, errors.New("the node's certificate does not name its node and cluster")
 	}
 	return id, nil
-}
-
-// Issue creates a key and its certificate, for the first node of a cluster and for derived authorities.
-func (a *Authority) Issue(subject Subject, now time.Time) (*Identity, error) {
-	req, err := NewRequest(subject.Name)
-	if err != nil {
-		return nil, err
-	}
-	der, err := a.Sign(req.CSR, subject, now)
-	if err != nil {
-		return nil, err
-	}
-	return req.Identity(der, a.cert)
 }
 
 // The files below DATA/pki.
@@ -122,7 +88,7 @@ func Load(dir string) (*Identity, error) {
 	if cert == nil || err != nil {
 		return nil, fmt.Errorf("%s is damaged: a certificate is missing: %w", nodeFile, err)
 	}
-	id, err := (&Request{key: key}).Identity(cert.Bytes, ca)
+	id, err := newIdentity(key, cert.Bytes, ca)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", nodeFile, err)
 	}
@@ -170,13 +136,9 @@ func (id *Identity) CAPEM() []byte { return certPEM(id.CA.Raw) }
 // Expires returns when the certificate expires.
 func (id *Identity) Expires() time.Time { return id.cert.NotAfter }
 
-// Renewable reports whether less than a third of the certificate's lifetime is left.
-func (id *Identity) Renewable(now time.Time) bool {
-	life := id.cert.NotAfter.Sub(id.cert.NotBefore.Add(clockSlack))
-	return id.cert.NotAfter.Sub(now) < life/3
-}
-
-func (id *Identity) tlsCert() *tls.Certificate {
+// Certificate returns the key and the chain for TLS. The chain includes the authority, so that a client that knows only
+// its fingerprint can pin it.
+func (id *Identity) Certificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{id.cert.Raw, id.CA.Raw}, PrivateKey: id.key, Leaf: id.cert}
 }
 
@@ -207,12 +169,11 @@ func (h *Holder) Identity() *Identity { return h.id.Load() }
 func (h *Holder) Replace(id *Identity) { h.id.Store(id) }
 
 // ServerTLS returns the configuration for a listener. It verifies a client certificate only if the client sends
-// one; callers that need one must check the connection's PeerCertificates. The authority is sent along, so that
-// a client that knows only its fingerprint can pin it.
+// one; callers that need one must check the connection's PeerCertificates.
 func (h *Holder) ServerTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, Time: h.now, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: poolOf(h.Identity().CA),
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.Identity().tlsCert(), nil },
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
 	}
 }
 
@@ -220,7 +181,7 @@ func (h *Holder) ServerTLS() *tls.Config {
 func (h *Holder) ClientTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, Time: h.now, RootCAs: poolOf(h.Identity().CA), ServerName: NodeName,
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return h.Identity().tlsCert(), nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
 	}
 }
 

@@ -1,7 +1,6 @@
 package pki_test
 
 import (
-	"bytes"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -9,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/muster-hq/muster/cluster/pki"
 )
@@ -49,58 +47,8 @@ func TestIdentityIsSavedPrivately(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ca2.Issue(pki.Subject{Name: "bravo"}, time.Now()); err != nil {
+	if _, err := ca2.Issue(pki.Subject{Name: "bravo"}, pki.Never()); err != nil {
 		t.Errorf("the loaded authority cannot sign: %v", err)
-	}
-}
-
-func TestSignIgnoresRequestedNames(t *testing.T) {
-	ca, _ := newCluster(t, "c1", "alfa")
-	req, err := pki.NewRequest("alfa")
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := ca.Sign(req.CSR, pki.Subject{Name: "mallory"}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	id, err := req.Identity(der, ca.Cert())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if id.Node != "mallory" {
-		t.Errorf("signed for %q", id.Node)
-	}
-	other, _ := newCluster(t, "c2", "x")
-	if _, err := req.Identity(der, other.Cert()); err == nil {
-		t.Error("a certificate of another authority was taken")
-	}
-	if _, err := ca.Sign([]byte("no request"), pki.Subject{Name: "alfa"}, time.Now()); err == nil {
-		t.Error("garbage was signed")
-	}
-}
-
-func TestDeriveIsDeterministic(t *testing.T) {
-	a, err := pki.Derive([]byte("0123456789abcdef\n"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := pki.Derive([]byte("0123456789abcdef"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a.ClusterID != b.ClusterID || !bytes.Equal(a.GossipKey, b.GossipKey) || !a.Authority.Cert().Equal(b.Authority.Cert()) {
-		t.Error("two nodes derived different clusters from one secret")
-	}
-	c, err := pki.Derive([]byte("0123456789abcdeg"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a.ClusterID == c.ClusterID || a.Authority.Cert().Equal(c.Authority.Cert()) {
-		t.Error("another secret gave the same cluster")
-	}
-	if _, err := pki.Derive([]byte("short")); err == nil || !strings.Contains(err.Error(), "16") {
-		t.Errorf("short secret: %v", err)
 	}
 }
 
@@ -123,7 +71,7 @@ func TestPinning(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	ca, err := pki.NewAuthority("c1", time.Now())
+	ca, err := pki.NewAuthority("c1")
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -132,30 +80,18 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"), []byte{})
 	f.Fuzz(func(_ *testing.T, cert, key []byte) {
 		_, _ = pki.ParseAuthority(cert, key)
-		_, _ = ca.Sign(cert, pki.Subject{Name: "x"}, time.Unix(0, 0))
 	})
 }
 
 func newCluster(t *testing.T, cluster, node string) (*pki.Authority, *pki.Identity) {
 	t.Helper()
-	ca, err := pki.NewAuthority(cluster, time.Now())
+	ca, err := pki.NewAuthority(cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := ca.Issue(pki.Subject{Name: node}, time.Now())
+	id, err := ca.Issue(pki.Subject{Name: node}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return ca, id
-}
-
-func TestIdentityIsRenewableWithAThirdOfItsLifeLeft(t *testing.T) {
-	ca, _ := newCluster(t, "c1", "alfa")
-	id, err := ca.Issue(pki.Subject{Name: "alfa", Instance: "i", Life: time.Hour}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if id.Renewable(time.Now().Add(39*time.Minute)) || !id.Renewable(time.Now().Add(41*time.Minute)) {
-		t.Error("renewable at the wrong time")
-	}
 }

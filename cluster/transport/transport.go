@@ -262,6 +262,18 @@ func DialJoin(ctx context.Context, addr, fingerprint string, opt Options) (net.C
 	return dial(ctx, addr, Join, pki.PinnedTLS(fingerprint, pki.NodeName), opt.withDefaults())
 }
 
+// DialUnverified opens a Join connection to any server. The caller must authenticate it with the help of Binding.
+func DialUnverified(ctx context.Context, addr string, opt Options) (net.Conn, error) {
+	return dial(ctx, addr, Join, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true}, opt.withDefaults())
+}
+
+// Binding returns a value that only the two ends of a connection of this package know (RFC 9266). A proof over it is
+// useless on any other connection.
+func Binding(c net.Conn) ([]byte, error) {
+	cs := c.(interface{ ConnectionState() tls.ConnectionState }).ConnectionState()
+	return cs.ExportKeyingMaterial("EXPORTER-Channel-Binding", nil, 32)
+}
+
 func dial(ctx context.Context, addr string, k Kind, cfg *tls.Config, opt Options) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, opt.HandshakeTimeout)
 	defer cancel()

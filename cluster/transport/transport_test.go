@@ -227,7 +227,7 @@ func closed(t *testing.T, c net.Conn) {
 
 func authority(t testing.TB) *pki.Authority {
 	t.Helper()
-	ca, err := pki.NewAuthority(t.Name(), time.Now())
+	ca, err := pki.NewAuthority(t.Name())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,7 +236,7 @@ func authority(t testing.TB) *pki.Authority {
 
 func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *transport.Mux {
 	t.Helper()
-	id, err := ca.Issue(pki.Subject{Name: name}, time.Now())
+	id, err := ca.Issue(pki.Subject{Name: name}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}

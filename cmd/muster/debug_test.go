@@ -70,7 +70,7 @@ func TestDebug(t *testing.T) {
 	if code != exitDone || !strings.Contains(out, "acme") {
 		t.Errorf("a table: status %d, %s", code, out)
 	}
-	for table, shown := range map[string]string{"clustersecret": `"for": "_cluster"`, "jointoken": "(secret)"} {
+	for table, shown := range map[string]string{"gossipring": `"for": "_cluster"`, "busauthority": `"for": "_site"`, "jointoken": "(secret)"} {
 		out, _, code = muster(t, "cluster", "debug", "state", n.data, table, "-o", "json")
 		if code != exitDone || !strings.Contains(out, shown) || strings.Contains(out, "digest") || strings.Contains(out, "BEGIN") {
 			t.Errorf("%s: status %d, %s", table, code, out)
@@ -80,7 +80,7 @@ func TestDebug(t *testing.T) {
 	if code != exitDone || !strings.Contains(out, "admin") || strings.Contains(out, "argon2") || !strings.Contains(out, "(secret)") {
 		t.Errorf("users: status %d, %s", code, out)
 	}
-	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "clustersecret", "nothing"); code != exitFailed || !strings.Contains(errs, "no row") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "busauthority", "nothing"); code != exitFailed || !strings.Contains(errs, "no row") {
 		t.Errorf("a missing row: status %d, %s", code, errs)
 	}
 	for path, sum := range digests(t, n.data) {

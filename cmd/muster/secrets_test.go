@@ -178,7 +178,7 @@ func noKeysIn(t *testing.T, n *node, ring *seal.Keyring, caKey []byte) {
 		}
 		secrets = append(secrets, caKey, bytes.Trim(text, `"`)[100:])
 	}
-	out, errs, code := muster(t, "cluster", "debug", "state", n.data, "clustersecret", "-o", "json")
+	out, errs, code := muster(t, "cluster", "debug", "state", n.data, "gossipring", "-o", "json")
 	if code != exitDone {
 		t.Fatalf("cluster debug state: %s", errs)
 	}

@@ -221,7 +221,7 @@ func TestServerWithConfigFileOnly(t *testing.T) {
 // A node that waits for others answers requests.
 func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
 	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
-	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1,127.0.0.1:2", "--token-file", secret).start()
+	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", "--token-file", secret).start()
 	poll.Until(t, "a response", func() bool {
 		res, err := http.Get("http://" + n.http + "/readyz")
 		if err != nil {

@@ -110,8 +110,8 @@ func TestSnapshotCommands(t *testing.T) {
 		t.Errorf("verify with the encrypted keys: status %d, %s%s", code, out, errs)
 	}
 	fresh.do(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
-	after := fresh.status(pw) // the users are those of the snapshot
-	if after.Epoch <= before.Epoch || after.Cluster != before.Cluster || len(after.Members) != 1 || after.Members[0].Name != "m1" {
+	after := fresh.status(pw) // the users and the id are those of the snapshot
+	if after.Epoch <= before.Epoch || after.Cluster == before.Cluster || len(after.Members) != 1 || after.Members[0].Name != "m1" {
 		t.Errorf("before %+v, after %+v", before, after)
 	}
 	if out := fresh.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {

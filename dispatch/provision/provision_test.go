@@ -250,7 +250,7 @@ func (l *leader) Update(ctx context.Context, fn func(tx *state.Tx) error) error 
 
 func (w *fixture) queries() provision.DriverQueries {
 	return provision.DriverQueries{
-		Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}}, ClusterID: "here", View: w.db.View,
+		Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}}, ClusterID: func() string { return "here" }, View: w.db.View,
 		Addresses: func() (string, []string) { return "http://192.0.2.9:8000", []string{"amqps://192.0.2.9:5671"} },
 		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
 			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)

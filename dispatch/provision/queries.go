@@ -21,8 +21,8 @@ type DriverQueries struct {
 	Addresses func() (node string, bus []string)
 	// MachineToken returns the enrolment token of an instance.
 	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
-	// ClusterID marks the objects that drivers create.
-	ClusterID string
+	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
+	ClusterID func() string
 	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
 	Reach func(organization string) drivers.Reach
 	// View returns the state with all commits so far.

@@ -68,7 +68,13 @@ function saveSnapshot() {
   openDirectForm({
     title: "Save a snapshot",
     verb: "Save snapshot",
-    children: html`<p>The file has the whole state. To restore its secrets, you also need the file of <code>muster cluster key export</code>.</p>`,
+    children: html`
+      <p>The file has the whole state, but not the keys that open it.</p>
+      <p class="notice drift">
+        After the loss of all nodes, this snapshot can only be restored with the cluster's keys. Export them on a node, and keep them
+        apart from the snapshots: <code>muster cluster key export muster.keys</code>
+      </p>
+    `,
     command: command("cluster", "snapshot", "save", "muster.snapshot"),
     submit: () => download({ path: "/cluster/snapshot" }, "muster.snapshot"),
   });
@@ -85,11 +91,12 @@ function rotateKey() {
 }
 
 function Backup({ cluster: { backup, key } }) {
-  const last = backup?.time && html`Last scheduled snapshot: <${Time} value=${backup.time} />, ${bytes(backup.bytes ?? 0)}`;
+  const last = backup?.time && html`Last scheduled snapshot: <${Time} value=${backup.time} />, ${bytes(backup.bytes ?? 0)}.`;
   return html`
     <${Card} title="Backup">
       <${Option} title="Snapshot" action=${{ label: "Save snapshot", run: saveSnapshot }}>
-        ${last || "This node has saved no scheduled snapshot."}<${ErrorMessage} error=${backup?.error} />
+        ${last || "This node has saved no scheduled snapshot."} To restore one on new nodes, you also need the exported cluster keys.
+        <${ErrorMessage} error=${backup?.error} />
       <//>
       <${Option} title="Cluster key" action=${!key.rotating && { label: "Rotate key", run: rotateKey }}>
         <code>${key.id}</code> ${key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`}

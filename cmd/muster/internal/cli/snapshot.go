@@ -50,10 +50,10 @@ It contains secrets: protect it like a password.`},
 					f.Bool("yes", false, "do not ask")
 					keyFileFlags(f, ", of the cluster that the snapshot is of")
 				},
-				long: `Replace the state of the running cluster by a snapshot, on all nodes at once. The members, join tokens, certificates and keys
-of the cluster remain. So a snapshot of three nodes can be restored into one, into five, or into a new cluster. The secrets in
-it need the key of the cluster in which it was saved: for another cluster, give the key with --key-file. It is used once, and
-not stored.
+				long: `Replace the state of the running cluster by a snapshot, on all nodes at once. The members, join tokens, node certificates and keys
+of the cluster remain. So a snapshot of three nodes can be restored into one, into five, or into a new cluster. That cluster
+takes over the id and the CA that agents pin, so they connect to it by themselves. The secrets in the snapshot need the key of the
+cluster in which it was saved: for another cluster, give the key with --key-file, and export that cluster's own keys afterwards.
 
 A new epoch begins, so older cursors and ETags are invalid. Changes that were open in the snapshot continue: those that had
 not been sent are sent now, even if they were done since, so check them first. Users and passwords are those of the
@@ -114,6 +114,9 @@ func restoreSnapshot(s *session) error {
 	if ring != nil {
 		keys = ring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
+	}
+	if ring != nil && !ring.Has(st.Key.ID) {
+		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes", s.text("key-file"))
 	}
 	f, _, err := openSnapshot(s.args[0])
 	if err != nil {

@@ -275,9 +275,19 @@ func (m *server) reopen(ctx context.Context) error {
 	return err
 }
 
-// enrolTokens encodes enrolment tokens, which alone contain the private key. ca is the digest of the CA that agents
-// accept, "" for the system's.
-type enrolTokens struct{ ca string }
+// enrolTokens encodes enrolment tokens, which alone contain the private key.
+type enrolTokens struct{ hubs bool }
+
+func (c config) enrolTokens() enrolTokens { return enrolTokens{hubs: c.Bus == ""} }
+
+// pin returns the digest of the CA that agents accept. It is "" with an external broker, whose certificate is verified by the
+// CAs of each machine.
+func (e enrolTokens) pin(r state.Reader) string {
+	if !e.hubs {
+		return ""
+	}
+	return cluster.BusFingerprint(r)
+}
 
 // CreateEnrolToken creates a token for an environment. The errors are those of orchestrate.CreateEnrolToken.
 func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error) {
@@ -298,7 +308,7 @@ func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses in
 		return "", "", err
 	}
 	t := wire.EnrolToken{
-		ID: hex.EncodeToString(raw[ed25519.SeedSize:]), Seed: raw[:ed25519.SeedSize], CA: e.ca,
+		ID: hex.EncodeToString(raw[ed25519.SeedSize:]), Seed: raw[:ed25519.SeedSize], CA: e.pin(tx),
 		Key: key.Public().(ed25519.PublicKey), Organization: org.Name, Environment: env.Name,
 	}
 	if _, err := orchestrate.CreateEnrolToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey), uses, expires, tx.Actor()); err != nil {
@@ -317,7 +327,7 @@ func (e enrolTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string,
 	if err != nil {
 		return "", err
 	}
-	t := wire.EnrolToken{ID: id, Seed: seed, CA: e.ca, Key: key.Public().(ed25519.PublicKey)}
+	t := wire.EnrolToken{ID: id, Seed: seed, CA: e.pin(r), Key: key.Public().(ed25519.PublicKey)}
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization, t.Environment = doc.Organization, doc.Environment
 	}

@@ -357,7 +357,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		if err != nil {
 			return err
 		}
-		_, text, err = enrolTokens{n.Fingerprint()}.CreateEnrolToken(tx, org.ID, env.ID, 0, time.Time{})
+		_, text, err = enrolTokens{hubs: true}.CreateEnrolToken(tx, org.ID, env.ID, 0, time.Time{})
 		return err
 	})
 	if err != nil {

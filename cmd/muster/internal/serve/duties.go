@@ -234,9 +234,9 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 // queries returns the node's access to drivers.
 func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
-		Drivers: d.cfg.machines(), MachineToken: enrolTokens{d.cfg.pin(n)}.MachineToken,
+		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
-		ClusterID: n.ClusterID(), View: n.View, Reach: d.cfg.reachOf,
+		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf,
 	}
 }
 

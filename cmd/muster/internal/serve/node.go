@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -178,39 +179,31 @@ func (m *server) end(err error) {
 	}
 }
 
-// bootstrap returns how to start if the data directory is empty.
+// bootstrap returns how to start if the data directory is empty. The flags of the first start may stay, and the token's
+// file may be gone then.
 func (c config) bootstrap() (cluster.Bootstrap, error) {
-	var b cluster.Bootstrap
-	if c.isMember() { // the flags of the first start may stay; the token's file may be gone
-		return cluster.Bootstrap{Join: list(c.Join)}, nil
-	}
-	var token []byte
-	if c.TokenFile != "" {
-		t, err := os.ReadFile(c.TokenFile)
-		if err != nil {
-			return b, fmt.Errorf("read the token: %w", err)
-		}
-		if token = []byte(strings.TrimSpace(string(t))); len(token) == 0 {
-			return b, fmt.Errorf("the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
-		}
-	}
-	peers := list(c.Join)
+	b := cluster.Bootstrap{Join: list(c.Join)}
 	if c.BootstrapExpect > 1 {
-		return cluster.Bootstrap{Expect: c.BootstrapExpect, Secret: token, Peers: peers}, nil
+		b.Expect, b.Secret = c.BootstrapExpect, c.readTokenFile
+		return b, nil
 	}
-	if len(peers) > 0 || len(token) > 0 {
-		return cluster.Bootstrap{Join: peers, Token: string(token)}, nil
+	if c.isMember() || c.TokenFile == "" {
+		return b, nil
 	}
-	return b, nil
+	token, err := c.readTokenFile()
+	b.Token = string(token)
+	return b, err
 }
 
-// pin returns the digest of the CA that enrolment tokens contain. It is "" with an external broker, whose certificate is verified by the
-// CAs of each machine.
-func (c config) pin(n *cluster.Node) string {
-	if c.Bus != "" {
-		return ""
+func (c config) readTokenFile() ([]byte, error) {
+	text, err := os.ReadFile(c.TokenFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the token: %w", err)
 	}
-	return n.Fingerprint()
+	if text = bytes.TrimSpace(text); len(text) == 0 {
+		return nil, fmt.Errorf("the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
+	}
+	return text, nil
 }
 
 // clusterDir holds the state of the cluster membership.
@@ -285,7 +278,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	installs := m.installs(n)
 	machines := duties.queries(n)
 	rest, err := api.New(api.Config{
-		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: enrolTokens{m.cfg.pin(n)}.CreateEnrolToken,
+		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: m.cfg.enrolTokens().CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet,
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n},

@@ -49,6 +49,8 @@ cluster addresses of all:
 
   muster server --name n1 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file secret
 
+The secret only admits nodes. To replace it, write another into the file on all nodes.
+
 Every flag is also a key of the YAML file given with --config, and an environment variable: --bus-listen is
 bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the file.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

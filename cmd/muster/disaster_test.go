@@ -1,0 +1,168 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
+)
+
+// disaster runs the commands of the section "Recover from the loss of all nodes" with real processes. Only directories and addresses
+// are replaced.
+type disaster struct {
+	t     *testing.T
+	bin   string
+	dir   string  // the working directory, which also holds /media
+	nodes []*node // only their addresses and directories are used
+
+	backUp, start, restore string // blocks of the page
+}
+
+func newDisaster(t *testing.T) *disaster {
+	d := &disaster{t: t, bin: testenv.Programs(t), dir: t.TempDir()}
+	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")), "### Recover from the loss of all nodes\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	parts := strings.Split(strings.ReplaceAll(section, "```sh\n", "```"), "```")
+	if len(parts) != 7 {
+		t.Fatalf("the section must have three blocks of commands:\n%s", section)
+	}
+	d.backUp, d.start, d.restore = parts[1], parts[3], parts[5]
+	ports := testPorts(t, 12)
+	for i := range 3 {
+		d.nodes = append(d.nodes, nodeOn(t, ports[4*i:], fmt.Sprint("n", i+1)))
+	}
+	for _, dir := range []string{"media/safe", "media/keys"} {
+		must(t, os.MkdirAll(filepath.Join(d.dir, dir), 0o700))
+	}
+	d.write("passphrase", "a passphrase for this test\n")
+	return d
+}
+
+func (d *disaster) write(name, text string) {
+	must(d.t, os.WriteFile(filepath.Join(d.dir, name), []byte(text), 0o600))
+}
+
+// shell returns a shell that runs commands on the machine of a node, whose configuration is in variables.
+func (d *disaster) shell(n *node, commands string) *exec.Cmd {
+	places := []string{"/var/lib/muster", n.data, "/media/", d.dir + "/media/"}
+	for _, other := range d.nodes {
+		places = append(places, other.name+":8001", other.cluster)
+	}
+	cmd := exec.Command("bash", "-e", "-c", strings.NewReplacer(places...).Replace(commands))
+	cmd.Dir, cmd.Env = d.dir, []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_API=" + n.api()}
+	for flag := range slices.Chunk(n.args[3:], 2) { // those after the name
+		cmd.Env = append(cmd.Env, "MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag[0][2:], "-", "_"))+"="+flag[1])
+	}
+	return cmd
+}
+
+// run runs commands that must succeed, and returns their output.
+func (d *disaster) run(n *node, commands string) string {
+	d.t.Helper()
+	out, err := d.shell(n, commands).CombinedOutput()
+	if err != nil {
+		d.t.Fatalf("%v\n%s\nprints\n%s", err, commands, out)
+	}
+	return string(out)
+}
+
+// spawn starts a command in the background, and returns a function that kills it.
+func (d *disaster) spawn(n *node, command string) (kill func()) {
+	cmd, log := d.shell(n, "exec "+command), &output{}
+	cmd.Stderr = log
+	must(d.t, cmd.Start())
+	kill = func() { _ = cmd.Process.Signal(syscall.SIGKILL); _ = cmd.Wait() }
+	d.t.Cleanup(func() {
+		if kill(); d.t.Failed() {
+			d.t.Logf("%s said:\n%s", command, log)
+		}
+	})
+	return kill
+}
+
+// startNodes starts the three nodes. It returns the one with the administrator's password, and a function that kills all and
+// deletes their disks.
+func (d *disaster) startNodes(secret string) (first *node, lose func()) {
+	d.write("secret", secret)
+	var kills []func()
+	for i, line := range strings.Split(strings.TrimSpace(d.start), "\n") {
+		kills = append(kills, d.spawn(d.nodes[i], line))
+	}
+	poll.Until(d.t, "the administrator", func() bool {
+		i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.login(n.passwordFile()) == nil })
+		first = d.nodes[max(i, 0)]
+		return i >= 0
+	})
+	first.waitVoters(first.passwordFile(), 3)
+	return first, func() {
+		for i, kill := range kills {
+			kill()
+			must(d.t, os.RemoveAll(d.nodes[i].data))
+		}
+	}
+}
+
+// startAgent starts an agent that knows only one node, and waits until it is enrolled.
+func (d *disaster) startAgent(name string, n *node) {
+	d.spawn(n, fmt.Sprintf("muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
+	poll.Until(d.t, "the enrolment of "+name, func() bool {
+		_, err := os.Stat(filepath.Join(d.dir, name, "state", "identity.json"))
+		return err == nil
+	})
+}
+
+const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
+
+func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: starts six nodes and four agents in their own processes")
+	}
+	t.Parallel()
+	d := newDisaster(t)
+	first, lose := d.startNodes("the secret of the first cluster")
+	d.write("password", mustRead(t, first.passwordFile()))
+	d.write("conf.ftl", "${key} ${round}\n")
+	d.write("web.yaml", `name: web
+files: [{name: conf, path: /conf, mode: "600", template: {name: conf}}]
+parameters:
+  - {name: Key, key: key, schema: {type: string, secret: true}, value: s3cret}
+  - {name: Round, key: round, schema: {type: string}, value: before}`)
+	d.run(first, asFormerAdministrator+`muster organization create acme; muster environment create Prod
+		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
+		muster enrol-token create --application web --token-only > token`)
+	have := func(text string, hosts ...string) {
+		t.Helper()
+		for _, host := range hosts {
+			poll.Until(t, host+" to have "+text, func() bool {
+				found, _ := os.ReadFile(filepath.Join(d.dir, host, "root", "conf"))
+				return string(found) == text+"\n"
+			})
+		}
+	}
+	for i, n := range d.nodes {
+		d.startAgent(fmt.Sprint("web", i), n)
+	}
+	have("s3cret before", "web0", "web1", "web2")
+	id := first.status(first.passwordFile()).Cluster
+	d.run(first, asFormerAdministrator+d.backUp)
+
+	lose()
+	first, _ = d.startNodes("the secret of the second cluster")
+	if out := d.run(first, d.restore); !strings.Contains(out, "does not open the snapshots that this cluster saves") {
+		t.Errorf("the restore does not ask for a new export:\n%s", out)
+	}
+
+	d.run(first, asFormerAdministrator+"muster setting set round after")
+	d.startAgent("late", first) // with the token from before the loss
+	have("s3cret after", "web0", "web1", "web2", "late")
+	if now := first.status(filepath.Join(d.dir, "password")).Cluster; now != id {
+		t.Errorf("the cluster was %s, and is %s", id, now)
+	}
+}
