@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // Line is a line in a file of which the rest is left alone.
@@ -54,12 +56,17 @@ func (l *Line) Validate(string) error {
 	return nil
 }
 
-func checkLinePattern(attribute, pattern string) error {
-	if len(pattern) > 512 {
+// maxLinePattern is the largest pattern.Cost of a regular expression for lines.
+const maxLinePattern = 2000
+
+func checkLinePattern(attribute, text string) error {
+	if len(text) > 512 {
 		return fmt.Errorf("%s is longer than 512 bytes", attribute)
 	}
-	if _, err := regexp.Compile(pattern); err != nil {
+	if _, err := pattern.Cost(text, maxLinePattern); errors.Is(err, pattern.ErrTooLarge) {
+		return fmt.Errorf("%s: %w", attribute, err)
+	} else if err != nil {
 		return fmt.Errorf("%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences", attribute)
 	}
-	return checkOneLine(attribute, pattern)
+	return checkOneLine(attribute, text)
 }

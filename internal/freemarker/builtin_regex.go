@@ -1,14 +1,19 @@
 package freemarker
 
 import (
+	"errors"
 	"math"
 	"regexp"
-	"regexp/syntax"
 	"strings"
+
+	bounded "github.com/muster-hq/muster/internal/pattern"
 )
 
 // maxRegexp is how long a regular expression may be: repetitions multiply what it takes to compile.
 const maxRegexp = 4 << 10
+
+// maxRegexpCost is the largest pattern.Cost of a regular expression.
+const maxRegexpCost = 10_000
 
 func regexBuiltin(name string) (builtin, bool) {
 	switch name {
@@ -56,10 +61,13 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	if len(text) > maxRegexp {
 		c.fail(Limit, "the expression %s is longer than %d bytes", c.r.code(c.x.args[0]), maxRegexp)
 	}
-	re, err := regexp.Compile(text)
-	if err == nil {
-		c.r.spend(c.x.start, effort(text, len(c.text())))
-	} else {
+	re, cost, err := bounded.Compile(text, maxRegexpCost)
+	switch {
+	case err == nil: // it cannot be cut off once it runs, and takes time by the product of the sizes
+		c.r.spend(c.x.start, min(100+cost+(cost+2)*len(c.text())/256, math.MaxInt32))
+	case errors.Is(err, bounded.ErrTooLarge):
+		c.fail(Limit, "%s: %v", c.r.code(c.x.args[0]), err)
+	default:
 		c.fail(BadValue, "the regular expression %s is not valid here; look-around and back-references are not supported", c.r.code(c.x.args[0]))
 	}
 	return re
@@ -67,18 +75,6 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 
 // room is how many things of a size may still be made, and one more: counting as many fails.
 func (c *call) room(size int) int { return max(c.r.limits.Work-c.r.work, 0)/size + 1 }
-
-// effort is how many steps a regular expression counts on a string: it cannot be cut off once it runs, and takes time by the
-// product of their sizes.
-func effort(pattern string, text int) int {
-	size := len(pattern)
-	if re, err := syntax.Parse(pattern, syntax.Perl); err == nil {
-		if prog, err := syntax.Compile(re.Simplify()); err == nil {
-			size = len(prog.Inst)
-		}
-	}
-	return min(100+size*text/256, math.MaxInt32)
-}
 
 func (c *call) replace() *Value {
 	s, old, with, flags := c.text(), c.textArg(0), c.textArg(1), c.textArgOr(2, "")

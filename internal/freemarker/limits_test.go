@@ -23,6 +23,8 @@ func TestEachLimitCutsOff(t *testing.T) {
 		"function":            {"\n<#function f x><#return f(x + 1)></#function>${f(1)}", Limits{}},
 		"interpreted":         {"<#assign t = r'<@t?interpret/>'>\n<@t?interpret/>", Limits{}},
 		"evaluated":           {"<#assign t = 't?eval'>\n${t?eval}", Limits{}},
+		"repetitions":         {"\n${'a'?matches('(?:aaaaaaaaaaaaaaaaaaaa){1000}')?c}", Limits{}},
+		"ranges without case": {"\n${'a'?replace('[B-\U0001e942][B-\U0001e942]', '', 'ri')}", Limits{}},
 		"padding":             {"\n${''?left_pad(2000000000)}", Limits{}},
 		"work":                {"\n<#list 1..1000 as x><#assign s = ''?right_pad(1000)></#list>", Limits{Work: 10_000}},
 		"replace":             {"\n${''?left_pad(100000)?replace(' ', ''?left_pad(100000))}", Limits{}},

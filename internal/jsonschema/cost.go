@@ -3,8 +3,8 @@ package jsonschema
 import (
 	"encoding/json"
 	"errors"
-	"math"
-	"regexp/syntax"
+
+	"github.com/muster-hq/muster/internal/pattern"
 )
 
 // maxSize is the largest size of a schema, as sizeOf counts it.
@@ -12,51 +12,42 @@ const maxSize = 5000
 
 var errTooLarge = errors.New("it is too large: use fewer rules, and shorter repetitions in patterns")
 
-// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the length of its patterns
-// with all repetitions written out.
-func sizeOf(v any) int {
+// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the cost of its patterns. It
+// stops counting above limit.
+func sizeOf(v any, limit int) int {
 	size := 1
 	switch v := v.(type) {
 	case []any:
 		for _, e := range v {
-			size += sizeOf(e)
+			size += sizeOf(e, limit-size)
 		}
 	case map[string]any:
 		size = 10
 		for word, e := range v {
-			size += sizeOf(e)
+			size += sizeOf(e, limit-size)
 			if text, ok := e.(string); ok && word == "pattern" {
-				size += patternSize(text)
+				size += patternSize(text, limit-size)
 			}
 			if patterns, ok := e.(map[string]any); ok && word == "patternProperties" {
 				for text := range patterns {
-					size += patternSize(text)
+					size += patternSize(text, limit-size)
 				}
 			}
 		}
 	}
-	return min(size, math.MaxInt32)
+	return size
 }
 
-// patternSize returns the length of a regular expression with all repetitions written out. It compiles nothing, since that takes as long
-// as the expression is then.
-func patternSize(text string) int {
-	re, err := syntax.Parse(text, syntax.Perl)
-	if err != nil {
-		return 0 // Compile refuses it
+// patternSize returns the cost of a regular expression, or more than limit.
+func patternSize(text string, limit int) int {
+	cost, err := pattern.Cost(text, limit)
+	switch {
+	case errors.Is(err, pattern.ErrTooLarge):
+		return max(limit, 0) + 1
+	case err != nil: // Compile refuses it and says why; parsing it was work, too
+		return maxSize / 10
 	}
-	return expandedSize(re)
-}
-
-func expandedSize(re *syntax.Regexp) int {
-	size := 1 + len(re.Rune)/2 // characters, or ranges of them
-	for _, sub := range re.Sub {
-		size += expandedSize(sub)
-	}
-	if re.Op == syntax.OpRepeat {
-		size *= max(re.Min, re.Max, 1)
-	}
-	return min(size, math.MaxInt32)
+	return cost
 }
 
 // Checker checks the values of one request. It bounds what all checks take together, since a check cannot be interrupted. The zero value is

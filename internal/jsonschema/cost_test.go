@@ -26,6 +26,7 @@ func TestExpensiveSchemasAreRefused(t *testing.T) {
 		"many subschemas":             {`{"items": {"allOf": ` + listOf(100_000, "{}") + `}}`, `[1]`, "too large"},
 		"many repetitions":            {`{"pattern": "` + strings.Repeat("x{1000}", 3000) + `"}`, `"x"`, "too large"},
 		"repetitions of repetitions":  {`{"pattern": "` + strings.Repeat("(?:x{30}){30}", 100) + `"}`, `"x"`, "too large"},
+		"ranges without case":         {`{"pattern": "(?i)` + strings.Repeat("[B-\U0001e942]", 50) + `"}`, `"x"`, "too large"},
 		"repetitions in names":        {`{"patternProperties": {"` + strings.Repeat("x{1000}", 3000) + `": {}}}`, `{"x": 1}`, "too large"},
 		"many values to compare with": {`{"items": {"enum": ` + numbers + `}}`, numbers, "too large"},
 		"a long text and a pattern":   {`{"pattern": "^(?:(?:a?b?){400})*c$"}`, `"` + strings.Repeat("ab", 400_000) + `"`, "simplify the schema"},

@@ -39,7 +39,7 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	if !ok {
 		return nil, errors.New("a schema is a JSON object")
 	}
-	size := sizeOf(object)
+	size := sizeOf(object, maxSize)
 	if size > maxSize {
 		return nil, errTooLarge
 	}

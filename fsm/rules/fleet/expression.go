@@ -1,10 +1,10 @@
 package fleet
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,11 +12,18 @@ import (
 	"github.com/expr-lang/expr/ast"
 	"github.com/expr-lang/expr/parser"
 
+	"github.com/muster-hq/muster/internal/pattern"
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// maxRegexp is the size of the largest regular expression, in instructions.
-const maxRegexp = 1000
+// Limits of regular expressions, as pattern.Cost counts.
+const (
+	maxRegexp  = 1200
+	maxRegexps = 20_000  // of one query, or of all rules of an organization
+	regexpWork = 1 << 12 // of compiling one unit, as query.spend counts
+)
+
+var errRegexps = errors.New("the regular expressions are too large together: use fewer, or patterns like name:web*")
 
 // expression is a condition in the language of expr-lang. Its tree is compiled to the predicates of terms, so keys, versions, missing
 // values and the limit of work mean the same in both. There are no loops.
@@ -102,23 +109,28 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 		return nil, fmt.Errorf("%s needs a string in quotes on its right", n.Operator)
 	}
 	quoted := regexp.QuoteMeta(text.Value)
-	pattern := map[string]string{"matches": text.Value, "contains": quoted, "startsWith": "^" + quoted, "endsWith": quoted + "$"}[n.Operator]
-	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	re, cost, err := e.compileRegexp(map[string]string{"matches": text.Value, "contains": quoted, "startsWith": "^" + quoted, "endsWith": quoted + "$"}[n.Operator])
 	if err != nil {
-		return nil, err
-	}
-	program, err := syntax.Compile(parsed.Simplify())
-	if err != nil || len(program.Inst) > maxRegexp {
-		return nil, fmt.Errorf("the regular expression %.80q is too large: use fewer repetitions", text.Value)
-	}
-	re, err := regexp.Compile(pattern)
-	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("in %.80q: %w", text.Value, err)
 	}
 	f, err := e.operand(n.Left)
 	return e.anyValue(f, func(_ *Host, value string) bool {
-		return e.spend(len(value)*len(program.Inst)) && re.MatchString(value)
+		return e.spend(len(value)*(cost+2)) && re.MatchString(value)
 	}), err
+}
+
+// compileRegexp returns a regular expression and its cost. A refused one counts as the largest.
+func (q *query) compileRegexp(text string) (*regexp.Regexp, int, error) {
+	if q.regexps+maxRegexp > maxRegexps {
+		return nil, 0, errRegexps
+	}
+	re, cost, err := pattern.Compile(text, maxRegexp)
+	if err != nil {
+		cost = maxRegexp
+	}
+	q.regexps += cost
+	q.spend(cost * regexpWork)
+	return re, cost, err
 }
 
 // operand compiles a key, literals, len(KEY) or arithmetic.

@@ -1,7 +1,11 @@
 package fleet_test
 
 import (
+	"context"
+	"fmt"
 	"math"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/lab/fleetseed"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const orgID = "ACME"
@@ -76,6 +81,74 @@ func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
 	}
 	if drift, err := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Drift("", "", fleet.PageRequest{Limit: 1}); err != nil || drift.LastDrift == "" {
 		t.Errorf("the time of the last drift is missing: %+v, %v", drift, err)
+	}
+}
+
+// stalledStore never commits the reports of one organization.
+type stalledStore struct {
+	*statetest.DB
+	orgID   string
+	stalled chan struct{}
+}
+
+func (s stalledStore) Update(ctx context.Context, fn func(*state.Tx) error) error {
+	tx := state.DryRun(s.Local(), "")
+	if err := tx.Try(fn); err != nil {
+		return err
+	}
+	if rows := state.Created[model.HostStateRow](tx); len(rows) > 0 && rows[0].OrgID == s.orgID {
+		close(s.stalled)
+		<-ctx.Done()
+	}
+	return s.DB.Update(ctx, fn)
+}
+
+func TestReporterDoesNotWaitForASlowOrganization(t *testing.T) {
+	t.Parallel()
+	db := seeded(t, 1)
+	store := stalledStore{db, orgID, make(chan struct{})}
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { _ = fleet.NewReporter(store, &fleet.Index{}).Run(ctx) })
+	<-store.stalled
+	var host *model.HostRow
+	must(t, db.Update(ctx, func(tx *state.Tx) error {
+		must(t, state.Put(tx, &model.OrganizationRow{ID: "OTHER", Name: "other"}))
+		env, err := orchestrate.CreateEnvironment(tx, "OTHER", model.Environment{Name: "prod"})
+		must(t, err)
+		host, err = orchestrate.CreateHost(tx, "OTHER", env.ID, model.Host{Name: "web"})
+		return err
+	}))
+	poll.Until(t, "the report of the other organization", func() bool {
+		_, ok := state.Get[model.HostStateRow](db.Local(), host.ID)
+		return ok
+	})
+}
+
+func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
+	t.Parallel()
+	db := seeded(t, 1)
+	for text, want := range map[string]string{
+		`{name matches "(?:` + strings.Repeat("a", 950) + `){1000}"}`:        "too large",
+		`{name matches "(?i)` + strings.Repeat("[B-\U0001e942]", 120) + `"}`: "too large",
+		strings.Repeat(`{name matches "a{999}"} `, 30):                       "too large together",
+	} {
+		if _, err := new(fleet.Index).Get(db.Local(), orgID).Select(text, fleet.FullAccess()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.40s: %v", text, err)
+		}
+	}
+	for n, want := range []model.Code{"", model.Invalid} {
+		err := db.Update(t.Context(), func(tx *state.Tx) error {
+			rule := model.Selector{Name: fmt.Sprint("rule", n), Query: strings.Repeat(`{name matches "a{999}"} `, 15), Labels: model.Labels{"a": "b"}}
+			_, err := orchestrate.Selectors().Create(tx, orgID, orgID, rule, true)
+			must(t, err)
+			return new(fleet.Index).Get(tx, orgID).CheckSelectors(tx, fleet.FullAccess())
+		})
+		if model.CodeOf(err) != want {
+			t.Errorf("rule %d: %v", n, err)
+		}
 	}
 }
 

@@ -36,6 +36,7 @@ type query struct {
 	within    []*model.SelectorRow // the saved selectors that are being compiled, outermost first
 	terms     int
 	work      int // that is left
+	regexps   int // cost of the regular expressions that were compiled
 	bareWords bool
 	warnings  []string
 

@@ -3,8 +3,8 @@ package fleet
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -14,12 +14,13 @@ import (
 
 // The pace of a Reporter.
 const (
-	gatherFor   = 30 * time.Millisecond // before a step, so that it covers a burst of writes
-	restFactor  = 4                     // the pause after a step, in multiples of the time that it computed
-	maxRest     = time.Second
-	sweepEvery  = 15 * time.Second // all organizations are checked, for changes that caused no event
-	reportBytes = 160 << 10        // of one commit
-	rowBytes    = 512              // of a report in a commit, without its note
+	gatherFor     = 30 * time.Millisecond // before a step, so that it covers a burst of writes
+	restFactor    = 4                     // the pause of an organization after a report, in multiples of the time that it computed
+	maxRest       = time.Second
+	reportsAtOnce = 16               // organizations
+	sweepEvery    = 15 * time.Second // all organizations are checked, for changes that caused no event
+	reportBytes   = 160 << 10        // of one commit
+	rowBytes      = 512              // of a report in a commit, without its note
 )
 
 // Store is the leader's store.
@@ -29,35 +30,55 @@ type Store interface {
 }
 
 // Reporter turns changes of the summaries of hosts into events, and samples the numbers of hosts. What it has reported is in rows, so
-// the next leader continues without gaps or repeats. It is not safe for concurrent use.
+// the next leader continues without gaps or repeats. Each organization is reported in a goroutine, so none waits for a slow one. It is not
+// safe for concurrent use.
 type Reporter struct {
-	store    Store
-	index    *Index
-	seen     state.Version      // of the last event
-	swept    time.Time          // when all organizations were last checked
-	pending  map[string]bool    // ids of the organizations to check
-	reported map[string][]*Host // by organization, sorted by id: hosts that need no report while the index returns them
-	computed time.Duration      // by the last step
+	store   Store
+	index   *Index
+	seen    state.Version        // of the last event
+	swept   time.Time            // when all organizations were last checked
+	orgs    map[string]*progress // by id
+	active  map[string]*progress // those that are pending or running
+	slots   chan struct{}
+	running sync.WaitGroup
+}
+
+// progress is how far an organization is reported.
+type progress struct {
+	pending   bool // it must be checked
+	sampleDue bool
+	rested    time.Time    // it is not checked before
+	hosts     []*Host      // sorted by id: those that need no report while the index returns them
+	result    chan outcome // of the running report; nil without one
+}
+
+// outcome is the result of one report of an organization.
+type outcome struct {
+	hosts  []*Host
+	more   bool // another report is needed even without a new event
+	rested time.Time
+	err    error
 }
 
 // NewReporter returns a Reporter for one term of leadership.
 func NewReporter(store Store, index *Index) *Reporter {
-	return &Reporter{store: store, index: index, pending: map[string]bool{}, reported: map[string][]*Host{}}
+	return &Reporter{store: store, index: index, orgs: map[string]*progress{}, active: map[string]*progress{}, slots: make(chan struct{}, reportsAtOnce)}
 }
 
 // Run reports until ctx ends or the store fails.
 func (r *Reporter) Run(ctx context.Context) error {
+	defer r.running.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for {
+		if err := r.collect(); err != nil { // first, so that the view has the commits of these reports
+			return err
+		}
 		view, err := r.store.View(ctx)
 		if err != nil {
 			return err
 		}
-		more, err := r.Step(ctx, view)
-		if err != nil {
-			return err
-		}
-		rested := time.Now().Add(min(restFactor*r.computed, maxRest))
-		if !more {
+		if r.start(ctx, view, time.Now()); len(r.active) == 0 {
 			ws := state.NewWatchSet()
 			ws.AddEvents(view)
 			idle, cancel := context.WithTimeout(ctx, sweepEvery)
@@ -67,53 +88,107 @@ func (r *Reporter) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(max(gatherFor, time.Until(rested))):
+		case <-time.After(gatherFor):
 		}
 	}
 }
 
-// Step makes at most one commit of events for each organization, and reports whether another step is needed even without a new event.
+// Step makes at most one commit of events for each organization, without pauses. It waits for all, and reports whether another step is
+// needed even without a new event.
 func (r *Reporter) Step(ctx context.Context, view *state.View) (more bool, err error) {
-	quarter := view.Now().Truncate(sampleEvery)
-	sampleDue := quarter.After(r.swept)
-	r.findPending(view, sampleDue)
-	r.computed = 0
-	for orgID := range r.pending {
-		if !lookup.OrganizationThere(view, orgID) {
-			delete(r.pending, orgID)
-			delete(r.reported, orgID)
-			continue
+	r.start(ctx, view, time.Now().Add(maxRest))
+	r.running.Wait()
+	err = r.collect()
+	return len(r.active) > 0, err
+}
+
+// start begins a report for each pending organization that has rested until now.
+func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
+	r.findPending(view)
+	for orgID, p := range r.active {
+		switch {
+		case p.result != nil || p.rested.After(now):
+		case !lookup.OrganizationThere(view, orgID):
+			delete(r.active, orgID)
+			delete(r.orgs, orgID)
+		default:
+			result, hosts, sampleDue := make(chan outcome, 1), p.hosts, p.sampleDue
+			p.result, p.pending, p.sampleDue = result, false, false
+			r.running.Go(func() {
+				r.slots <- struct{}{}
+				defer func() { <-r.slots }()
+				var o outcome
+				err := state.DryRun(view, "").Try(func(*state.Tx) (err error) { // a row may be unreadable
+					o, err = r.report(ctx, view, orgID, hosts, sampleDue)
+					return err
+				})
+				o.err = err
+				result <- o
+			})
 		}
-		began := time.Now()
-		f := r.index.Get(view, orgID)
-		rows, done, left := unreported(f, r.reported[orgID])
-		r.computed += time.Since(began)
-		if len(rows) > 0 {
-			err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
-		}
-		if sampleDue && err == nil {
-			sample := f.counts()
-			sample.Time = quarter
-			err = r.store.Update(ctx, func(tx *state.Tx) error { return putSample(tx, sample) })
-		}
-		if err != nil && model.CodeOf(err) != model.NotFound { // the organization may have been deleted since
-			return true, fmt.Errorf("report the hosts of organization %s: %w", orgID, err)
-		}
-		// The progress of deferred plans changes summaries without events.
-		planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
-		r.reported[orgID], r.pending[orgID], err = done, left || planning, nil
 	}
-	maps.DeleteFunc(r.pending, func(_ string, pending bool) bool { return !pending })
-	return len(r.pending) > 0, nil
+}
+
+// collect takes the outcomes of the reports that have ended.
+func (r *Reporter) collect() error {
+	for orgID, p := range r.active {
+		select {
+		case o := <-p.result:
+			if o.err != nil && model.CodeOf(o.err) != model.NotFound { // the organization may have been deleted since
+				p.result, p.pending = nil, true
+				return fmt.Errorf("report the hosts of organization %s: %w", orgID, o.err)
+			}
+			p.result, p.hosts, p.rested, p.pending = nil, o.hosts, o.rested, p.pending || o.more
+			if !p.pending {
+				delete(r.active, orgID)
+			}
+		default:
+		}
+	}
+	return nil
+}
+
+// report makes at most one commit of events for an organization.
+func (r *Reporter) report(ctx context.Context, view *state.View, orgID string, reported []*Host, sampleDue bool) (o outcome, err error) {
+	if err := ctx.Err(); err != nil {
+		return o, err
+	}
+	began := time.Now()
+	f := r.index.Get(view, orgID)
+	rows, done, left := unreported(f, reported)
+	// The progress of deferred plans changes summaries without events.
+	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
+	o = outcome{hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(began), maxRest))}
+	if len(rows) > 0 {
+		err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
+	}
+	if sampleDue && err == nil {
+		sample := f.counts()
+		sample.Time = view.Now().Truncate(sampleEvery)
+		err = r.store.Update(ctx, func(tx *state.Tx) error { return putSample(tx, sample) })
+	}
+	return o, err
+}
+
+// markPending notes that an organization must be checked.
+func (r *Reporter) markPending(orgID string, sampleDue bool) {
+	p := r.orgs[orgID]
+	if p == nil {
+		p = &progress{}
+	}
+	p.pending, p.sampleDue = true, p.sampleDue || sampleDue
+	r.orgs[orgID], r.active[orgID] = p, p
 }
 
 // findPending notes the organizations that have had events since the last step.
-func (r *Reporter) findPending(view *state.View, all bool) {
+func (r *Reporter) findPending(view *state.View) {
+	sampleDue := view.Now().Truncate(sampleEvery).After(r.swept)
+	all := sampleDue
 	_, _, err := state.Events(view, r.seen, math.MaxInt, func(e *state.Event) bool {
 		if e.Org == "" { // such as the loss of the message bus
 			all = true
 		} else if e.Kind != model.EventHostState {
-			r.pending[e.Org] = true
+			r.markPending(e.Org, false)
 		}
 		return false
 	})
@@ -121,7 +196,7 @@ func (r *Reporter) findPending(view *state.View, all bool) {
 	if all || err != nil || view.Now().Sub(r.swept) >= sweepEvery {
 		r.swept = view.Now()
 		for _, org := range lookup.Organizations(view) {
-			r.pending[org.ID] = true
+			r.markPending(org.ID, sampleDue)
 		}
 	}
 }

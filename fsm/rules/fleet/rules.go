@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,6 +22,7 @@ type rules struct {
 	query    *query
 	list     []rule
 	warnings []string
+	tooLarge bool // some are left out because of the regular expressions of all
 }
 
 type rule struct {
@@ -45,6 +47,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 			err = errRuleLabels()
 		}
 		if err != nil {
+			all.tooLarge = all.tooLarge || errors.Is(err, errRegexps)
 			all.warnings = append(all.warnings, fmt.Sprintf("the rule %q labels no hosts: %v", row.Name, err))
 			continue
 		}
@@ -89,6 +92,7 @@ func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
 		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
 		return err
 	}
+	state.Admit(tx, f.orgID)
 	var broken error
 	labels := 0
 	for _, row := range lookup.All[model.SelectorRow](tx, f.orgID) {
@@ -109,6 +113,9 @@ func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
 	}
 	if labels > maxRuleLabels {
 		return model.Errorf(model.Invalid, "labels: %v", errRuleLabels())
+	}
+	if readRules(f.view, tx.Untracked(), f.orgID).tooLarge && !readRules(f.view, f.view, f.orgID).tooLarge {
+		return model.Errorf(model.Invalid, "q: in all rules of the organization, %v", errRegexps)
 	}
 	return broken
 }
