@@ -66,7 +66,6 @@ func sortedList[T any](items []T) spec.List[T] {
 
 // fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a replay.
 func fetchAdopted(c *call) error {
-	c.endComputation() // waiting for an agent needs no processor
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err == nil {
 		c.fetched, c.refusal = c.driftedFile(view)

@@ -114,7 +114,7 @@ func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Ro
 		recs = slices.DeleteFunc(recs, readsMachineFile)
 		// These record the request before they do it, so a record may
 		// belong to a request that failed.
-		if before := []string{"account.register", "cluster.join", "webhooks.run"}; len(recs) > 0 && !slices.Contains(before, route.Name) {
+		if before := []string{"account.register", "cluster.join", "links.show", "webhooks.run"}; len(recs) > 0 && !slices.Contains(before, route.Name) {
 			t.Errorf("audit: %s %s was answered %d, and is recorded: %+v", r.Method, r.URL.Path, w.status, recs)
 		}
 	case len(recs) != 1:

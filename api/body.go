@@ -24,6 +24,8 @@ const (
 	uploadBody                  // a form with a part named file; the handler gets the file's content
 	pictureBody                 // a small upload
 	archiveBody                 // a large upload
+	textBody                    // any bytes
+	streamBody                  // the handler reads the request's Body itself, and bounds it
 )
 
 func (k bodyKind) isUpload() bool { return k == uploadBody || k == pictureBody || k == archiveBody }
@@ -45,7 +47,39 @@ func (k bodyKind) limit(cfg *Config) int64 {
 	return cfg.MaxBody
 }
 
-// readBody reads and checks the body.
+// unadmittedBody is the request's Body for handlers whose endpoint declares no streamBody.
+type unadmittedBody struct{}
+
+// Read implements io.Reader.
+func (unadmittedBody) Read([]byte) (int, error) { return 0, errNotAdmitted }
+
+// Close implements io.Closer.
+func (unadmittedBody) Close() error { return nil }
+
+// decoderBytes is the memory that a decoder of zstd may take for its window.
+const decoderBytes = 8 << 20
+
+// admitBody waits until the body may be read. The length of a compressed one is unknown.
+func (c *call) admitBody() error {
+	size := c.req.ContentLength
+	if size >= 0 && size <= smallContent {
+		return nil
+	}
+	if err := c.holdContent(); err != nil || size >= 0 {
+		return err
+	}
+	return c.holdBytes(decoderBytes)
+}
+
+// admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and its patterns are compiled.
+func (c *call) admitDecoding() error {
+	if kind := c.endpoint.body; kind == largeBody || len(c.body) > smallContent && !kind.isUpload() {
+		return c.admit(c.party())
+	}
+	return nil
+}
+
+// readBody reads and checks the body, in the turns that its size needs. The caller has checked the rights.
 func (c *call) readBody() error {
 	want := c.endpoint.body
 	if want == noBody {
@@ -55,10 +89,9 @@ func (c *call) readBody() error {
 		c.header.Set("Accept-Encoding", "gzip, zstd")
 		return &statusError{http.StatusUnsupportedMediaType, model.Errorf(model.Invalid, "Content-Encoding: %q is not supported: send gzip, zstd, or the body as it is", coding)}
 	}
-	if want.isUpload() {
-		if err := c.holdContent(); err != nil {
-			return err
-		}
+	if want == streamBody {
+		c.req.Body = c.unread
+		return c.admitBody()
 	}
 	limit := want.limit(&c.srv.cfg)
 	// An upload's form adds some bytes. A body whose Content-Length is too large is refused before it is sent: a client
@@ -66,20 +99,30 @@ func (c *call) readBody() error {
 	if c.req.ContentLength > limit+64<<10 {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes: it has %d", limit, c.req.ContentLength)
 	}
-	pace := &pacedBody{ReadCloser: c.req.Body, rc: http.NewResponseController(c.writer), start: time.Now()}
+	if err := c.admitBody(); err != nil {
+		return err
+	}
+	pace := &pacedBody{ReadCloser: c.unread, rc: http.NewResponseController(c.writer), start: time.Now(), hold: c.holdBytes}
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
-	if err := c.readWithin(want, limit); err != nil {
-		return pace.timeoutError(err)
+	err := c.readWithin(want, limit)
+	if c.req.Body = (unadmittedBody{}); err != nil {
+		return pace.cause(err)
 	}
 	c.chargeBytes(int(pace.n))
 	if time.Since(pace.start) > time.Second {
 		c.setTimeout(c.srv.cfg.Timeout) // a slow body does not reduce the time for the request
 		c.extendConnection(c.srv.cfg.Timeout + bodyGrace)
 	}
-	return nil
+	switch err := c.admitDecoding(); {
+	case err != nil || want.isUpload() || want == textBody:
+		return err
+	case want == listBody:
+		return checkJSON(c.body, '[')
+	}
+	return checkJSON(c.body, '{')
 }
 
-// readWithin reads and checks a body of at most limit bytes.
+// readWithin reads a body of at most limit bytes.
 func (c *call) readWithin(want bodyKind, limit int64) error {
 	if want.isUpload() {
 		content, err := readUpload(c.req, limit)
@@ -96,10 +139,7 @@ func (c *call) readWithin(want bodyKind, limit int64) error {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
 	}
 	c.body = b
-	if want == listBody {
-		return checkJSON(b, '[')
-	}
-	return checkJSON(b, '{')
+	return nil
 }
 
 // readUpload returns the content of the form's part named file (contract section 1.3). Other parts are ignored.
@@ -151,10 +191,21 @@ type pacedBody struct {
 	start time.Time
 	n     int64 // bytes received
 	late  bool
+
+	hold    func(bytes int) error // counts bytes in memory
+	held    int64
+	refused error // by hold
 }
 
-// Read fails when the body is too slow.
+// Read fails when the body is too slow, or when there is no memory for it.
 func (b *pacedBody) Read(p []byte) (int, error) {
+	if b.n > max(b.held, smallContent) {
+		// A buffer grows by doubling.
+		if b.refused = b.hold(int(2*b.n - b.held)); b.refused != nil {
+			return 0, b.refused
+		}
+		b.held = 2 * b.n
+	}
 	// An error means that the connection has no deadlines.
 	_ = b.rc.SetReadDeadline(b.start.Add(bodyGrace + time.Duration(b.n)*time.Second/minRate))
 	n, err := b.ReadCloser.Read(p)
@@ -163,8 +214,11 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// timeoutError returns a "too slow" error in place of err if the deadline caused err.
-func (b *pacedBody) timeoutError(err error) error {
+// cause returns why reading has failed with err: the body was refused, was too slow, or else err.
+func (b *pacedBody) cause(err error) error {
+	if b.refused != nil {
+		return b.refused
+	}
 	if !b.late {
 		return err
 	}

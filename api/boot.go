@@ -1,11 +1,8 @@
 package api
 
 import (
-	"io"
-	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -16,27 +13,28 @@ import (
 
 // bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets.
 func bootEndpoints() map[string]endpoint {
-	forInstaller := func(secrets secrecy, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
-		return endpoint{secrets: secrets, audit: auditsItself, run: func(c *call, _ *state.View, _ scope) (any, error) {
-			view, err := c.srv.cfg.Store.View(c.req.Context())
-			if err != nil {
-				return nil, err
-			}
+	forInstaller := func(secrets secrecy, body bodyKind, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
+		return endpoint{secrets: secrets, audit: auditsItself, body: body, owner: ownerOfBootLink, run: func(c *call, view *state.View, _ scope) (any, error) {
 			i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
 			if err != nil {
-				return nil, err
-			}
-			if err := c.take(c.srv.shares.requests, "installers of "+i.OrgID, "requests of installers"); err != nil {
 				return nil, err
 			}
 			return run(c, view, i)
 		}}
 	}
 	return map[string]endpoint{
-		"boot.files.show": forInstaller(holdsSecrets, showBootFile),
-		"boot.token.show": forInstaller(holdsSecrets, showBootToken),
-		"boot.report":     forInstaller(noSecrets, reportInstallation),
+		"boot.files.show": forInstaller(holdsSecrets, noBody, showBootFile),
+		"boot.token.show": forInstaller(holdsSecrets, noBody, showBootToken),
+		"boot.report":     forInstaller(noSecrets, textBody, reportInstallation),
 	}
+}
+
+func ownerOfBootLink(c *call, r state.Reader) (string, error) {
+	i, err := orchestrate.InstanceOfBootLink(r, c.params["link"])
+	if err != nil {
+		return "", err
+	}
+	return i.OrgID, nil
 }
 
 // previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are masked.
@@ -49,6 +47,9 @@ func (c *call) previewBoot(r state.Reader, at scope) plan.Boot {
 func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	boot, err := c.srv.cfg.Machines.Boot(r, i.OrgID, i.HostID)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.holdContent(); err != nil { // the file stays in memory while the download is recorded
 		return nil, err
 	}
 	name := c.params["file"]
@@ -107,13 +108,8 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	if !slices.Contains([]string{"started", "done", "failed"}, status) {
 		return nil, model.Errorf(model.Invalid, "an installer reports started, done or failed, not %q", status)
 	}
-	paced := &pacedBody{ReadCloser: c.req.Body, rc: http.NewResponseController(c.writer), start: time.Now()}
-	body, err := io.ReadAll(http.MaxBytesReader(c.writer, paced, c.srv.cfg.MaxBody))
-	if err != nil {
-		return nil, paced.timeoutError(bodyError(err, c.srv.cfg.MaxBody))
-	}
-	log := plan.StripEscapes(string(body))
-	if len(body) >= plan.MaxMasked { // the first line may begin within a secret
+	log := plan.StripEscapes(string(c.body))
+	if len(c.body) >= plan.MaxMasked { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
 	log = plan.MaskMachineOutput(r, i.HostID, log)

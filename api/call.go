@@ -26,6 +26,7 @@ type call struct {
 	caller  caller
 	attempt *auth.Attempt // of a caller who sent a password that was not verified lately
 	outcome
+	*held
 
 	// Set by one step of an endpoint for the next.
 	passwordHash string         // hash of the password in the body
@@ -40,16 +41,17 @@ type call struct {
 
 	fetched  []byte          // the drifted file of a machine
 	adoption *model.Adoption // of drift
-
-	computing func()    // ends the turn of an expensive computation
-	computed  time.Time // when it began
-	turns     []func()  // end the other turns of the request
 }
 
 // serve answers a request.
 func (s *Server) serve(g *gin.Context) {
-	c := &call{srv: s, outcome: outcome{writer: g.Writer, header: g.Writer.Header()}}
-	c.request = request{req: g.Request, id: requestID(g.Request.Header), address: s.cfg.Login.Proxies.Client(g.Request), began: time.Now(), conn: g.Request.Context()}
+	c := &call{srv: s, outcome: outcome{writer: g.Writer, header: g.Writer.Header()}, held: &held{}}
+	conn := context.WithValue(g.Request.Context(), callKey{}, c)
+	c.request = request{
+		req: g.Request.WithContext(conn), unread: g.Request.Body, id: requestID(g.Request.Header),
+		address: s.cfg.Login.Proxies.Client(g.Request), began: time.Now(), conn: conn,
+	}
+	c.req.Body = unadmittedBody{}
 	defer c.end()
 	defer c.endTurns()
 	c.header.Set(spec.HeaderRequestID, c.id)
@@ -63,12 +65,13 @@ func (s *Server) serve(g *gin.Context) {
 		return
 	}
 	response, err := c.recovered()
+	c.endComputation()
 	if err == nil && !response.sent {
 		if c.compressible(response) {
 			c.header.Del(gzhttp.HeaderNoCompression)
 		}
 		c.chargeBytes(len(response.body))
-		if err = c.holdLarge(len(response.body)); err == nil {
+		if err = c.holdResponse(len(response.body)); err == nil {
 			err = response.send(g.Writer)
 		}
 	}
@@ -145,9 +148,10 @@ func (c *call) answer() (reply, error) {
 			return reply{}, err
 		}
 		c.setStateHeaders(view.Epoch(), view.Index())
-		if err := c.begin(); err != nil {
-			return reply{}, err
-		}
+		view = view.WithAdmission(c.admit)
+	}
+	if err := c.begin(); err != nil {
+		return reply{}, err
 	}
 	switch {
 	case !c.route.Built():
@@ -173,6 +177,9 @@ func (c *call) runOther(view *state.View) (reply, error) {
 		return reply{}, model.Errorf(model.Invalid, "index, wait: this request cannot wait for changes: leave them out")
 	}
 	at, err := c.scope(view)
+	if c.endpoint.owner != nil {
+		view, err = c.authorizeAddress()
+	}
 	if err != nil {
 		return reply{}, err // before the body is read
 	}
@@ -183,6 +190,7 @@ func (c *call) runOther(view *state.View) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	c.committed = c.committed || !c.isRead() && c.endpoint.changes(c.req.Method)
 	if c.endpoint.audit == auditedAfter {
 		c.auditAfter()
 	}
@@ -192,4 +200,21 @@ func (c *call) runOther(view *state.View) (reply, error) {
 		}
 	}
 	return c.encode(value)
+}
+
+// authorizeAddress checks an address that is a secret, and counts the request for the organization that it belongs to. It returns the view
+// in which the address was found.
+func (c *call) authorizeAddress() (*state.View, error) {
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return nil, err
+	}
+	orgID, err := c.endpoint.owner(c, view)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.charge(view, orgID); err != nil {
+		return nil, err
+	}
+	return view, c.take(c.srv.shares.requests, "addresses of "+orgID, "requests of this organization's installers and one-time addresses")
 }

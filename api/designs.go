@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -56,11 +57,18 @@ func compileDesigns(c *call) error {
 			job.Views[d.Name+"/views/"+name] = v
 		}
 	}
-	if err := c.take(c.srv.shares.views, c.charged, "views of this organization"); err != nil {
-		return err
-	}
-	_, err = c.srv.cfg.Views.Run(c.req.Context(), job, func(func(views.Document) bool) {})
+	_, err = c.runViews(job, func(func(views.Document) bool) {})
 	return err
+}
+
+// runViews runs a job in a turn of the organization.
+func (c *call) runViews(job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
+	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.charged, "views of this organization")
+	if err != nil {
+		return spec.ViewResult{}, err
+	}
+	defer release()
+	return c.srv.cfg.Views.Run(c.req.Context(), job, documents)
 }
 
 func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error) {
@@ -82,16 +90,11 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	selected, err := c.selectHosts(r, at, c.query.Get("q"))
-	if c.endComputation(); err != nil {
-		return nil, err
-	}
-	release, err := c.turn(c.srv.shares.views, at.org.ID, "views of this organization")
 	if err != nil {
 		return nil, err
 	}
-	defer release()
 	incomplete := 0
-	result, err := c.srv.cfg.Views.Run(c.req.Context(), job, func(yield func(views.Document) bool) {
+	result, err := c.runViews(job, func(yield func(views.Document) bool) {
 		for _, h := range selected.Hosts {
 			doc, hidden := c.systemRecord(r, at, h.Row)
 			if hidden {

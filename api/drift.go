@@ -40,6 +40,9 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return out, err
 	}
+	if err := c.holdContent(); err != nil {
+		return out, err
+	}
 	versions, err := plan.VersionsOf(r, at.org.ID, at.host.ID, app, file, c.sees(r, at))
 	if err != nil {
 		return out, err
@@ -53,6 +56,7 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	if err := c.auditFileRead(at, out.Path); err != nil {
 		return out, err
 	}
+	state.Admit(r, at.org.ID)
 	out.Diff, out.Lines, out.Note = versions.Diff(found, missing, repair)
 	return out, nil
 }

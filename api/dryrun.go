@@ -51,21 +51,24 @@ func (c *call) dryRun() (reply, error) {
 		return reply{}, err
 	}
 	if c.body == nil {
-		if err := c.readBody(); err != nil {
+		err = c.readBody()
+	} else {
+		err = c.admitDecoding()
+	}
+	if err != nil {
+		return reply{}, err
+	}
+	if c.endpoint.prepare != nil {
+		if err := c.endpoint.prepare(c); err != nil {
 			return reply{}, err
 		}
 	}
 	defer c.endComputation()
-	tx := state.DryRun(view.WithAdmission(c.admit), c.caller.name)
+	tx := state.DryRun(view, c.caller.name)
 	var plan model.Plan
 	var at scope
 	err = tx.Try(func(tx *state.Tx) error {
-		state.Admit(tx, c.charged)
-		if c.endpoint.prepare != nil {
-			if err := c.endpoint.prepare(c); err != nil {
-				return err
-			}
-		}
+		state.Admit(tx, c.party())
 		var err error
 		if at, _, err = c.checkedWrite(tx, c.endpoint.write); err != nil {
 			return err
@@ -90,7 +93,6 @@ func (c *call) dryRun() (reply, error) {
 	}
 	if at.org != nil {
 		c.addDrift(view, at, &plan)
-		c.endComputation() // waiting for agents needs no processor
 		c.addPredictions(view, at, &plan)
 		c.completePlan(&plan)
 	}

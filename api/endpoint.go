@@ -48,6 +48,8 @@ type endpoint struct {
 	// run does everything else: it streams, asks machines, or changes the cluster.
 	run runFunc
 
+	// owner replaces credentials for a run endpoint whose path is a secret. It returns the id of the organization, or NotFound.
+	owner func(c *call, r state.Reader) (orgID string, err error)
 	// prepare runs once before the transaction, for slow or large work.
 	prepare func(c *call) error
 	// markDeleted replaces write if a deletion is too large for one transaction. The leader deletes in the background.

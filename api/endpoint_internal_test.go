@@ -2,6 +2,8 @@ package api
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -27,7 +29,7 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 	all := endpoints()
 	for _, r := range spec.Routes() {
 		kind, declared := all[r.Name].body, r.Body.Type
-		isJSON := kind != noBody && !kind.isUpload()
+		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
 		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice) {
 			t.Errorf("%s declares the body %q, and reads one of kind %d", r.Name, r.Body, kind)
 		}
@@ -110,4 +112,26 @@ func TestAfterSecretFindsSecretFields(t *testing.T) {
 // TakesKey reports whether the endpoint of a route takes an idempotency key.
 func TakesKey(route string) bool {
 	return endpoints()[route].write != nil
+}
+
+// The services are nil, so a method that does not ask for a turn panics.
+func TestPlatformsCannotBeAskedWithoutARequest(t *testing.T) {
+	t.Parallel()
+	cfg := admitted(Config{Machines: struct{ Machines }{}, Platforms: struct{ Platforms }{}, Consoles: struct{ Consoles }{}})
+	for _, service := range []any{cfg.Machines, cfg.Platforms, cfg.Consoles} {
+		for method, call := range reflect.ValueOf(service).Methods() {
+			var args []reflect.Value
+			for kind := range call.Type().Ins() {
+				args = append(args, reflect.Zero(kind))
+			}
+			if len(args) == 0 || args[0].Type() != reflect.TypeFor[context.Context]() || method.Name == "Output" { // the leader has the output
+				continue
+			}
+			args[0] = reflect.ValueOf(t.Context())
+			results := call.Call(args)
+			if err, _ := results[len(results)-1].Interface().(error); !errors.Is(err, errNotAdmitted) {
+				t.Errorf("%T.%s: %v", service, method.Name, err)
+			}
+		}
+	}
 }

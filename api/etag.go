@@ -48,12 +48,12 @@ func (c *call) hasCurrent(response reply) bool {
 	return false
 }
 
-// checkConditions refuses a write if the object has changed since its sender read it (If-Match), and a PUT if there is one that must not
+// checkConditions refuses a write if the object has changed since its sender read it (If-Match), or if there is one that must not
 // be (If-None-Match, mostly *). It compares with the response to a GET of the same path, without a query or with masked secrets (obfuscate). The
 // transaction reads it, so it still holds when the write is committed.
 func (c *call) checkConditions(tx *state.Tx) error {
 	want, unwanted := tags(c.req.Header, "If-Match"), tags(c.req.Header, "If-None-Match")
-	if c.req.Method != http.MethodPut {
+	if c.isRead() { // a GET that writes compares with its own response
 		unwanted = nil
 	}
 	if len(want)+len(unwanted) == 0 {
@@ -85,7 +85,7 @@ func (c *call) checkConditions(tx *state.Tx) error {
 		}
 		now := tagOf(tx.Epoch(), response)
 		if slices.ContainsFunc(unwanted, func(tag string) bool { return tag == "*" || strings.TrimPrefix(tag, "W/") == now }) {
-			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change it")
+			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
 		}
 		epoch, _, _ := strings.Cut(now, "-")
 		for _, tag := range want {

@@ -5,20 +5,35 @@ import (
 	"errors"
 	"math"
 	"net/http"
+	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/limits"
 )
 
 // shares are what callers share at this node.
 type shares struct {
-	renderings *limits.Turns // by organization: requests that render templates, or read much
-	transfers  *limits.Turns // by organization: requests that hold a large content in memory
-	runs       *limits.Turns // by organization: webhooks that callers wait for
-	requests   *limits.Turns // by caller
-	views      *limits.Turns // by organization: processes that compute views
-	watches    *limits.Turns // by caller: requests that wait for changes
+	renderings *limits.Turns  // by organization: requests that render templates, or read much
+	transfers  *limits.Turns  // by organization: requests that hold a large content in memory
+	runs       *limits.Turns  // by organization: webhooks that callers wait for
+	requests   *limits.Turns  // by caller
+	views      *limits.Turns  // by organization: processes that compute views
+	watches    *limits.Turns  // by caller: requests that wait for changes
+	platforms  *limits.Turns  // by organization: questions to platforms
+	links      *limits.Turns  // by one-time link
+	bytes      *limits.Shares // by organization: bodies and responses in memory
+}
+
+// held is what a request has of the shares.
+type held struct {
+	turns   []func() // end the turns that last until the response is sent
+	content bool     // one of them is for a large content
+
+	mu        sync.Mutex // goroutines of a handler may end the computation
+	computing func()     // ends the turn of an expensive computation
+	computed  time.Time  // when it began
 }
 
 func newShares(l limits.Limits) shares {
@@ -29,11 +44,17 @@ func newShares(l limits.Limits) shares {
 		requests:   limits.NewTurns(math.MaxInt, l.Requests, 0),
 		views:      limits.NewTurns(l.Renderings, 1, l.RequestsWaiting),
 		watches:    limits.NewTurns(math.MaxInt, l.Watches, 0),
+		platforms:  limits.NewTurns(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting),
+		links:      limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting),
+		bytes:      limits.NewShares(l.RequestBytes),
 	}
 }
 
 // begin counts the request among those of its caller.
 func (c *call) begin() error {
+	if c.route.Public {
+		return c.take(c.srv.shares.requests, c.party(), "requests from this address")
+	}
 	if c.isRead() && (c.wait > 0 || c.wantsStream() || c.endpoint.webSocket) {
 		return c.take(c.srv.shares.watches, c.caller.party(), "requests with these credentials that wait for changes")
 	}
@@ -42,48 +63,105 @@ func (c *call) begin() error {
 
 // take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the request in the error.
 func (c *call) take(of *limits.Turns, party, what string) error {
-	release, err := c.turn(of, party, what)
+	release, err := c.turn(c.req.Context(), of, party, what)
 	if err == nil {
 		c.turns = append(c.turns, release)
 	}
 	return err
 }
 
-func (c *call) turn(of *limits.Turns, party, what string) (release func(), err error) {
-	release, err = of.Acquire(c.req.Context(), party)
-	if err == nil || !errors.Is(err, limits.ErrBusy) && !errors.Is(err, context.DeadlineExceeded) {
-		return release, err
-	}
-	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the responses to some of them, and try again after the time in Retry-After", what)
-	e.RetryAfter = time.Second
-	return nil, &statusError{http.StatusTooManyRequests, e}
+// turn waits for a turn of a party at something shared. It ends the request's computation first.
+func (c *call) turn(ctx context.Context, of *limits.Turns, party, what string) (release func(), err error) {
+	c.endComputation()
+	return acquire(ctx, of, party, what)
 }
 
-// largeAnswer is the size in bytes above which a response counts as a large content.
-const largeAnswer = 1 << 20
+func acquire(ctx context.Context, of *limits.Turns, party, what string) (release func(), err error) {
+	release, err = of.Acquire(ctx, party)
+	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
+		return nil, tooMany(what)
+	}
+	return release, err
+}
+
+// tooMany returns the error for a request that gets no turn.
+func tooMany(what string) error {
+	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the responses to some of them, and try again after the time in Retry-After", what)
+	e.RetryAfter = time.Second
+	return &statusError{http.StatusTooManyRequests, e}
+}
+
+// isTooMany reports whether a request got no turn, or has used up a quota.
+func isTooMany(err error) bool {
+	e, ok := errors.AsType[*statusError](err)
+	return ok && e.status == http.StatusTooManyRequests
+}
+
+// Sizes of bodies and responses in bytes.
+const (
+	smallContent = 64 << 10 // up to which the bound on requests suffices
+	largeAnswer  = 1 << 20  // above which a response needs a turn
+)
+
+// party returns whose shares the request uses: those of its organization, or else of its caller, or else of its address.
+func (c *call) party() string {
+	switch {
+	case c.charged != "":
+		return c.charged
+	case c.caller.user != nil || c.caller.key != nil:
+		return c.caller.party()
+	}
+	return auth.Network(c.address)
+}
 
 // holdContent waits until the request may hold a large content in memory.
 func (c *call) holdContent() error {
-	party, what := c.charged, "uploads and downloads of this organization"
-	if party == "" { // outside of organizations, possibly without credentials
-		party, what = c.address.String(), "uploads and downloads from this address"
-	}
-	return c.take(c.srv.shares.transfers, party, what)
-}
-
-// holdLarge waits until a response may be sent, if it is large: its reader may be slow.
-func (c *call) holdLarge(size int) error {
-	if size <= largeAnswer || len(c.turns) > 1 { // a turn besides that of the request is one for the content
+	if c.content {
 		return nil
 	}
-	return c.holdContent()
+	err := c.take(c.srv.shares.transfers, c.party(), "uploads and downloads of this organization or caller")
+	c.content = err == nil
+	return err
 }
 
-// admit waits until the request may compute something expensive for an organization. Call endComputation when the computation ends, and
-// before anything else is waited for.
-func (c *call) admit(orgID string) (err error) {
+// holdBytes counts bytes that stay in memory until the response is sent. It does not wait, since they are there already.
+func (c *call) holdBytes(n int) error {
+	path := []string{c.party()}
+	if c.charged == "" { // addresses are plentiful, so all that is outside of organizations has the share of one
+		path = []string{"", c.party()}
+	}
+	bytes := c.srv.shares.bytes
+	if !bytes.Take(n, path...) {
+		return tooMany("large requests and responses of this organization or caller")
+	}
+	c.turns = append(c.turns, func() { bytes.Add(-n, path...) })
+	return nil
+}
+
+// holdResponse waits until a response may be sent, if it is large: its reader may be slow. The response to a change is never refused.
+func (c *call) holdResponse(size int) error {
+	if size <= smallContent {
+		return nil
+	}
+	err := c.holdBytes(size)
+	if err == nil && size > largeAnswer {
+		err = c.holdContent()
+	}
+	if c.committed {
+		return nil
+	}
+	return err
+}
+
+// admit waits until the request may compute something expensive for an organization. The turn lasts until endComputation, which is
+// called before anything else is waited for.
+func (c *call) admit(orgID string) error { return c.admitWithin(c.req.Context(), orgID) }
+
+func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if c.computing == nil {
-		c.computing, err = c.turn(c.srv.shares.renderings, orgID, "requests of this organization that render templates or read many objects")
+		c.computing, err = acquire(ctx, c.srv.shares.renderings, orgID, "requests of this organization that render templates or read many objects")
 		c.computed = time.Now()
 	}
 	return err
@@ -95,6 +173,8 @@ const shortComputation = 50 * time.Millisecond
 // endComputation lets the next request compute. After a long computation the organization pauses for as long as it took, so that one which
 // always computes leaves half of a processor to others.
 func (c *call) endComputation() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if c.computing == nil {
 		return
 	}

@@ -31,7 +31,9 @@ const maxReplay = 32 << 10
 type idempotencyKey struct {
 	row      string // id
 	secret   []byte // derived from the key
-	request  string // digest
+	target   string // digest of method, path and query
+	request  string // target, and the digest of the body
+	repeated bool   // a write was done with the key, so the request may only get its response
 	replayed bool
 	rollout  string // id of the write's rollout
 }
@@ -58,7 +60,9 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("deriving the secret of a request: %w", err)
 	}
-	return &idempotencyKey{row: hex.EncodeToString(row[:]), secret: secret}, nil
+	k := &idempotencyKey{row: hex.EncodeToString(row[:]), secret: secret}
+	k.target = k.digest(append([]string{c.req.Method, c.query.Encode()}, c.segs...)...)
+	return k, nil
 }
 
 // digest returns a keyed digest of strings.
@@ -74,17 +78,34 @@ func (k *idempotencyKey) digest(texts ...string) string {
 // it differs each time.
 func (k *idempotencyKey) setRequest(c *call) {
 	if k != nil {
-		k.request = k.digest(append([]string{c.req.Method, c.query.Encode(), string(c.body)}, c.segs...)...)
+		k.request = k.target + k.digest(string(c.body))
 	}
 }
 
-// used reports whether a write was done with the key.
-func (k *idempotencyKey) used(r state.Reader) bool {
+// stored returns the write that was done with the key, or nil.
+func (k *idempotencyKey) stored(r state.Reader) *model.RequestRow {
 	if k == nil {
-		return false
+		return nil
 	}
-	_, ok := orchestrate.Request(r, k.row)
-	return ok
+	row, _ := orchestrate.Request(r, k.row)
+	return row
+}
+
+// beginReplay restricts the request to the response of a stored write. It refuses another method, path or query.
+func (k *idempotencyKey) beginReplay(row *model.RequestRow) error {
+	if !strings.HasPrefix(row.Digest, k.target) {
+		return errOtherRequest()
+	}
+	k.repeated = true
+	return nil
+}
+
+// repeats reports whether the request may only get a stored response.
+func (k *idempotencyKey) repeats() bool { return k != nil && k.repeated }
+
+func errOtherRequest() error {
+	return &statusError{http.StatusUnprocessableEntity, model.Errorf(model.Invalid,
+		"%s: another request was sent under this key: make a new key for each request, and repeat one only with the same method, path and body", spec.HeaderIdempotencyKey)}
 }
 
 // replay returns the stored response; false if no write was done with the key.
@@ -95,11 +116,12 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	k.replayed = false
 	row, ok := orchestrate.Request(r, k.row)
 	switch {
+	case !ok && k.repeated:
+		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its response is no longer stored: read the result")
 	case !ok:
 		return reply{}, false, nil
 	case row.Digest != k.request:
-		return reply{}, true, &statusError{http.StatusUnprocessableEntity, model.Errorf(model.Invalid,
-			"%s: another request was sent under this key: make a new key for each request, and repeat one only with the same method, path and body", spec.HeaderIdempotencyKey)}
+		return reply{}, true, errOtherRequest()
 	case row.Large:
 		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its response was not stored: read the result")
 	}

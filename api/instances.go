@@ -173,7 +173,9 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 		ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
 		defer cancel()
 		var err error
-		if host, port, err = c.srv.cfg.Machines.Console(ctx, r, i); err != nil {
+		if host, port, err = c.srv.cfg.Machines.Console(ctx, r, i); isTooMany(err) {
+			return nil, err
+		} else if err != nil {
 			c.srv.cfg.Log.Warn("a driver did not give the console", "id", c.id, "error", err)
 			host, port = "", ""
 		}

@@ -56,7 +56,7 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 	}
 	s.uses.add(id)
 	address := addressText(c)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), s.cfg.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	go func() {
 		defer func() { cancel(); <-s.useSlots }()
 		err := s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return account.NoteUse(tx, id, address) })

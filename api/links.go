@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/rand"
 	"net/http"
 	"net/url"
@@ -39,7 +40,7 @@ func linkEndpoints() map[string]endpoint {
 		})
 	}
 	return map[string]endpoint{
-		"links.show":                        {secrets: holdsSecrets, audit: auditsItself, run: useLink},
+		"links.show":                        {secrets: holdsSecrets, audit: auditsItself, owner: ownerOfLink, run: useLink},
 		"host.applications.files.link.show": link("context"),
 		"host.platform.files.link.show":     link("platformcontext"),
 		"host.distribution.files.link.show": link("distributioncontext"),
@@ -58,24 +59,35 @@ func (c *call) publicRoot() string {
 	return scheme + "://" + c.req.Host + c.srv.cfg.Root
 }
 
-// useLink returns the file of a one-time link. It needs no credentials, since the link is a secret. A link that this node does not know is
-// looked up in the leader's state. A HEAD request does not use it up.
-func useLink(c *call, _ *state.View, _ scope) (any, error) {
+// linkDigest returns the key of the one-time link in the path.
+func (c *call) linkDigest() string {
 	token, _, _ := strings.Cut(c.params["token"], "/")
-	digest := model.HashSecret(token)
-	if _, err := orchestrate.GetFileLink(c.srv.cfg.Store.Local(), digest); err != nil {
-		view, err := c.srv.cfg.Store.View(c.req.Context())
-		if err != nil {
-			return nil, err
-		}
-		if _, err := orchestrate.GetFileLink(view, digest); err != nil {
-			return nil, err
-		}
+	return model.HashSecret(token)
+}
+
+func ownerOfLink(c *call, r state.Reader) (string, error) {
+	link, err := orchestrate.GetFileLink(r, c.linkDigest())
+	if err != nil {
+		return "", err
 	}
+	return link.OrgID, nil
+}
+
+// useLink returns the file of a one-time link. It needs no credentials, since the link is a secret. An error of the template uses the link
+// up, too; a HEAD request does not.
+func useLink(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
 	}
+	digest := c.linkDigest()
+	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil { // so only the first renders the file
+		return nil, err
+	}
+	if err := c.holdContent(); err != nil {
+		return nil, err
+	}
 	var content []byte
+	var failure error
 	_, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor("one-time address")
 		link, err := orchestrate.GetFileLink(tx, digest)
@@ -86,9 +98,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		if err != nil {
 			return err
 		}
-		if content, err = orchestrate.UseFileLink(tx, digest, boot); err != nil {
-			return err
-		}
+		content, failure = orchestrate.UseFileLink(tx, digest, boot)
 		host, err := lookup.ByID[model.HostRow](tx, link.OrgID, link.HostID)
 		if err != nil {
 			return err
@@ -97,7 +107,8 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		rec.EnvID, rec.HostID, rec.Read = host.EnvID(), host.ID, true
 		return notify.Audit(tx, link.OrgID, rec)
 	})
-	return raw(content), err
+	c.committed = err == nil
+	return raw(content), cmp.Or(err, failure)
 }
 
 // maxLoggedPath is how many bytes of a path are logged, since everybody can send long ones.

@@ -52,15 +52,11 @@ func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at sco
 	}
 	at, err := c.scope(view)
 	if err == nil {
-		c.endComputation()
 		ctx, cancel := context.WithTimeout(c.req.Context(), min(driverTimeout, c.srv.cfg.Timeout/2))
 		defer cancel()
 		err = ask(ctx, view, at)
 	}
 	c.refusal = err
-	if c.onlyTries() { // the rest of a dry run computes
-		return c.admit(c.charged)
-	}
 	return nil
 }
 
@@ -85,7 +81,7 @@ func checkProvisioning(c *call) error {
 	}
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		defer c.endComputation()
-		err := state.DryRun(view.WithAdmission(c.admit), c.caller.name).Try(func(tx *state.Tx) error {
+		err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
 			if err := orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver); err != nil {
 				return err
 			}

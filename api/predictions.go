@@ -43,7 +43,8 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 			defer func() { <-running }()
 			err := errors.New("files of the machine may contain secrets that you may not see")
 			if visible {
-				err = c.predict(ctx, r, h.ID, tasks, shown)
+				// Try recovers from a refused admission, which would end the process in this goroutine.
+				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error { return c.predict(ctx, r, h.ID, tasks, shown) })
 			}
 			if err != nil {
 				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " + err.Error()

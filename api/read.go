@@ -122,6 +122,7 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 		response, err = c.readOnce(now().Watched(ws))
 	}
 	for news = news && !c.hasCurrent(response); !news && (err == nil || isMissing(err)); {
+		response.body = nil // thousands may wait, and only the tag is compared
 		ended := ctx.Err()
 		if ended == nil && !ws.Changed() {
 			ended = ws.Wait(ctx)
@@ -142,6 +143,7 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 
 // waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or session expires.
 func (c *call) waitContext(view *state.View, wait time.Duration) (context.Context, context.CancelFunc) {
+	c.endComputation()
 	if key := c.caller.key; key != nil && !key.Expires.IsZero() {
 		wait = min(wait, max(key.Expires.Sub(view.Now()), 0))
 	}

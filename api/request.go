@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
@@ -26,7 +27,8 @@ type request struct {
 	params   map[string]string // path parameters, by their names in the route
 	segs     []string          // decoded path segments below the root
 	query    url.Values
-	body     []byte // checked for the endpoint's bodyKind
+	body     []byte        // checked for the endpoint's bodyKind
+	unread   io.ReadCloser // the body as it arrives; only readBody uses it
 
 	wait   time.Duration // how long a read waits for changes, or a write for its rollout
 	began  time.Time

@@ -160,7 +160,7 @@ func New(cfg Config) (*Server, error) {
 	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
 	cfg.MaxBody, cfg.MaxContent = cmp.Or(cfg.MaxBody, 1<<20), cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
-		cfg: cfg, matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),
+		cfg: admitted(cfg), matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),
 		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil), guard: auth.NewGuard(), rates: newRates(), shares: newShares(cfg.Limits),
 		uses: newRecentIDs(), useSlots: make(chan struct{}, 2), secrets: newRecentIDs(),
 	}

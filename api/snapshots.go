@@ -27,8 +27,8 @@ const (
 )
 
 func snapshotEndpoints() map[string]endpoint {
-	of := func(audit auditing, f func(c *call, s Snapshots) (any, error)) endpoint {
-		return endpoint{site: true, secrets: holdsSecrets, audit: audit, run: func(c *call, _ *state.View, _ scope) (any, error) {
+	of := func(audit auditing, body bodyKind, f func(c *call, s Snapshots) (any, error)) endpoint {
+		return endpoint{site: true, secrets: holdsSecrets, audit: audit, body: body, run: func(c *call, _ *state.View, _ scope) (any, error) {
 			if c.srv.cfg.Snapshots == nil {
 				return nil, notImplemented(c.route)
 			}
@@ -36,8 +36,8 @@ func snapshotEndpoints() map[string]endpoint {
 		}}
 	}
 	return map[string]endpoint{
-		"cluster.snapshot.save":    of(auditsItself, saveSnapshot),
-		"cluster.snapshot.restore": of(auditedAfter, restoreSnapshot),
+		"cluster.snapshot.save":    of(auditsItself, noBody, saveSnapshot),
+		"cluster.snapshot.restore": of(auditedAfter, streamBody, restoreSnapshot),
 	}
 }
 
@@ -76,6 +76,7 @@ func (w *streamWriter) Write(p []byte) (int, error) {
 		h.Set("Content-Disposition", `attachment; filename="`+w.name+`"`)
 		w.c.writer.WriteHeader(http.StatusOK)
 	}
+	w.c.endComputation()
 	w.c.extendConnection(snapshotIdle)
 	return w.c.writer.Write(p)
 }

@@ -69,6 +69,9 @@ func imageEndpoints() map[string]endpoint {
 			ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
 			defer cancel()
 			images, err := c.srv.cfg.Machines.Images(ctx, r, row)
+			if isTooMany(err) {
+				return nil, err
+			}
 			if err != nil {
 				return nil, &model.Error{Code: model.Conflict, Messages: []string{"the platform's images cannot be listed: " + err.Error()}}
 			}

@@ -24,7 +24,7 @@ const (
 func transferEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"organizations.export": {need: auth.Manage, body: objectBody, secrets: holdsSecrets, audit: changesNothing, run: withBody(exportOrganization)},
-		"organizations.import": {site: true, secrets: noSecrets, audit: auditsItself, run: importOrganization},
+		"organizations.import": {site: true, secrets: noSecrets, audit: auditsItself, body: streamBody, run: importOrganization},
 	}
 }
 

@@ -25,11 +25,11 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	if err := c.readBody(); err != nil {
 		return reply{}, err
 	}
-	if c.bodyWantsDryRun() {
+	if !key.repeats() && c.bodyWantsDryRun() {
 		return c.dryRun()
 	}
 	key.setRequest(c)
-	if c.endpoint.prepare != nil {
+	if c.endpoint.prepare != nil && !key.repeats() {
 		if err := c.endpoint.prepare(c); err != nil {
 			return reply{}, err
 		}
@@ -39,8 +39,6 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	mark := false // only mark as deleted, since the deletion is too large for one transaction
 	once := func(tx *state.Tx) (err error) {
 		tx.SetActor(c.caller.name)
-		tx.SetAdmission(c.admit)
-		defer c.endComputation()
 		epoch = tx.Epoch()
 		if err = c.caller.checkStillValid(tx); err == nil {
 			response, err = c.writeOnce(tx, key, mark)
@@ -59,6 +57,7 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
+	c.committed = true
 	c.setStateHeaders(epoch, index)
 	if key != nil && key.replayed {
 		c.header.Set(spec.HeaderReplayed, "true")
@@ -95,18 +94,18 @@ func (c *call) afterWrite(response reply, index uint64) (reply, error) {
 	return response, nil
 }
 
-// checkMayWrite checks that the caller may do the write, or has done it with the same idempotency key. If this node's state says no, it
-// checks the leader's.
+// checkMayWrite checks that the caller may do the write, or has sent the same method and path with the idempotency key. If this node's
+// state says no, it checks the leader's.
 func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
 	_, err := c.scope(view)
-	if code := model.CodeOf(err); !key.used(view) && (code == model.NotFound || code == model.Forbidden) {
+	if code := model.CodeOf(err); key.stored(view) == nil && (code == model.NotFound || code == model.Forbidden) {
 		if view, err = c.srv.cfg.Store.View(c.req.Context()); err != nil {
 			return err
 		}
 		_, err = c.scope(view)
 	}
-	if key.used(view) {
-		return nil
+	if row := key.stored(view); row != nil && !isTooMany(err) {
+		return key.beginReplay(row)
 	}
 	return err
 }
@@ -157,6 +156,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	}
 	if c.refusal != nil {
 		return at, nil, c.refusal
+	}
+	if err := c.admitDecoding(); err != nil {
+		return at, nil, err
 	}
 	if err := c.checkConditions(tx); err != nil {
 		return at, nil, err

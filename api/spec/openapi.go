@@ -168,7 +168,7 @@ func headerParameters() map[string]jsonObject {
 	header := func(name, doc string) jsonObject { return param[string](name, doc).openAPI("header") }
 	return map[string]jsonObject{
 		"requestId":      header(HeaderRequestID, "ID of the request in the response and in the log."),
-		"ifNoneMatch":    header("If-None-Match", "ETags that the caller has, or * for any. If one is current, a read gets 304, and a PUT gets 412."),
+		"ifNoneMatch":    header("If-None-Match", "ETags that the caller has, or * for any. If one is current, a read gets 304, and a write gets 412."),
 		"ifMatch":        header("If-Match", "ETag of the last read. The write gets 412 if the object has changed."),
 		"idempotencyKey": header(HeaderIdempotencyKey, "16 to 128 characters. The write is done once, even if it is sent again with this key."),
 	}

@@ -21,7 +21,8 @@ func (v *View) WithAdmission(a Admission) *View {
 func (tx *Tx) SetAdmission(a Admission) { tx.base = tx.base.WithAdmission(a) }
 
 // Admit waits for the admission of something expensive that is computed from r. It panics if that is refused: Unreadable returns the
-// error of the admission then, like that of a row that cannot be read. Without an admission it returns at once.
+// error of the admission then, like that of a row that cannot be read. The leader's duties read without an admission, and do not wait; each
+// reader that the API hands out has one.
 func Admit(r Reader, orgID string) {
 	a := r.admitted()
 	if a == nil {

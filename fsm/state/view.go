@@ -54,7 +54,7 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 		return nil, err
 	}
 	later := v.st.View().WithTime(v.now)
-	later.ws = v.ws
+	later.ws, later.admission = v.ws, v.admission
 	return later, nil
 }
 

@@ -66,13 +66,14 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 	return l, nil
 }
 
-// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds. After an error
-// the URL stays valid. It is invalid once the file reads other settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
+// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds. Commit also after
+// an error, so that a URL causes one rendering at most. It is invalid once the file reads other settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
 func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	l, err := GetFileLink(tx, digest)
 	if err != nil {
 		return nil, err
 	}
+	state.Delete[model.FileLinkRow](tx, digest)
 	k := lookup.TemplatedOfOwner(tx, l.Owner)
 	if k == nil {
 		return nil, errNoFileLink()
@@ -81,9 +82,5 @@ func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	if slices.ContainsFunc(read, func(s model.Source) bool { return !slices.Contains(l.Sources, s) }) {
 		return nil, errNoFileLink()
 	}
-	if err != nil {
-		return nil, err
-	}
-	state.Delete[model.FileLinkRow](tx, digest)
-	return content, nil
+	return content, err
 }

@@ -1,0 +1,209 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// callKey is the key of the request's call in its context.
+type callKey struct{}
+
+// errNotAdmitted is the internal error for expensive work that no request has a turn for.
+var errNotAdmitted = errors.New("expensive work without an admission: use the request's context, and a view that was given to the handler")
+
+// callOf returns the request that a context belongs to, or nil.
+func callOf(ctx context.Context) *call {
+	c, _ := ctx.Value(callKey{}).(*call)
+	return c
+}
+
+// admitted returns a configuration whose services work only in the turns of a request. Handlers reach no others.
+func admitted(cfg Config) Config {
+	cfg.Store, cfg.Machines = admittedStore{cfg.Store}, admittedMachines{cfg.Machines}
+	if cfg.Platforms != nil {
+		cfg.Platforms = admittedPlatforms{cfg.Platforms}
+	}
+	if cfg.Consoles != nil {
+		cfg.Consoles = admittedConsoles{cfg.Consoles}
+	}
+	if cfg.Agents != nil {
+		cfg.Agents = admittedAgents{cfg.Agents}
+	}
+	return cfg
+}
+
+// admittedStore returns views and transactions that compute only in the turn of the context's request.
+type admittedStore struct{ store Store }
+
+func refuseAdmission(string) error { return errNotAdmitted }
+
+// Local implements Store. It has no context, so its view refuses expensive computations.
+func (s admittedStore) Local() *state.View { return s.store.Local().WithAdmission(refuseAdmission) }
+
+// View implements Store.
+func (s admittedStore) View(ctx context.Context) (*state.View, error) {
+	beforeWaiting(ctx)
+	view, err := s.store.View(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if c := callOf(ctx); c != nil {
+		return view.WithAdmission(c.admit), nil
+	}
+	return view.WithAdmission(refuseAdmission), nil
+}
+
+// Update implements Store.
+func (s admittedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
+	beforeWaiting(ctx)
+	return s.store.Update(ctx, inTurn(ctx, fn))
+}
+
+// UpdateIndex implements Store.
+func (s admittedStore) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
+	beforeWaiting(ctx)
+	return s.store.UpdateIndex(ctx, inTurn(ctx, fn))
+}
+
+// inTurn gives each attempt of a transaction the admission of the context's request.
+func inTurn(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx) error {
+	return func(tx *state.Tx) error {
+		tx.SetAdmission(refuseAdmission)
+		if c := callOf(ctx); c != nil {
+			tx.SetAdmission(func(orgID string) error { return c.admitWithin(ctx, orgID) })
+			defer c.endComputation()
+		}
+		return fn(tx)
+	}
+}
+
+// beforeWaiting ends the computation of the context's request, since waiting needs no processor.
+func beforeWaiting(ctx context.Context) {
+	if c := callOf(ctx); c != nil {
+		c.endComputation()
+	}
+}
+
+// onPlatform runs ask in a turn of the request's organization at platforms.
+func onPlatform(ctx context.Context, ask func() error) error {
+	c := callOf(ctx)
+	if c == nil || c.charged == "" {
+		return errNotAdmitted
+	}
+	release, err := c.turn(ctx, c.srv.shares.platforms, c.charged, "requests of this organization that ask platforms")
+	if err != nil {
+		return err
+	}
+	defer release()
+	return ask()
+}
+
+// fromPlatform is onPlatform for a question with a result.
+func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, err error) {
+	err = onPlatform(ctx, func() (err error) {
+		result, err = ask()
+		return err
+	})
+	return result, err
+}
+
+// admittedPlatforms asks platforms in turns. It does not embed them, so a new method does not compile until it has a wrapper.
+type admittedPlatforms struct{ platforms Platforms }
+
+// Test implements Platforms.
+func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error {
+	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc) })
+}
+
+// Check implements Platforms.
+func (a admittedPlatforms) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
+	return onPlatform(ctx, func() error { return a.platforms.Check(ctx, tx, hostID, rendered) })
+}
+
+// Objects implements Platforms.
+func (a admittedPlatforms) Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
+	return fromPlatform(ctx, func() ([]model.PlatformObject, error) { return a.platforms.Objects(ctx, r, p) })
+}
+
+// DeleteOrphan implements Platforms.
+func (a admittedPlatforms) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error {
+	return onPlatform(ctx, func() error { return a.platforms.DeleteOrphan(ctx, r, p, id, dryRun) })
+}
+
+// Orphan implements Platforms.
+func (a admittedPlatforms) Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error) {
+	return fromPlatform(ctx, func() (model.InstanceRow, error) { return a.platforms.Orphan(ctx, r, p, hostID, id) })
+}
+
+// admittedMachines asks platforms in turns. It embeds Machines, whose methods without a context reach no platform.
+type admittedMachines struct{ Machines }
+
+// Console implements Machines.
+func (a admittedMachines) Console(ctx context.Context, r state.Reader, i *model.InstanceRow) (host, port string, err error) {
+	err = onPlatform(ctx, func() (err error) {
+		host, port, err = a.Machines.Console(ctx, r, i)
+		return err
+	})
+	return host, port, err
+}
+
+// Images implements Machines.
+func (a admittedMachines) Images(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.Image, error) {
+	return fromPlatform(ctx, func() ([]model.Image, error) { return a.Machines.Images(ctx, r, p) })
+}
+
+// admittedConsoles asks platforms in turns.
+type admittedConsoles struct{ consoles Consoles }
+
+// Output implements Consoles. It asks the leader, not the platform.
+func (a admittedConsoles) Output(ctx context.Context, hostID, after string) (text, cursor string, err error) {
+	beforeWaiting(ctx)
+	return a.consoles.Output(ctx, hostID, after)
+}
+
+// Screen implements Consoles.
+func (a admittedConsoles) Screen(ctx context.Context, r state.Reader, i *model.InstanceRow) ([]byte, error) {
+	return fromPlatform(ctx, func() ([]byte, error) { return a.consoles.Screen(ctx, r, i) })
+}
+
+// Dial implements Consoles. The turn ends once the stream is open.
+func (a admittedConsoles) Dial(ctx context.Context, r state.Reader, i *model.InstanceRow) (io.ReadWriteCloser, error) {
+	return fromPlatform(ctx, func() (io.ReadWriteCloser, error) { return a.consoles.Dial(ctx, r, i) })
+}
+
+// admittedAgents asks agents outside of computations. The leader bounds the questions of each organization.
+type admittedAgents struct{ agents Agents }
+
+// ReadFile implements Agents. The request holds the content until its response is sent.
+func (a admittedAgents) ReadFile(ctx context.Context, hostID, path string, offset int64) (FilePart, error) {
+	c := callOf(ctx)
+	if c == nil {
+		return FilePart{}, errNotAdmitted
+	}
+	if err := c.holdContent(); err != nil {
+		return FilePart{}, err
+	}
+	c.endComputation()
+	part, err := a.agents.ReadFile(ctx, hostID, path, offset)
+	if err != nil {
+		return part, err
+	}
+	return part, c.holdBytes(len(part.Data))
+}
+
+// Sensor implements Agents.
+func (a admittedAgents) Sensor(ctx context.Context, hostID, collection, name string) (json.RawMessage, error) {
+	beforeWaiting(ctx)
+	return a.agents.Sensor(ctx, hostID, collection, name)
+}
+
+// Preview implements Agents.
+func (a admittedAgents) Preview(ctx context.Context, hostID string, tasks []model.Task) ([]Prediction, error) {
+	beforeWaiting(ctx)
+	return a.agents.Preview(ctx, hostID, tasks)
+}
