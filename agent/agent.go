@@ -76,6 +76,7 @@ type Agent struct {
 	log          *slog.Logger
 	identity     Identity
 	key          ed25519.PrivateKey
+	keys         *keyring
 	version      string
 	started      time.Time
 	interval     time.Duration
@@ -95,7 +96,6 @@ type Agent struct {
 	problems     problems
 	queries      *queries
 	inventory    *inventory.Inventory // may be nil
-	box          *wire.Box            // for its messages
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
 	watches      *watches
@@ -120,7 +120,7 @@ type Agent struct {
 
 // Open reads the state directory and returns an agent that does nothing until Run.
 func Open(o Options) (*Agent, error) {
-	if o.Identity.Agent == "" || len(o.Identity.Key) != ed25519.PublicKeySize || len(o.Key) != ed25519.PrivateKeySize {
+	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize || len(o.Key) != ed25519.PrivateKeySize {
 		return nil, errors.New("the agent's identity is incomplete: enrol it first")
 	}
 	a := &Agent{
@@ -166,12 +166,10 @@ func Open(o Options) (*Agent, error) {
 		o.boot = func() (string, time.Duration) { return boot, sys.SinceBoot() }
 	}
 	a.clock = newClock(a.journal.Seen(), o.boot)
+	a.keys = openKeyring(a.log, o.State, o.Identity, o.Key)
 	a.enforcer = openEnforcer(a)
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
-		if a.box, err = wire.NewBox(o.Identity.Agent, o.Key, o.Identity.Key); err != nil {
-			return nil, errors.Join(err, a.journal.Close())
-		}
 		a.inventory = inventory.New(o.Inventory, a.log)
 	}
 	for _, c := range o.Collections {
@@ -274,54 +272,40 @@ func (a *Agent) deliver(envelope []byte) error {
 	}
 	switch kind {
 	case wire.KindOrder:
-		var o wire.Order
-		if err := wire.Open(envelope, kind, a.identity.Key, &o); err != nil {
-			a.log.Warn("dropped an order", "error", err)
-			return nil
-		}
-		return a.handleOrder(o)
+		return handle(a, envelope, kind, a.handleOrder)
 	case wire.KindReceipt:
-		var r wire.Receipt
-		if err := wire.Open(envelope, kind, a.identity.Key, &r); err != nil {
-			a.log.Warn("dropped a receipt", "error", err)
-			return nil
-		}
-		if r.Agent != a.identity.Agent {
-			a.log.Warn("dropped a receipt for another agent", "for", r.Agent)
-			return nil
-		}
-		return a.outbox.confirm(r.Sequences)
-	case wire.KindContents:
-		var c wire.Contents
-		if err := wire.Open(envelope, kind, a.identity.Key, &c); err != nil {
-			a.log.Warn("dropped contents", "error", err)
-			return nil
-		}
-		a.storeContents(c)
-		return nil
-	case wire.KindQuery:
-		var q wire.Query
-		if err := wire.Open(envelope, kind, a.identity.Key, &q); err != nil {
-			a.log.Warn("dropped a query", "error", err)
-			return nil
-		}
-		a.handleQuery(q)
-		return nil
-	case wire.KindPolicy:
-		a.handlePolicy(envelope)
-		return nil
-	case wire.KindCollect:
-		a.handleCollect(envelope)
-		return nil
+		return handle(a, envelope, kind, func(r wire.Receipt) error { return a.outbox.confirm(r.Sequences) })
 	case wire.KindSyncRequest:
-		var r wire.SyncRequest
-		if err := wire.Open(envelope, kind, a.identity.Key, &r); err != nil {
-			a.log.Warn("dropped a sync request", "error", err)
-			return nil
-		}
-		return a.handleResync(r)
+		return handle(a, envelope, kind, a.handleResync)
+	case wire.KindContents:
+		return handle(a, envelope, kind, neverFails(a.storeContents))
+	case wire.KindQuery:
+		return handle(a, envelope, kind, neverFails(a.handleQuery))
+	case wire.KindPolicy:
+		return handle(a, envelope, kind, neverFails(a.handlePolicy))
+	case wire.KindCollect:
+		return handle(a, envelope, kind, neverFails(a.handleCollect))
+	case wire.KindSealingKey:
+		return handle(a, envelope, kind, neverFails(a.keys.confirm))
 	default:
 		a.log.Warn("dropped a message of a kind that is not for agents", "kind", kind)
+		return nil
+	}
+}
+
+// handle passes the body of a message to f if the organization has sealed it for this agent.
+func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
+	var body T
+	if err := a.keys.open(envelope, kind, &body); err != nil {
+		a.log.Warn("dropped a message", "kind", kind, "error", err)
+		return nil
+	}
+	return f(body)
+}
+
+func neverFails[T any](f func(T)) func(T) error {
+	return func(body T) error {
+		f(body)
 		return nil
 	}
 }

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"crypto/ecdh"
 	"crypto/ed25519"
 	"crypto/rand"
 	"errors"
@@ -121,7 +120,7 @@ func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check 
 func (o DiagnoseOptions) mayEnrol(ctx context.Context, session *bus.Session) bus.Check {
 	var s State
 	_, s.Key, _ = ed25519.GenerateKey(rand.Reader) // rand.Reader never fails
-	s.Exchange, _ = ecdh.X25519().GenerateKey(rand.Reader)
+	s.sealing = sealingKeys{}.next(0)
 	o.again = true
 	_, err := requestMembership(ctx, &s, o.EnrolOptions, session)
 	var refused *RefusedError

@@ -54,10 +54,9 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	if err != nil {
 		return fmt.Errorf("enrol: %w", err)
 	}
-	var welcome *wire.Welcome
+	var id *Identity
 	err = conn.Run(ctx, func(ctx context.Context, session *bus.Session) error {
-		w, err := requestMembership(ctx, s, o, session)
-		welcome = w
+		id, err = requestMembership(ctx, s, o, session)
 		return err
 	})
 	if err != nil {
@@ -66,11 +65,8 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	if o.again {
 		return errors.New("this agent was not deleted")
 	}
-	id := Identity{
-		Agent: welcome.Agent, Organization: welcome.Organization, Environment: welcome.Environment,
-		Host: welcome.Host, Key: o.Token.Key, Epoch: welcome.Epoch, Token: o.Token.ID, Bus: o.URLs,
-	}
-	return s.saveIdentity(id, pinned.pem())
+	id.Bus = o.URLs
+	return s.saveIdentity(*id, pinned.pem())
 }
 
 // tokenLogin returns the bus.Config.Login of a machine that is not enrolled.
@@ -93,7 +89,7 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
 		return nil
 	}
 	err := errors.New("it is of another organization: to move the machine, stop the agent and empty its state directory")
-	if o.Token.Key.Equal(s.Identity.Key) {
+	if o.Token.OrgID == s.Identity.OrgID {
 		ctx, cancel := context.WithTimeout(ctx, 2*enrolRetry)
 		defer cancel()
 		o.again = true
@@ -110,7 +106,7 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
 }
 
 // requestMembership repeats the request over one connection until the response arrives.
-func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *bus.Session) (*wire.Welcome, error) {
+func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *bus.Session) (*Identity, error) {
 	queue, err := bus.DeclareEnrolReplyQueue(ctx, session, o.Token.ID, s.AgentID())
 	if err != nil {
 		return nil, fmt.Errorf("declare the queue for the response: %w", err)
@@ -120,7 +116,7 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
 	for {
-		e := wire.Enrol{Name: o.Name, SealingKey: s.Exchange.PublicKey().Bytes(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
+		e := wire.Enrol{Name: o.Name, SealingKey: s.sealing.public(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
 		envelope, err := wire.SignEnrol(o.Token, s.Key, e)
 		if err != nil {
 			return nil, bus.Stop(fmt.Errorf("sign the enrolment: %w", err))
@@ -142,11 +138,11 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 					timer.Stop()
 					return nil, errors.New("the bus closed the queue for the response")
 				}
-				w, err := openEnrolAnswer(d.Body, s.AgentID(), o.Token)
-				if w != nil || isRefusal(err) {
+				id, err := s.openEnrolAnswer(d.Body, o.Token)
+				if id != nil || isRefusal(err) {
 					timer.Stop()
 					_ = d.Ack() // the queue is deleted with this connection
-					return w, err
+					return id, err
 				}
 				o.Log.Warn("dropped a response to the enrolment", "error", err)
 				_ = d.Ack()
@@ -160,29 +156,31 @@ func isRefusal(err error) bool {
 	return errors.As(err, &r)
 }
 
-// openEnrolAnswer verifies a response with the key that the token pins. A refusal is a *RefusedError that ends
-// the connection; after any other error the response is ignored.
-func openEnrolAnswer(data []byte, agent string, token wire.EnrolToken) (*wire.Welcome, error) {
+// openEnrolAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
+// *RefusedError that ends the connection; after any other error the response is ignored.
+func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return nil, err
 	}
+	agent := wire.Agent{Key: s.Key, SealingKeys: s.sealing.private(), Organization: token.Trusted()}
 	if kind == wire.KindRefusal {
 		var r wire.Refusal
-		if err := wire.Open(data, kind, token.Key, &r); err != nil {
+		if _, err := agent.Open(data, kind, &r); err != nil {
 			return nil, err
-		}
-		if r.Agent != agent {
-			return nil, fmt.Errorf("a refusal for agent %s", r.Agent)
 		}
 		return nil, bus.Stop(&RefusedError{Reason: r.Reason, deleted: r.Deleted})
 	}
 	var w wire.Welcome
-	if err := wire.Open(data, wire.KindWelcome, token.Key, &w); err != nil {
+	keys, err := agent.Open(data, wire.KindWelcome, &w)
+	if err != nil {
 		return nil, err
 	}
-	if w.Agent != agent || !w.Key.Equal(token.Key) {
-		return nil, fmt.Errorf("a welcome for agent %s, or with a key that the token does not pin", w.Agent)
+	if err := wire.CheckSealingKey(keys.Sealing); err != nil {
+		return nil, err
 	}
-	return &w, nil
+	return &Identity{
+		Agent: s.AgentID(), Organization: w.Organization, Environment: w.Environment, Host: w.Host,
+		OrgID: token.OrgID, Keys: keys, Epoch: w.Epoch, Token: token.ID,
+	}, nil
 }

@@ -55,7 +55,8 @@ func TestEnrol(t *testing.T) {
 	if err := Enrol(t.Context(), s, opts); err != nil {
 		t.Fatal(err)
 	}
-	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", Key: o.Token.Key, Epoch: 1, Token: o.Token.ID, PinnedCA: true, Bus: []string{o.URL}}
+	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", OrgID: o.Token.OrgID, Epoch: 1, Token: o.Token.ID, PinnedCA: true,
+		Keys: wire.OrganizationKeys{Signing: o.Token.Key, Sealing: s.Identity.Keys.Sealing}, Bus: []string{o.URL}}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -97,11 +98,12 @@ func TestEnrolmentAnswersAreVerified(t *testing.T) {
 	t.Parallel()
 	org, other := fakeKey(1), fakeKey(3)
 	token := wire.EnrolToken{ID: "t1", Seed: make([]byte, ed25519.SeedSize), Key: org.Public().(ed25519.PublicKey)}
-	welcome := wire.Welcome{Agent: "a1", Key: token.Key}
-	elsewhere, wrongKey := welcome, welcome
-	elsewhere.Agent, wrongKey.Key = "a2", other.Public().(ed25519.PublicKey)
-	sign := func(kind wire.Kind, key ed25519.PrivateKey, body any) []byte {
-		data, err := wire.Sign(kind, key, body)
+	s := openState(t, t.TempDir())
+	ours := agenttest.KeysFor(org, s.Key.Public().(ed25519.PublicKey), s.sealing.public())
+	theirs, elsewhere, bare := agenttest.KeysFor(other, ours.AgentKey, ours.AgentSealingKey), ours, ours
+	elsewhere.AgentKey, bare.Succession = other.Public().(ed25519.PublicKey), nil
+	seal := func(kind wire.Kind, keys wire.Orchestrator) []byte {
+		data, err := keys.Seal(kind, struct{}{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,17 +113,17 @@ func TestEnrolmentAnswersAreVerified(t *testing.T) {
 		data             []byte
 		welcome, refused bool
 	}{
-		"a welcome":             {sign(wire.KindWelcome, org, welcome), true, false},
-		"a refusal":             {sign(wire.KindRefusal, org, wire.Refusal{Agent: "a1", Reason: "no"}), false, true},
-		"another's welcome":     {sign(wire.KindWelcome, other, welcome), false, false},
-		"another's refusal":     {sign(wire.KindRefusal, other, wire.Refusal{Agent: "a1"}), false, false},
-		"for another agent":     {sign(wire.KindWelcome, org, elsewhere), false, false},
-		"refusal for another":   {sign(wire.KindRefusal, org, wire.Refusal{Agent: "a2"}), false, false},
-		"with another key":      {sign(wire.KindWelcome, org, wrongKey), false, false},
-		"an order in its place": {sign(wire.KindOrder, org, welcome), false, false},
+		"a welcome":             {seal(wire.KindWelcome, ours), true, false},
+		"a refusal":             {seal(wire.KindRefusal, ours), false, true},
+		"another's welcome":     {seal(wire.KindWelcome, theirs), false, false},
+		"another's refusal":     {seal(wire.KindRefusal, theirs), false, false},
+		"for another agent":     {seal(wire.KindWelcome, elsewhere), false, false},
+		"refusal for another":   {seal(wire.KindRefusal, elsewhere), false, false},
+		"without a sealing key": {seal(wire.KindWelcome, bare), false, false},
+		"an order in its place": {seal(wire.KindOrder, ours), false, false},
 		"nonsense":              {[]byte("hello"), false, false},
 	} {
-		w, err := openEnrolAnswer(c.data, "a1", token)
+		w, err := s.openEnrolAnswer(c.data, token)
 		if (w != nil) != c.welcome || isRefusal(err) != c.refused || (err == nil) != c.welcome {
 			t.Errorf("%s: %+v, %v", name, w, err)
 		}
@@ -161,7 +163,7 @@ func TestOpenState(t *testing.T) {
 			}
 		}
 	}
-	mixed, err := json.Marshal(Identity{Agent: strings.Repeat("0", 32), Key: make([]byte, ed25519.PublicKeySize)})
+	mixed, err := json.Marshal(Identity{Agent: strings.Repeat("0", 32), Keys: agenttest.OrganizationKeys(fakeKey(1))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +211,7 @@ func TestLostIdentityMakesNewAgent(t *testing.T) {
 	if reopen() != first {
 		t.Error("an interrupted enrolment continued with other keys")
 	}
-	if err := s.saveIdentity(Identity{Agent: first, Key: s.Key.Public().(ed25519.PublicKey)}, []byte("ca")); err != nil {
+	if err := s.saveIdentity(Identity{Agent: first, Keys: agenttest.OrganizationKeys(fakeKey(1))}, []byte("ca")); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{"journal": "what was done\n", "contents/files": "x"} {

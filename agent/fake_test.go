@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -204,7 +205,7 @@ func (c *FakeCollection) actCount(what string) int {
 // FakePublisher records what the agent publishes.
 type FakePublisher struct {
 	t    *testing.T
-	pub  ed25519.PublicKey
+	keys wire.Orchestrator
 	mu   sync.Mutex
 	all  []message
 	fail error
@@ -231,21 +232,19 @@ func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []
 	var err error
 	switch kind {
 	case wire.KindResult:
-		err = wire.Open(envelope, kind, l.pub, &m.result)
+		err = l.keys.Open(envelope, kind, &m.result)
 	case wire.KindFetch:
-		err = wire.Open(envelope, kind, l.pub, &m.fetch)
+		err = l.keys.Open(envelope, kind, &m.fetch)
 	case wire.KindAlert:
-		err = wire.Open(envelope, kind, l.pub, &m.alert)
+		err = l.keys.Open(envelope, kind, &m.alert)
 	case wire.KindPresence:
-		err = wire.Open(envelope, kind, l.pub, &m.presence)
+		err = wire.Open(envelope, kind, l.keys.AgentKey, &m.presence)
 	case wire.KindSyncState:
-		var s wire.SyncState
-		s, err = wire.OpenSyncState(envelope, l.pub)
-		m.syncState = &s
+		if err = l.keys.Open(envelope, kind, &m.syncState); err == nil {
+			err = m.syncState.Validate()
+		}
 	case wire.KindAnswer:
-		var s wire.SealedAnswer
-		s, err = wire.OpenSealedAnswer(envelope, l.pub)
-		m.sealed = &s
+		err = l.keys.Open(envelope, kind, &m.sealed)
 	default:
 		err = fmt.Errorf("kind %s", kind)
 	}
@@ -347,7 +346,10 @@ func newTestAgent(t *testing.T) *testAgent {
 	s.org, s.key = fakeKey(1), fakeKey(2)
 	s.id = Identity{
 		Agent: wire.AgentID(s.key.Public().(ed25519.PublicKey)), Organization: "o", Environment: "e", Host: "h",
-		Key: s.org.Public().(ed25519.PublicKey),
+		Keys: agenttest.OrganizationKeys(s.org),
+	}
+	if err := (sealingKeys{Current: s.key.Seed(), Created: time.Now()}).write(s.dir); err != nil {
+		t.Fatal(err)
 	}
 	return s
 }
@@ -375,7 +377,7 @@ func (s *testAgent) tryStart() error {
 		return err
 	}
 	s.agent = a
-	s.publisher = &FakePublisher{t: s.t, pub: s.key.Public().(ed25519.PublicKey)}
+	s.publisher = &FakePublisher{t: s.t, keys: s.keysOf(s.org)}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	var wg sync.WaitGroup
@@ -409,9 +411,15 @@ func (s *testAgent) order(n int, steps ...wire.Step) wire.Order {
 	}
 }
 
+// keysOf returns the keys with which the holder of a signing key talks to the agent.
+func (s *testAgent) keysOf(key ed25519.PrivateKey) wire.Orchestrator {
+	return agenttest.KeysFor(key, s.key.Public().(ed25519.PublicKey), agenttest.SealingKey(s.key).PublicKey().Bytes())
+}
+
+// sign returns a message that is signed with key and encrypted for the agent.
 func (s *testAgent) sign(kind wire.Kind, key ed25519.PrivateKey, body any) []byte {
 	s.t.Helper()
-	data, err := wire.Sign(kind, key, body)
+	data, err := s.keysOf(key).Seal(kind, body)
 	if err != nil {
 		s.t.Fatal(err)
 	}

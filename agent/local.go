@@ -46,7 +46,8 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	a, err := Open(Options{
 		Log: o.Log, State: o.Dir, Collections: o.Collections, StepTimeout: o.StepTimeout, Guard: o.Guard,
 		// Nothing is signed or verified without a bus.
-		Identity: Identity{Agent: "local", Key: make(ed25519.PublicKey, ed25519.PublicKeySize)}, Key: make(ed25519.PrivateKey, ed25519.PrivateKeySize),
+		Identity: Identity{Agent: "local", Keys: wire.OrganizationKeys{Signing: make([]byte, ed25519.PublicKeySize)}},
+		Key:      make(ed25519.PrivateKey, ed25519.PrivateKeySize),
 	})
 	if err != nil {
 		return nil, err

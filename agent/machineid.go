@@ -47,7 +47,7 @@ func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
 		return err
 	}
 	if bound != "" {
-		if id := s.Identity; id != nil && (token.ID == id.Token || !token.Key.Equal(id.Key)) {
+		if id := s.Identity; id != nil && (token.ID == id.Token || token.OrgID != id.OrgID) {
 			return fmt.Errorf("%w. %s", errOtherMachine, id.otherMachineAdvice())
 		}
 		if err := os.RemoveAll(filepath.Join(s.Dir, identityFile)); err != nil {

@@ -26,9 +26,9 @@ func TestKeysAreUsedOnTheirMachineOnly(t *testing.T) {
 		{name: "copy without a token", machine: "b\n", refused: true},
 		{name: "copy without a machine-id", refused: true},
 		{name: "copy with the used token", machine: "b\n", token: o.Token, refused: true},
-		{name: "token of another organization", machine: "b\n", token: wire.EnrolToken{ID: "new", Key: make([]byte, 32)}, refused: true},
-		{name: "original with a new token", machine: "a", token: wire.EnrolToken{ID: "new", Key: o.Token.Key}},
-		{name: "copy with a new token", machine: "b\n", token: wire.EnrolToken{ID: "new", Key: o.Token.Key}, newKeys: true},
+		{name: "token of another organization", machine: "b\n", token: wire.EnrolToken{ID: "new", OrgID: "other"}, refused: true},
+		{name: "original with a new token", machine: "a", token: wire.EnrolToken{ID: "new", OrgID: o.Token.OrgID}},
+		{name: "copy with a new token", machine: "b\n", token: wire.EnrolToken{ID: "new", OrgID: o.Token.OrgID}, newKeys: true},
 		{name: "copy before the enrolment", machine: "c\n", newKeys: true},
 	} {
 		etc := filepath.Join(root, "etc")

@@ -249,11 +249,11 @@ func (a *Agent) sendMessage(ctx context.Context, l publisher, m journal.Message)
 	return a.send(ctx, l, wire.KindResult, m.Result)
 }
 
-// send signs and publishes a message. One that cannot be signed is logged and skipped.
+// send seals and publishes a message. One that cannot be sealed is logged and skipped.
 func (a *Agent) send(ctx context.Context, l publisher, kind wire.Kind, body any) error {
-	envelope, err := wire.Sign(kind, a.key, body)
+	envelope, err := a.keys.seal(kind, body)
 	if err != nil {
-		a.log.Error("a message cannot be signed", "kind", kind, "error", err)
+		a.log.Error("a message cannot be sealed", "kind", kind, "error", err)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
@@ -288,6 +288,8 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 			return ctx.Err()
 		case <-a.enforcer.pauseChanged:
 			timer.Reset(min(time.Second, a.heartbeat)) // not at once, since the rate of heartbeats is limited
+		case <-a.keys.changed:
+			timer.Reset(min(time.Second, a.heartbeat))
 		case <-timer.C:
 			timer.Reset(a.heartbeat)
 			if err := a.sendPresence(ctx, l, connected, false); err != nil {
@@ -300,7 +302,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
 		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
-		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(), Policy: a.enforcer.status(),
+		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(), Policy: a.enforcer.status(), Keys: a.keys.status(),
 	}
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()

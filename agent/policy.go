@@ -20,13 +20,8 @@ const (
 	orderDelay = 2 * time.Second
 )
 
-// handlePolicy verifies a policy and follows it.
-func (a *Agent) handlePolicy(envelope []byte) {
-	var p wire.Policy
-	if err := wire.Open(envelope, wire.KindPolicy, a.identity.Key, &p); err != nil {
-		a.log.Warn("dropped a policy", "error", err)
-		return
-	}
+// handlePolicy follows a policy.
+func (a *Agent) handlePolicy(p wire.Policy) {
 	if p.Agent != a.identity.Agent || p.Epoch < a.journal.Fence().Epoch {
 		a.log.Warn("dropped a policy for another agent or of an earlier epoch", "for", p.Agent, "epoch", p.Epoch)
 		return

@@ -125,7 +125,7 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	out := &answer{query: q, done: make(chan struct{})}
 	sealed, err := wire.SealAnswer(q, a)
 	if err == nil {
-		out.envelope, err = wire.Sign(wire.KindAnswer, s.agent.key, sealed)
+		out.envelope, err = s.agent.keys.seal(wire.KindAnswer, sealed)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"crypto/ecdh"
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
@@ -22,6 +21,7 @@ import (
 const (
 	lockFile     = "lock"
 	keysFile     = "keys.json"
+	sealingFile  = "sealing.json"
 	identityFile = "identity.json"
 	caFile       = "ca.pem"
 	expectedFile = "expected.json"
@@ -38,29 +38,29 @@ var ErrInUse = errors.New("the state directory is in use by another agent")
 
 // Identity is what the agent learned at its enrolment. It holds no secret.
 type Identity struct {
-	Agent        string            `json:"agent"`
-	Organization string            `json:"organization"`
-	Environment  string            `json:"environment"`
-	Host         string            `json:"host"`
-	Key          ed25519.PublicKey `json:"key"` // the organization's
-	Epoch        uint64            `json:"epoch"`
-	Token        string            `json:"token,omitempty"`    // id of the enrolment token that was used
-	PinnedCA     bool              `json:"pinnedCA,omitempty"` // ca.pem alone verifies the bus
-	Bus          []string          `json:"bus,omitempty"`      // addresses at the enrolment, for a diagnosis without a configuration
+	Agent        string                `json:"agent"`
+	Organization string                `json:"organization"`
+	Environment  string                `json:"environment"`
+	Host         string                `json:"host"`
+	OrgID        string                `json:"orgId"`
+	Keys         wire.OrganizationKeys `json:"keys"` // they follow the organization's rotations
+	Epoch        uint64                `json:"epoch"`
+	Token        string                `json:"token,omitempty"`    // id of the enrolment token that was used
+	PinnedCA     bool                  `json:"pinnedCA,omitempty"` // ca.pem alone verifies the bus
+	Bus          []string              `json:"bus,omitempty"`      // addresses at the enrolment, for a diagnosis without a configuration
 }
 
-// keys are the agent's private keys. They never leave the machine.
+// keys has the agent's signing key. It never leaves the machine.
 type keys struct {
 	Ed25519 []byte `json:"ed25519"` // seed
-	X25519  []byte `json:"x25519"`
 }
 
 // State is the agent's open and locked state directory.
 type State struct {
 	Dir      string
 	Key      ed25519.PrivateKey
-	Exchange *ecdh.PrivateKey
-	Identity *Identity // nil until the agent is enrolled
+	Identity *Identity   // nil until the agent is enrolled
+	sealing  sealingKeys // for the enrolment
 	lock     *os.File
 }
 
@@ -126,7 +126,7 @@ func clearFormerIdentity(dir string) error {
 	if _, err := os.Lstat(journalFile); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	for _, name := range []string{keysFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName} {
+	for _, name := range []string{keysFile, sealingFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("delete the files of an earlier enrolment: %w", err)
 		}
@@ -147,6 +147,7 @@ func (s *State) loadKeys() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.makeKeys(filepath.Join(s.Dir, keysFile))
 	}
+	s.sealing = readSealingKeys(s.Dir)
 	return err
 }
 
@@ -161,9 +162,6 @@ func (s *State) readKeys() error {
 		return fmt.Errorf("%s is damaged: remove the state directory and enrol this machine again", path)
 	}
 	s.Key = ed25519.NewKeyFromSeed(k.Ed25519)
-	if s.Exchange, err = ecdh.X25519().NewPrivateKey(k.X25519); err != nil {
-		return fmt.Errorf("%s is damaged: remove the state directory and enrol this machine again", path)
-	}
 	return nil
 }
 
@@ -172,18 +170,18 @@ func (s *State) makeKeys(path string) error {
 	if err != nil {
 		return fmt.Errorf("generate the agent's keys: %w", err)
 	}
-	exchange, err := ecdh.X25519().GenerateKey(rand.Reader)
-	if err != nil {
-		return fmt.Errorf("generate the agent's keys: %w", err)
+	s.sealing = sealingKeys{}.next(0)
+	if err := s.sealing.write(s.Dir); err != nil {
+		return err
 	}
-	data, err := json.Marshal(keys{Ed25519: key.Seed(), X25519: exchange.Bytes()})
+	data, err := json.Marshal(keys{Ed25519: key.Seed()})
 	if err != nil {
 		return fmt.Errorf("encode the agent's keys: %w", err)
 	}
 	if err := atomicfile.Write(path, data); err != nil {
 		return fmt.Errorf("store the agent's keys: %w", err)
 	}
-	s.Key, s.Exchange = key, exchange
+	s.Key = key
 	return nil
 }
 
@@ -198,7 +196,7 @@ func ReadIdentity(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("read the agent's identity: %w", err)
 	}
 	var id Identity
-	if err := json.Unmarshal(data, &id); err != nil || id.Agent == "" || len(id.Key) != ed25519.PublicKeySize {
+	if err := json.Unmarshal(data, &id); err != nil || id.Agent == "" || len(id.Keys.Signing) != ed25519.PublicKeySize {
 		return nil, fmt.Errorf("%s is damaged: remove it and enrol this machine again", path)
 	}
 	return &id, nil
@@ -212,13 +210,20 @@ func (s *State) saveIdentity(id Identity, ca []byte) error {
 		}
 		id.PinnedCA = true
 	}
+	if err := writeIdentity(s.Dir, id); err != nil {
+		return err
+	}
+	s.Identity = &id
+	return nil
+}
+
+func writeIdentity(dir string, id Identity) error {
 	data, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the agent's identity: %w", err)
 	}
-	if err := atomicfile.Write(filepath.Join(s.Dir, identityFile), append(data, '\n')); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, identityFile), append(data, '\n')); err != nil {
 		return fmt.Errorf("store the agent's identity: %w", err)
 	}
-	s.Identity = &id
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -71,11 +70,7 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	if !ok {
 		answer.Closed = "the change was ended or deleted before this machine had its files; retry it"
 	}
-	key, err := agents.SigningKey(view, a.OrgID)
-	if err != nil {
-		return err
-	}
-	body, err := wire.Sign(wire.KindContents, key, answer)
+	body, err := seal(view, a, wire.KindContents, answer)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 		a.send(s, wire.KindFetch, bus.TopicReply, wire.Fetch{Agent: a.id, Order: o.ID, Missing: []wire.Missing{m}})
 		for d := range ds {
 			var c wire.Contents
-			err := wire.Open(d.Body, wire.KindContents, r.key, &c)
+			err := a.open(d.Body, wire.KindContents, &c)
 			_ = d.Ack()
 			if err == nil {
 				return c

@@ -97,7 +97,6 @@ type Dispatcher struct {
 	queries  *pendingQueries
 	binaries *Binaries
 	answers  *answerQueues
-	boxes    sync.Map // agentBox by agent id
 }
 
 // New returns a dispatcher for one term.
@@ -153,7 +152,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("policies", d.runPolicies)
 	start("runs", d.runRuns)
 	start("answers", d.runAnswers)
-	start("inventory cleanup", d.runInventoryCleanup)
+	start("cleanup", d.runCleanup)
 	start("brokers", d.runBrokerHealth)
 	start("queue cleanup", d.runQueueCleanup)
 	wg.Wait()
@@ -213,7 +212,6 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		for id := range known {
 			if !current[id] {
 				d.presence.forget(id)
-				d.boxes.Delete(id)
 				d.forEachHub(ctx, "delete queue of agent", func(ctx context.Context, s *bus.Session) error {
 					return bus.DeleteAgentQueue(ctx, s, id)
 				})

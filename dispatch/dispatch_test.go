@@ -117,7 +117,7 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	// b replies to a's order, with its own id and with a's.
 	b.send(bs, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	b.waitForReceipt(bds, 1)
-	body, _ := wire.Sign(wire.KindResult, b.key, oneStep(o.ID, 2, wire.StepResult{Status: wire.StatusOK}))
+	body := b.sign(wire.KindResult, oneStep(o.ID, 2, wire.StepResult{Status: wire.StatusOK}))
 	if err := bs.Publish(r.ctx, bus.ExchangeAgents, bus.RoutingKey(b.id, bus.TopicReply), true, body); err != nil {
 		t.Fatal(err)
 	}

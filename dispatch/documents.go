@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -134,7 +133,7 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 // until its response is in the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
-	a, err := d.openDocument(data, &doc)
+	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
 	if err != nil {
 		return err
 	}
@@ -162,24 +161,6 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 		}
 	}
 	return nil
-}
-
-// openDocument decrypts a document with the key of the agent that it names, and returns that agent.
-func (d *Dispatcher) openDocument(data []byte, into *wire.Document) (*model.Agent, error) {
-	id, err := wire.PeekKeyID(data)
-	if err != nil {
-		return nil, err
-	}
-	view := d.cfg.Store.Local()
-	a, ok := state.Get[model.Agent](view, id)
-	if !ok {
-		return nil, fmt.Errorf("document from an unknown agent %.40q", id)
-	}
-	box, err := d.boxOf(view, a)
-	if err != nil {
-		return nil, err
-	}
-	return a, box.Open(data, wire.KindDocument, into)
 }
 
 // lacksDocument reports whether an agent has announced a digest, or its beginning, that its document does not have.

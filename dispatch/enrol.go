@@ -40,14 +40,15 @@ func (d *Dispatcher) onEnrol(ctx context.Context, l *link, data []byte) error {
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
 		agent, err = orchestrate.Enrol(tx, orchestrate.Enrolment{
-			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Name: e.Name, Facts: e.Facts, Again: e.Again,
+			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys(e.Trusted),
+			Name: e.Name, Facts: e.Facts, Again: e.Again,
 		})
 		return err
 	})
 	if err != nil && transient(err) {
 		return fmt.Errorf("enrol agent %s: %w", e.Agent, err)
 	}
-	answer, err := d.enrolAnswer(token.OrgID, e.Agent, agent, err)
+	answer, err := d.enrolAnswer(token.OrgID, e, agent, err)
 	if err != nil {
 		return err
 	}
@@ -80,17 +81,15 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 	wg.Wait()
 }
 
-// enrolAnswer returns the signed Welcome for an agent, or a signed Refusal if refused is not nil.
-func (d *Dispatcher) enrolAnswer(orgID, agentID string, a *model.Agent, refused error) ([]byte, error) {
+// enrolAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's key to the
+// current keys.
+func (d *Dispatcher) enrolAnswer(orgID string, e wire.Enrol, a *model.Agent, refused error) ([]byte, error) {
 	view := d.cfg.Store.Local()
-	key, err := agents.SigningKey(view, orgID)
-	if err != nil {
-		return nil, err
-	}
+	receiver := &model.Agent{OrgID: orgID, PublicKey: e.Key, SealingKey: e.SealingKey, OrgKeys: model.OrgPublicKeys(e.Trusted)}
 	if refused != nil {
-		return wire.Sign(wire.KindRefusal, key, wire.Refusal{Agent: agentID, Reason: refusalReason(refused), Deleted: model.CodeOf(refused) == model.Gone})
+		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refusalReason(refused), Deleted: model.CodeOf(refused) == model.Gone})
 	}
-	w := wire.Welcome{Agent: a.ID, Key: key.Public().(ed25519.PublicKey), Epoch: view.Epoch()}
+	w := wire.Welcome{Agent: a.ID, Epoch: view.Epoch()}
 	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
 		w.Organization = o.Name
 	}
@@ -100,7 +99,7 @@ func (d *Dispatcher) enrolAnswer(orgID, agentID string, a *model.Agent, refused 
 	if h, ok := state.Get[model.HostRow](view, a.HostID); ok {
 		w.Host = h.Name
 	}
-	return wire.Sign(wire.KindWelcome, key, w)
+	return seal(view, receiver, wire.KindWelcome, w)
 }
 
 // refusalReason returns the text of an error for the person at the machine. Internal errors appear only in

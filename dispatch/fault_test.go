@@ -96,7 +96,7 @@ func (r *rig) enrolMany(n int) []*FakeAgent {
 		a := r.newAgent()
 		r.update(func(tx *state.Tx) error {
 			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{
-				TokenID: tok.ID, AgentID: a.id, PublicKey: a.key.Public().(ed25519.PublicKey), SealingKey: make([]byte, 32), Name: fmt.Sprint("bulk", i),
+				TokenID: tok.ID, AgentID: a.id, PublicKey: a.key.Public().(ed25519.PublicKey), SealingKey: a.sealingKey(), Name: fmt.Sprint("bulk", i),
 			})
 			return err
 		})

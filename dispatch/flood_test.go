@@ -63,14 +63,6 @@ func (a *FakeAgent) floodAs(user string, key ed25519.PrivateKey, exchange, routi
 	return sent
 }
 
-func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
-	b, err := wire.Sign(kind, a.key, body)
-	if err != nil {
-		panic(err) // the bodies are valid
-	}
-	return b
-}
-
 // TestFloodingAgentDelaysNoOther uses a broker that slows the agents down, and one that does not, like RabbitMQ.
 func TestFloodingAgentDelaysNoOther(t *testing.T) {
 	ofHub := limits.Default()
@@ -185,7 +177,7 @@ func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
 	var requests [][]byte
 	for i := range 100 {
 		a := r.newAgent()
-		b, err := wire.SignEnrol(used, a.key, wire.Enrol{Name: fmt.Sprint("n", i), SealingKey: make([]byte, 32), ReplyTo: bus.EnrolReplyQueue(used.ID, a.id), At: time.Now()})
+		b, err := wire.SignEnrol(used, a.key, wire.Enrol{Name: fmt.Sprint("n", i), SealingKey: a.sealingKey(), ReplyTo: bus.EnrolReplyQueue(used.ID, a.id), At: time.Now()})
 		if err != nil {
 			t.Fatal(err)
 		}

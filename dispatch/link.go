@@ -1,8 +1,8 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -259,32 +259,18 @@ func (d *Dispatcher) levelFor(party string) slog.Level {
 	return slog.LevelDebug
 }
 
-// openAgentMessage verifies a message with the key of the agent that it names, decodes it and returns the
-// agent. The signature identifies the sender, not the AMQP login: the bus is not trusted.
-func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*model.Agent, error) {
-	id, err := wire.PeekKeyID(data)
-	if err != nil {
-		return nil, err
-	}
-	a, ok := state.Get[model.Agent](d.cfg.Store.Local(), id)
-	if !ok {
-		return nil, fmt.Errorf("%s from an unknown agent %s", kind, id)
-	}
-	if err := wire.Open(data, kind, ed25519.PublicKey(a.PublicKey), into); err != nil {
-		return nil, fmt.Errorf("%s of agent %s: %w", kind, id, err)
-	}
-	return a, nil
-}
-
 // maxPresenceText is the maximum length of a string in a heartbeat.
 const maxPresenceText = 100
 
 // onPresence handles a heartbeat. If later is true, done is called once the message is recorded.
 func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done func()) (later bool, err error) {
 	var p wire.Presence
-	a, err := d.openAgentMessage(data, wire.KindPresence, &p)
+	a, err := agentOf(d.cfg.Store.Local(), data)
 	if err != nil {
 		return false, err
+	}
+	if err := wire.Open(data, wire.KindPresence, a.PublicKey, &p); err != nil {
+		return false, fmt.Errorf("heartbeat of agent %s: %w", a.ID, err)
 	}
 	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
 		if len(text) > maxPresenceText || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
@@ -299,6 +285,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
 	}
+	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, p.Keys), p.Problem)
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
@@ -372,11 +359,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	if seq == 0 || order != "" && d.mayBecomeKnown(a.ID, order) {
 		return nil // it is not the final result, or the agent sends it again
 	}
-	key, err := agents.SigningKey(d.cfg.Store.Local(), a.OrgID)
-	if err != nil {
-		return err
-	}
-	receipt, err := wire.Sign(wire.KindReceipt, key, wire.Receipt{Agent: a.ID, Sequences: []uint64{seq}})
+	receipt, err := seal(d.cfg.Store.Local(), a, wire.KindReceipt, wire.Receipt{Agent: a.ID, Sequences: []uint64{seq}})
 	if err != nil {
 		return err
 	}

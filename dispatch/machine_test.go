@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -105,10 +106,15 @@ func newRestoreRig(t *testing.T) (*rig, *machine) {
 
 // newMachine starts a machine, and waits until its agent is enrolled and has reported its journal.
 func (r *rig) newMachine() *machine {
-	t := r.t
 	r.stopDispatch()
 	r.heartbeat = 20 * time.Second // the real agent's interval
 	r.startDispatch()
+	return r.enrolMachine(r.newToken(0), "web1")
+}
+
+// enrolMachine is newMachine for further machines.
+func (r *rig) enrolMachine(token wire.EnrolToken, name string) *machine {
+	t := r.t
 	m := &machine{r: r, dir: t.TempDir(), runCount: map[string]int{}, blocked: map[string]chan struct{}{}, started: map[string]bool{}}
 	st, err := agent.OpenState(m.dir)
 	if err != nil {
@@ -116,7 +122,7 @@ func (r *rig) newMachine() *machine {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
-	err = agent.Enrol(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: r.newToken(0), Name: "web1"})
+	err = agent.Enrol(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: token, Name: name})
 	if err != nil {
 		t.Fatal(err)
 	}

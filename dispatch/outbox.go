@@ -332,15 +332,11 @@ func (o *outbox) failOrder(ctx context.Context, log *slog.Logger, order *model.O
 	}
 }
 
-// encodeOrder returns the signed order. Every leader creates the same bytes from the same state.
+// encodeOrder returns the sealed order. Every leader puts the same order into it from the same state.
 func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 	c, ok := state.Get[model.Change](r, o.ChangeID)
 	if !ok {
 		return nil, fmt.Errorf("change %s does not exist", o.ChangeID)
-	}
-	key, err := agents.SigningKey(r, o.OrgID)
-	if err != nil {
-		return nil, fmt.Errorf("signing key: %w", err)
 	}
 	w := wire.Order{
 		ID: o.ID, Agent: o.AgentID, Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence,
@@ -350,9 +346,10 @@ func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 		w.Catalogs = append(w.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
 	}
 	if !o.Cancel { // contents are not needed: no step will start
+		var err error
 		if w.Contents, err = smallContents(r, c); err != nil {
 			return nil, err
 		}
 	}
-	return wire.Sign(wire.KindOrder, key, w)
+	return sealFor(r, o.AgentID, wire.KindOrder, w)
 }

@@ -126,11 +126,7 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 func (d *Dispatcher) sendPolicy(ctx context.Context, view *state.View, p policy) {
 	m := p.message
 	m.Epoch, m.Index, m.Issued = view.Epoch(), view.Index(), view.Now()
-	var body []byte
-	key, err := agents.SigningKey(view, p.orgID)
-	if err == nil {
-		body, err = wire.Sign(wire.KindPolicy, key, m)
-	}
+	body, err := sealFor(view, m.Agent, wire.KindPolicy, m)
 	if err != nil {
 		d.log.Log(ctx, d.levelFor(m.Agent), "cannot make a policy", "agent", m.Agent, "error", err)
 	} else if err := d.sendToAgent(ctx, m.Agent, body, false); err != nil {

@@ -26,7 +26,7 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 				select {
 				case d := <-deliveries:
 					p = wire.Policy{}
-					return d.Ack() == nil && wire.Open(d.Body, wire.KindPolicy, r.key, &p) == nil && p.Connected.Equal(connected)
+					return d.Ack() == nil && a.open(d.Body, wire.KindPolicy, &p) == nil && p.Connected.Equal(connected)
 				case <-time.After(time.Second):
 					return false
 				}

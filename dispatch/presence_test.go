@@ -50,7 +50,7 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 			r.update(func(tx *state.Tx) error {
 				for i := range 50 {
 					name := fmt.Sprintf("h%d-%d", batch, i)
-					if _, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: tok.ID, AgentID: name, PublicKey: r.key, SealingKey: make([]byte, 32), Name: name}); err != nil {
+					if _, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: tok.ID, AgentID: name, PublicKey: r.keys.Signing, SealingKey: make([]byte, 32), Name: name}); err != nil {
 						return err
 					}
 				}

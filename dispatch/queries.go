@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -103,11 +102,7 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 		return wire.Answer{}, err
 	}
 	defer done()
-	sign, err := agents.SigningKey(view, a.OrgID)
-	if err != nil {
-		return wire.Answer{}, err
-	}
-	body, err := wire.Sign(wire.KindQuery, sign, out.query)
+	body, err := seal(view, a, wire.KindQuery, out.query)
 	if err != nil {
 		return wire.Answer{}, err
 	}
@@ -195,9 +190,6 @@ func (d *Dispatcher) onAnswer(l *link, data []byte) error {
 	var s wire.SealedAnswer
 	a, err := d.openAgentMessage(data, wire.KindAnswer, &s)
 	if err != nil {
-		return err
-	}
-	if s, err = wire.OpenSealedAnswer(data, a.PublicKey); err != nil {
 		return err
 	}
 	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {

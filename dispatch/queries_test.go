@@ -60,7 +60,7 @@ func (a *FakeAgent) nextQuery(ds <-chan bus.Delivery) wire.Query {
 			continue
 		}
 		var q wire.Query
-		if err := wire.Open(m.Body, wire.KindQuery, a.r.key, &q); err != nil {
+		if err := a.open(m.Body, wire.KindQuery, &q); err != nil {
 			a.r.t.Fatal(err)
 		}
 		return q

@@ -322,13 +322,13 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 		switch kind, _ := wire.PeekKind(m.Body); kind {
 		case wire.KindOrder:
 			var again wire.Order
-			if err := wire.Open(m.Body, kind, r.key, &again); err != nil || again.ID != o.ID {
+			if err := a.open(m.Body, kind, &again); err != nil || again.ID != o.ID {
 				t.Errorf("there was a new order: %+v, %v", again, err)
 			}
 		case wire.KindSyncRequest:
 			asked = true
 		case wire.KindReceipt:
-			if err := wire.Open(m.Body, kind, r.key, &q); err != nil || len(q.Sequences) != 1 || q.Sequences[0] != 2 {
+			if err := a.open(m.Body, kind, &q); err != nil || len(q.Sequences) != 1 || q.Sequences[0] != 2 {
 				t.Errorf("confirmed: %+v, %v", q, err)
 			}
 			confirmed = true

@@ -2,8 +2,10 @@ package dispatch_test
 
 import (
 	"context"
+	"crypto/ecdh"
 	"crypto/ed25519"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,12 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/agenttest"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -42,8 +44,8 @@ type rig struct {
 	brokers   func() []dispatch.Hub // replaces all hubs; may be nil
 	org       string
 	env       string
-	key       ed25519.PublicKey
-	addr      string // of the hub; the same after a restart
+	keys      wire.OrganizationKeys // the first ones
+	addr      string                // of the hub; the same after a restart
 	hub       atomic.Pointer[hub.Hub]
 	trusted   string // address for the orchestrator's connections
 	listen    func(network, addr string) (net.Listener, error)
@@ -116,11 +118,7 @@ func startRig(t *testing.T, ofHub limits.Limits, listen func(network, addr strin
 		r.org, r.env = org.ID, env.ID
 		return nil
 	})
-	k, err := agents.SigningKey(r.db.Local(), r.org)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.key = k.Public().(ed25519.PublicKey)
+	r.keys = wire.OrganizationKeys(r.orgKeys().Public)
 	r.startHub()
 	r.startDispatch()
 	return r
@@ -219,7 +217,7 @@ func (r *rig) newToken(uses int) wire.EnrolToken {
 	r.t.Helper()
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
-	tok := wire.EnrolToken{ID: strings.ToLower(rand.Text()), Seed: seed, Key: r.key, Organization: "acme", Environment: "prod"}
+	tok := wire.EnrolToken{ID: strings.ToLower(rand.Text()), Seed: seed, Key: r.keys.Signing, OrgID: r.org, Organization: "acme", Environment: "prod"}
 	r.update(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnrolToken(tx, r.env, tok.ID, tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
 		return err
@@ -241,6 +239,36 @@ func (r *rig) newAgent() *FakeAgent {
 		r.t.Fatal(err)
 	}
 	return &FakeAgent{r: r, key: key, id: wire.AgentID(key.Public().(ed25519.PublicKey))}
+}
+
+func (a *FakeAgent) keys() wire.Agent {
+	return wire.Agent{Key: a.key, SealingKeys: []*ecdh.PrivateKey{agenttest.SealingKey(a.key)}, Organization: a.r.keys}
+}
+
+func (a *FakeAgent) sealingKey() []byte { return agenttest.SealingKey(a.key).PublicKey().Bytes() }
+
+func (a *FakeAgent) keyStatus() wire.KeyStatus {
+	return wire.KeyStatus{Organization: a.r.keys, Sealing: wire.SealingKey{Public: a.sealingKey()}}
+}
+
+func (a *FakeAgent) open(data []byte, kind wire.Kind, into any) error {
+	_, err := a.keys().Open(data, kind, into)
+	return err
+}
+
+// sign returns a message of the agent. It is encrypted unless it is a heartbeat, which gets the agent's keys if it has none.
+func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
+	b, err := a.keys().Seal(kind, body)
+	if p, ok := body.(wire.Presence); ok {
+		if p.Keys.Sealing.Public == nil {
+			p.Keys = a.keyStatus()
+		}
+		b, err = wire.Sign(kind, a.key, p)
+	}
+	if err != nil {
+		panic(err) // the bodies are valid
+	}
+	return b
 }
 
 func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
@@ -279,7 +307,7 @@ func (a *FakeAgent) enrol(tok wire.EnrolToken, name string) (w wire.Welcome, ref
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := wire.SignEnrol(tok, a.key, wire.Enrol{Name: name, SealingKey: make([]byte, 32), ReplyTo: queue, At: time.Now()})
+	body, err := wire.SignEnrol(tok, a.key, wire.Enrol{Name: name, SealingKey: a.sealingKey(), ReplyTo: queue, At: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,12 +321,12 @@ func (a *FakeAgent) enrol(tok wire.EnrolToken, name string) (w wire.Welcome, ref
 	m := a.nextMessage(answers)
 	if kind, _ := wire.PeekKind(m.Body); kind == wire.KindRefusal {
 		var ref wire.Refusal
-		if err := wire.Open(m.Body, wire.KindRefusal, a.r.key, &ref); err != nil {
+		if err := a.open(m.Body, wire.KindRefusal, &ref); err != nil {
 			t.Fatal(err)
 		}
 		return w, ref.Reason
 	}
-	if err := wire.Open(m.Body, wire.KindWelcome, a.r.key, &w); err != nil {
+	if err := a.open(m.Body, wire.KindWelcome, &w); err != nil {
 		t.Fatal(err)
 	}
 	return w, ""
@@ -332,7 +360,7 @@ func (a *FakeAgent) connect() (*bus.Session, <-chan bus.Delivery) {
 	return s, ds
 }
 
-// nextOrder waits for the next order and returns it with its bytes. It skips other messages.
+// nextOrder waits for the next order and returns it as JSON, too. It skips other messages.
 func (a *FakeAgent) nextOrder(ds <-chan bus.Delivery) (wire.Order, []byte) {
 	a.r.t.Helper()
 	for {
@@ -341,10 +369,11 @@ func (a *FakeAgent) nextOrder(ds <-chan bus.Delivery) (wire.Order, []byte) {
 			continue
 		}
 		var o wire.Order
-		if err := wire.Open(m.Body, wire.KindOrder, a.r.key, &o); err != nil {
+		if err := a.open(m.Body, wire.KindOrder, &o); err != nil {
 			a.r.t.Fatal(err)
 		}
-		return o, m.Body
+		text, _ := json.Marshal(o)
+		return o, text
 	}
 }
 
@@ -354,7 +383,7 @@ func (a *FakeAgent) waitForReceipt(ds <-chan bus.Delivery, seq uint64) {
 	for {
 		m := a.nextMessage(ds)
 		var rc wire.Receipt
-		if wire.Open(m.Body, wire.KindReceipt, a.r.key, &rc) != nil {
+		if a.open(m.Body, wire.KindReceipt, &rc) != nil {
 			continue
 		}
 		for _, s := range rc.Sequences {
@@ -367,11 +396,7 @@ func (a *FakeAgent) waitForReceipt(ds <-chan bus.Delivery, seq uint64) {
 
 func (a *FakeAgent) send(s *bus.Session, kind wire.Kind, talk bus.Topic, body any) {
 	a.r.t.Helper()
-	b, err := wire.Sign(kind, a.key, body)
-	if err != nil {
-		a.r.t.Fatal(err)
-	}
-	if err := s.Publish(a.r.ctx, bus.ExchangeAgents, bus.RoutingKey(a.id, talk), true, b); err != nil {
+	if err := s.Publish(a.r.ctx, bus.ExchangeAgents, bus.RoutingKey(a.id, talk), true, a.sign(kind, body)); err != nil {
 		a.r.t.Fatal(err)
 	}
 }

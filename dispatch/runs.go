@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -147,48 +148,22 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
 		c.Known = doc.Latest.Digest
 	}
-	box, err := d.boxOf(view, a)
-	if err != nil {
-		return nil, err
-	}
-	return box.Seal(wire.KindCollect, c)
+	return seal(view, a, wire.KindCollect, c)
 }
 
-// agentBox is the box of an agent in an organization. A deleted agent may enrol in another one with the same key.
-type agentBox struct {
-	orgID string
-	box   *wire.Box
-}
-
-// boxOf returns the box for an agent's inventory messages.
-func (d *Dispatcher) boxOf(view *state.View, a *model.Agent) (*wire.Box, error) {
-	if known, ok := d.boxes.Load(a.ID); ok && known.(agentBox).orgID == a.OrgID {
-		return known.(agentBox).box, nil
-	}
-	key, err := agents.SigningKey(view, a.OrgID)
-	if err != nil {
-		return nil, err
-	}
-	box, err := wire.NewBox(a.ID, key, a.PublicKey)
-	if err == nil {
-		d.boxes.Store(a.ID, agentBox{a.OrgID, box})
-	}
-	return box, err
-}
-
-// runInventoryCleanup deletes old runs every minute, and old versions of documents every hour.
-func (d *Dispatcher) runInventoryCleanup(ctx context.Context) error {
+// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour.
+func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	for minute := 0; ; minute++ {
 		if sleep(ctx, time.Minute); ctx.Err() != nil {
 			return nil
 		}
 		view := d.cfg.Store.Local().WithTime(time.Now())
-		err := inventory.CleanRuns(ctx, d.cfg.Store, view)
+		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view), agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
 		if err == nil && minute%60 == 0 {
 			err = inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
 		}
 		if err != nil && ctx.Err() == nil {
-			d.log.Warn("the inventory was not cleaned; trying again later", "error", err)
+			d.log.Warn("old runs, documents or keys were not deleted; trying again later", "error", err)
 		}
 	}
 }

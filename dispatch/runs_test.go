@@ -12,22 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-func (a *FakeAgent) box() *wire.Box {
-	box, err := wire.NewBox(a.id, a.key, a.r.key)
-	if err != nil {
-		a.r.t.Fatal(err)
-	}
-	return box
-}
-
 func (a *FakeAgent) sendDocument(s *bus.Session, d wire.Document) {
-	body, err := a.box().Seal(wire.KindDocument, d)
-	if err == nil {
-		err = s.Publish(a.r.ctx, bus.ExchangeAgents, bus.RoutingKey(a.id, bus.TopicFact), true, body)
-	}
-	if err != nil {
-		a.r.t.Fatal(err)
-	}
+	a.send(s, wire.KindDocument, bus.TopicFact, d)
 }
 
 // nextCollect waits for the request of a run, and skips other messages.
@@ -35,7 +21,7 @@ func (a *FakeAgent) nextCollect(ds <-chan bus.Delivery, run string) wire.Collect
 	a.r.t.Helper()
 	for {
 		var c wire.Collect
-		if a.box().Open(a.nextMessage(ds).Body, wire.KindCollect, &c) == nil && c.Run == run {
+		if a.open(a.nextMessage(ds).Body, wire.KindCollect, &c) == nil && c.Run == run {
 			return c
 		}
 	}

@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"crypto/ed25519"
 	"fmt"
 	"time"
 
@@ -57,13 +56,8 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 		return
 	}
 	log := o.d.log.With("agent", agentID)
-	key, err := agents.SigningKey(view, a.OrgID)
-	if err != nil {
-		log.Error("cannot make a sync request", "error", err)
-		return
-	}
 	q := wire.SyncRequest{Agent: agentID, Epoch: view.Epoch(), Issued: view.Now(), Above: agents.KnownUpTo(view, a)}
-	body, err := wire.Sign(wire.KindSyncRequest, key, q)
+	body, err := seal(view, a, wire.KindSyncRequest, q)
 	if err != nil {
 		log.Error("cannot make a sync request", "error", err)
 		return
@@ -81,7 +75,7 @@ func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent
 	if err != nil {
 		return nil, err
 	}
-	if s, err = wire.OpenSyncState(data, ed25519.PublicKey(a.PublicKey)); err != nil {
+	if err := s.Validate(); err != nil {
 		return nil, err
 	}
 	reported := syncState(s)

@@ -41,7 +41,7 @@ type Orchestrator struct {
 	hub      *hub.Hub
 	refuse   string // reason for refusing enrolments; "" accepts them
 	mute     bool   // send no receipts
-	agents   map[string]ed25519.PublicKey
+	agents   map[string]wire.Orchestrator
 	names    map[string]string
 	results  map[string]map[int]wire.StepResult // by order
 	contents map[string][]byte                  // by digest
@@ -65,9 +65,9 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	chain, ca := certificates(t)
 	sum := sha256.Sum256(ca)
 	o := &Orchestrator{
-		t: t, key: key, agents: map[string]ed25519.PublicKey{}, names: map[string]string{}, results: map[string]map[int]wire.StepResult{}, contents: map[string][]byte{},
+		t: t, key: key, agents: map[string]wire.Orchestrator{}, names: map[string]string{}, results: map[string]map[int]wire.StepResult{}, contents: map[string][]byte{},
 		Token: wire.EnrolToken{ID: hex.EncodeToString(seed[:8]), Seed: seed, CA: hex.EncodeToString(sum[:]),
-			Key: key.Public().(ed25519.PublicKey), Organization: "Acme", Environment: "Test"},
+			Key: key.Public().(ed25519.PublicKey), OrgID: wire.KeyID(key.Public().(ed25519.PublicKey)), Organization: "Acme", Environment: "Test"},
 	}
 	cfg := hub.Config{Auth: bus.NewPolicy(o, bus.PolicyOptions{})}
 	for _, f := range adjust {
@@ -149,7 +149,7 @@ func (o *Orchestrator) AgentKey(_ context.Context, id string) (ed25519.PublicKey
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if k, ok := o.agents[id]; ok {
-		return k, nil
+		return k.AgentKey, nil
 	}
 	return nil, bus.ErrNoKey
 }
@@ -239,25 +239,26 @@ func (o *Orchestrator) onEnrol(ctx context.Context, s *bus.Session, d bus.Delive
 	if err != nil {
 		return fmt.Errorf("enrolment: %w", err)
 	}
+	keys := KeysFor(o.key, e.Key, e.SealingKey)
 	o.mu.Lock()
 	refuse := o.refuse
-	mayEnrol := e.Again && refuse == "" && o.agents[e.Agent] == nil
+	mayEnrol := e.Again && refuse == "" && o.agents[e.Agent].Key == nil
 	if mayEnrol {
 		refuse = "this agent was deleted"
 	}
 	if refuse == "" {
-		o.agents[e.Agent], o.names[e.Agent] = e.Key, e.Name
+		o.agents[e.Agent], o.names[e.Agent] = keys, e.Name
 	}
 	o.mu.Unlock()
 	var answer []byte
 	if refuse != "" {
-		answer, err = wire.Sign(wire.KindRefusal, o.key, wire.Refusal{Agent: e.Agent, Reason: refuse, Deleted: mayEnrol})
+		answer, err = keys.Seal(wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refuse, Deleted: mayEnrol})
 	} else {
 		if err := bus.DeclareAgentQueue(ctx, s, e.Agent); err != nil {
 			return err
 		}
-		answer, err = wire.Sign(wire.KindWelcome, o.key, wire.Welcome{
-			Agent: e.Agent, Organization: o.Token.Organization, Environment: o.Token.Environment, Host: e.Name, Key: o.Token.Key, Epoch: 1,
+		answer, err = keys.Seal(wire.KindWelcome, wire.Welcome{
+			Agent: e.Agent, Organization: o.Token.Organization, Environment: o.Token.Environment, Host: e.Name, Epoch: 1,
 		})
 	}
 	if err != nil {
@@ -271,9 +272,9 @@ func (o *Orchestrator) onEnrol(ctx context.Context, s *bus.Session, d bus.Delive
 func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Delivery) error {
 	id, talk, ok := bus.ParseRoutingKey(d.Key)
 	o.mu.Lock()
-	pub := o.agents[id]
+	keys := o.agents[id]
 	o.mu.Unlock()
-	if !ok || pub == nil {
+	if !ok || keys.Key == nil {
 		return fmt.Errorf("a message by the key %q", d.Key)
 	}
 	if len(d.Body) == 0 { // see bus.ProbeAgent
@@ -284,13 +285,13 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 	case bus.TopicReply:
 		if kind, err := wire.PeekKind(d.Body); err != nil || kind == wire.KindFetch {
 			var f wire.Fetch
-			if err := wire.Open(d.Body, wire.KindFetch, pub, &f); err != nil {
+			if err := keys.Open(d.Body, wire.KindFetch, &f); err != nil {
 				return err
 			}
 			return o.publish(ctx, id, wire.KindContents, o.answerFetch(f))
 		}
 		var r wire.Result
-		if err := wire.Open(d.Body, wire.KindResult, pub, &r); err != nil {
+		if err := keys.Open(d.Body, wire.KindResult, &r); err != nil {
 			return err
 		}
 		o.addResult(r)
@@ -301,7 +302,7 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		return nil
 	case bus.TopicAlert:
 		var a wire.Alert
-		if err := wire.Open(d.Body, wire.KindAlert, pub, &a); err != nil {
+		if err := keys.Open(d.Body, wire.KindAlert, &a); err != nil {
 			return err
 		}
 		o.mu.Lock()
@@ -310,7 +311,7 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		sequence = a.Sequence
 	case bus.TopicPresence:
 		var p wire.Presence
-		if err := wire.Open(d.Body, wire.KindPresence, pub, &p); err != nil {
+		if err := wire.Open(d.Body, wire.KindPresence, keys.AgentKey, &p); err != nil {
 			return err
 		}
 		o.mu.Lock()
@@ -342,12 +343,12 @@ func (o *Orchestrator) addResult(r wire.Result) {
 }
 
 func (o *Orchestrator) publish(ctx context.Context, agent string, kind wire.Kind, body any) error {
-	data, err := wire.Sign(kind, o.key, body)
+	o.mu.Lock()
+	s, keys := o.session, o.agents[agent]
+	o.mu.Unlock()
+	data, err := keys.Seal(kind, body)
 	if err != nil {
 		return err
 	}
-	o.mu.Lock()
-	s := o.session
-	o.mu.Unlock()
 	return s.Publish(ctx, bus.ExchangeOrders, agent, false, data)
 }

@@ -3225,14 +3225,14 @@ func (c *Client) ExportOrganizationAudit(ctx context.Context, org string, w io.W
 	return c.request("audit.export", "", opts, org).copyTo(ctx, w)
 }
 
-// GetSealKey describes the key that encrypts the secrets of an organization.
+// GetSealKey describes the keys for the secrets and the agents of an organization.
 //
 //	GET /organizations/{org}/key
 func (c *Client) GetSealKey(ctx context.Context, org string, opts ...Option) (model.SealKey, error) {
 	return result[model.SealKey](ctx, c.request("organizations.key.show", "", opts, org))
 }
 
-// RotateSealKey starts encrypting the secrets of an organization with a new key.
+// RotateSealKey replaces the keys for the secrets and the agents of an organization.
 //
 //	POST /organizations/{org}/key
 func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) (model.SealKey, error) {

@@ -161,9 +161,9 @@ func own() []Section {
 		}},
 		{Own, "Keys at rest", []Row{
 			{Name: "organizations.key.show", Method: GET, Path: "{O}/key", Status: 200, Response: jsonOf[model.SealKey](),
-				Func: "GetSealKey", Doc: "describes the key that encrypts the secrets of an organization."},
+				Func: "GetSealKey", Doc: "describes the keys for the secrets and the agents of an organization."},
 			{Name: "organizations.key.rotate", Method: POST, Path: "{O}/key", Status: 200, Response: jsonOf[model.SealKey](),
-				Func: "RotateSealKey", Doc: "starts encrypting the secrets of an organization with a new key."},
+				Func: "RotateSealKey", Doc: "replaces the keys for the secrets and the agents of an organization."},
 		}},
 	}
 }

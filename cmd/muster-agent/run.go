@@ -300,7 +300,7 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger
 		return err
 	}
 	if id := state.Identity; id != nil {
-		if err == nil && !o.Token.Key.Equal(id.Key) {
+		if err == nil && o.Token.OrgID != id.OrgID {
 			log.Warn("ignored a token of another organization. To move the machine, stop the agent and name a new state directory",
 				"organization", id.Organization, "token", o.Token.Organization)
 		}

@@ -24,9 +24,11 @@ const proofDomain = "muster-enrol-proof-v1"
 // not log it. slog prints only the id.
 type EnrolToken struct {
 	ID           string            `json:"id"`
-	Seed         []byte            `json:"seed"` // of the token's own Ed25519 key
-	CA           string            `json:"ca"`   // hex SHA-256 of the bus CA's certificate (DER); "" to use the system's CAs
-	Key          ed25519.PublicKey `json:"key"`  // the organization's
+	Seed         []byte            `json:"seed"`                 // of the token's own Ed25519 key
+	CA           string            `json:"ca"`                   // hex SHA-256 of the bus CA's certificate (DER); "" to use the system's CAs
+	Key          ed25519.PublicKey `json:"key"`                  // the organization's, when the token was created
+	Generation   uint64            `json:"generation,omitempty"` // of Key
+	OrgID        string            `json:"orgId"`                // outlasts rotations and renames
 	Organization string            `json:"organization"`
 	Environment  string            `json:"environment"`
 }
@@ -37,6 +39,11 @@ func (t EnrolToken) LogValue() slog.Value { return slog.StringValue("enrolment t
 // PrivateKey returns the token's own key. The orchestrator stores only the public half. The token must be
 // valid, as after ParseEnrolToken.
 func (t EnrolToken) PrivateKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(t.Seed) }
+
+// Trusted returns the keys from which an enrolling agent follows a succession to the current ones.
+func (t EnrolToken) Trusted() OrganizationKeys {
+	return OrganizationKeys{Generation: t.Generation, Signing: t.Key}
+}
 
 // String returns the text that ParseEnrolToken reads.
 func (t EnrolToken) String() string {
@@ -103,7 +110,7 @@ func proofBytes(e *Enrol) []byte {
 	return []byte(proofDomain + "\x00" + e.Token + "\x00" + e.Agent + "\x00" + string(e.SealingKey))
 }
 
-// SignEnrol sets Token, Agent, Key and Proof of e and signs it with the token's key. The caller sets the
+// SignEnrol sets Token, Trusted, Agent, Key and Proof of e and signs it with the token's key. The caller sets the
 // other fields. It fails if the token or the key is invalid.
 func SignEnrol(token EnrolToken, key ed25519.PrivateKey, e Enrol) ([]byte, error) {
 	if err := token.validate(); err != nil {
@@ -113,13 +120,10 @@ func SignEnrol(token EnrolToken, key ed25519.PrivateKey, e Enrol) ([]byte, error
 		return nil, fmt.Errorf("sign enrolment: private key has %d bytes, want %d", len(key), ed25519.PrivateKeySize)
 	}
 	pub, _ := key.Public().(ed25519.PublicKey)
-	e.Token, e.Key, e.Agent = token.ID, pub, AgentID(pub)
+	e.Token, e.Trusted, e.Key, e.Agent = token.ID, token.Trusted(), pub, AgentID(pub)
 	e.Proof = ed25519.Sign(key, proofBytes(&e))
 	return Sign(KindEnrol, token.PrivateKey(), e)
 }
-
-// sealingKeySize is the size of an X25519 key in bytes.
-const sealingKeySize = 32
 
 // OpenEnrol verifies an enrolment with the public key of its token (see PeekEnrolToken) and checks that the
 // sender holds the agent's key. Errors wrap an error of Open; for an invalid proof it is ErrSignature.
@@ -131,8 +135,8 @@ func OpenEnrol(data []byte, tokenKey ed25519.PublicKey) (Enrol, error) {
 	if len(e.Key) != ed25519.PublicKeySize {
 		return Enrol{}, fmt.Errorf("open enrol: %w: the agent's key has %d bytes, want %d", ErrMalformed, len(e.Key), ed25519.PublicKeySize)
 	}
-	if len(e.SealingKey) > sealingKeySize {
-		return Enrol{}, fmt.Errorf("open enrol: %w: the sealing key has %d bytes, want %d", ErrMalformed, len(e.SealingKey), sealingKeySize)
+	if err := CheckSealingKey(e.SealingKey); err != nil {
+		return Enrol{}, fmt.Errorf("open enrol: %w", err)
 	}
 	if e.Agent != AgentID(e.Key) {
 		return Enrol{}, fmt.Errorf("open enrol: %w: the agent's id does not match its key", ErrSignature)

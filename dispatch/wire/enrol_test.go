@@ -76,7 +76,7 @@ func TestEnrolTokenIsNotLogged(t *testing.T) {
 
 func TestEnrol(t *testing.T) {
 	tok, key := testToken(), testKey(4)
-	data, err := SignEnrol(tok, key, Enrol{Name: "web1", SealingKey: []byte{1, 2}, ReplyTo: "enrol.q"})
+	data, err := SignEnrol(tok, key, Enrol{Name: "web1", SealingKey: testSealingKey(1).PublicKey().Bytes(), ReplyTo: "enrol.q"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func TestEnrol(t *testing.T) {
 func TestOpenEnrolRefuses(t *testing.T) {
 	tok, key := testToken(), testKey(4)
 	tokenKey := tok.PrivateKey()
-	data, err := SignEnrol(tok, key, Enrol{Name: "web1", SealingKey: []byte{1, 2}})
+	data, err := SignEnrol(tok, key, Enrol{Name: "web1", SealingKey: testSealingKey(1).PublicKey().Bytes()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,14 +120,15 @@ func TestOpenEnrolRefuses(t *testing.T) {
 		data []byte
 		want error
 	}{
-		{"another sealing key", with(func(e *Enrol) { e.SealingKey = []byte{3} }), ErrSignature},
+		{"another sealing key", with(func(e *Enrol) { e.SealingKey = testSealingKey(2).PublicKey().Bytes() }), ErrSignature},
+		{"a sealing key of low order", with(func(e *Enrol) { e.SealingKey = make([]byte, 32) }), ErrMalformed},
 		{"another token", with(func(e *Enrol) { e.Token = "other" }), ErrSignature},
 		{"another agent's id", with(func(e *Enrol) { e.Agent = AgentID(pubOf(testKey(5))) }), ErrSignature},
 		{"another agent's key", with(func(e *Enrol) { e.Key = pubOf(testKey(5)); e.Agent = AgentID(e.Key) }), ErrSignature},
 		{"no key", with(func(e *Enrol) { e.Key = nil }), ErrMalformed},
 		{"no proof", with(func(e *Enrol) { e.Proof = nil }), ErrSignature},
 		{"not signed with the token's key", mustSign(t, KindEnrol, testKey(6), good), ErrSignature},
-		{"other kind", mustSign(t, KindResult, tokenKey, good), ErrKind},
+		{"other kind", mustSign(t, KindLogin, tokenKey, good), ErrKind},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -136,7 +137,7 @@ func TestOpenEnrolRefuses(t *testing.T) {
 			}
 		})
 	}
-	if _, err := PeekEnrolToken(mustSign(t, KindResult, tokenKey, good)); !errors.Is(err, ErrKind) {
+	if _, err := PeekEnrolToken(mustSign(t, KindLogin, tokenKey, good)); !errors.Is(err, ErrKind) {
 		t.Errorf("PeekEnrolToken of another kind: %v", err)
 	}
 	if _, err := PeekEnrolToken(mustSign(t, KindEnrol, tokenKey, 1)); !errors.Is(err, ErrMalformed) {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The kinds of messages about the inventory. They travel in a Box.
+// The kinds of messages about the inventory.
 const (
 	KindCollect  Kind = "collect"  // to an agent
 	KindDocument Kind = "document" // from an agent

@@ -39,7 +39,7 @@ func TestLogin(t *testing.T) {
 func TestVerifyLoginRefuses(t *testing.T) {
 	key := testKey(1)
 	good := mustLogin(t, "agent.a", loginTime, key)
-	order := base64.RawURLEncoding.EncodeToString(mustSign(t, KindOrder, key, Login{User: "agent.a", At: loginTime}))
+	order := base64.RawURLEncoding.EncodeToString(mustSign(t, KindPresence, key, Login{User: "agent.a", At: loginTime}))
 	cases := []struct {
 		name, user, password string
 		key                  ed25519.PrivateKey

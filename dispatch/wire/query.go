@@ -2,8 +2,6 @@ package wire
 
 import (
 	"crypto/ecdh"
-	"crypto/ed25519"
-	"crypto/hpke"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -81,8 +79,8 @@ func sealInfo(agent, query string) []byte {
 	return []byte("muster-answer-v1\x00" + agent + "\x00" + query)
 }
 
-// SealAnswer encrypts a response with the query's key, so that the broker cannot read it. It fails if the key
-// is invalid.
+// SealAnswer encrypts a response with the query's key, which is never stored: a recorded response stays
+// unreadable if the organization's keys are stolen later. It fails if the key is invalid.
 func SealAnswer(q Query, a Answer) (SealedAnswer, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
@@ -92,43 +90,18 @@ func SealAnswer(q Query, a Answer) (SealedAnswer, error) {
 }
 
 func sealText(q Query, text []byte) (SealedAnswer, error) {
-	pub, err := ecdh.X25519().NewPublicKey(q.AnswerKey)
-	if err != nil {
-		return SealedAnswer{}, fmt.Errorf("seal answer: %w", err)
-	}
-	to, err := hpke.NewDHKEMPublicKey(pub)
-	if err != nil {
-		return SealedAnswer{}, fmt.Errorf("seal answer: %w", err)
-	}
-	body, err := hpke.Seal(to, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), sealInfo(q.Agent, q.ID), text)
+	body, err := encrypt(q.AnswerKey, sealInfo(q.Agent, q.ID), text)
 	if err != nil {
 		return SealedAnswer{}, fmt.Errorf("seal answer: %w", err)
 	}
 	return SealedAnswer{Agent: q.Agent, Query: q.ID, Body: body}, nil
 }
 
-// OpenSealedAnswer verifies the signature of an encrypted response with the agent's key. Errors wrap an error
-// of Open.
-func OpenSealedAnswer(data []byte, pub ed25519.PublicKey) (SealedAnswer, error) {
-	var s SealedAnswer
-	if err := Open(data, KindAnswer, pub, &s); err != nil {
-		return SealedAnswer{}, err
-	}
-	if s.Query == "" || s.Agent != KeyID(pub) {
-		return SealedAnswer{}, fmt.Errorf("open answer: %w: no query id, or another agent's id", ErrMalformed)
-	}
-	return s, nil
-}
-
 // OpenAnswer decrypts the response to q with the private half of q.AnswerKey and validates it. Errors wrap
 // ErrMalformed.
 func OpenAnswer(q Query, s SealedAnswer, key *ecdh.PrivateKey) (Answer, error) {
 	var a Answer
-	k, err := hpke.NewDHKEMPrivateKey(key)
-	if err != nil {
-		return a, fmt.Errorf("open answer: %w: %w", ErrMalformed, err)
-	}
-	text, err := hpke.Open(k, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), sealInfo(q.Agent, q.ID), s.Body)
+	text, err := decryptWith(key, sealInfo(q.Agent, q.ID), s.Body)
 	if err != nil {
 		return a, fmt.Errorf("open answer: %w: %w", ErrMalformed, err)
 	}

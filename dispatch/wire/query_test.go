@@ -29,20 +29,15 @@ func TestAnswerRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		message := mustSign(t, KindAnswer, testKey(1), s)
-		if strings.Contains(string(s.Body), "secret") || strings.Contains(string(message), "secret") {
-			t.Error("the message contains the response in clear text")
+		if strings.Contains(string(s.Body), "secret") || s.Query != q.ID {
+			t.Errorf("the response is in the clear, or for another query: %+v", s)
 		}
-		opened, err := OpenSealedAnswer(message, pubOf(testKey(1)))
-		if err != nil || opened.Query != q.ID {
-			t.Fatalf("%+v, %v", opened, err)
-		}
-		if got, err := OpenAnswer(q, opened, key); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := OpenAnswer(q, s, key); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v, %v; want %+v", got, err, want)
 		}
 		other := q
 		other.ID = "Q2"
-		if _, err := OpenAnswer(other, opened, key); !errors.Is(err, ErrMalformed) {
+		if _, err := OpenAnswer(other, s, key); !errors.Is(err, ErrMalformed) {
 			t.Errorf("the response to another query was accepted: %v", err)
 		}
 	}
@@ -75,9 +70,6 @@ func TestOpenAnswerRefuses(t *testing.T) {
 	if _, err := SealAnswer(q, Answer{End: true}); err == nil {
 		t.Error("an invalid key was accepted")
 	}
-	if _, err := OpenSealedAnswer(mustSign(t, KindAnswer, testKey(1), SealedAnswer{Agent: "another", Query: "Q1"}), pubOf(testKey(1))); !errors.Is(err, ErrMalformed) {
-		t.Errorf("another agent's id: %v", err)
-	}
 }
 
 func FuzzOpenAnswer(f *testing.F) {
@@ -86,13 +78,9 @@ func FuzzOpenAnswer(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Add(mustSign(f, KindAnswer, testKey(1), s))
-	f.Add([]byte(`{"v":1,"kind":"answer"}`))
+	f.Add(s.Body)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		s, err := OpenSealedAnswer(data, pubOf(testKey(1)))
-		if err != nil {
-			return
-		}
+		s := SealedAnswer{Body: data}
 		if a, err := OpenAnswer(q, s, key); err == nil && len(a.Part) > q.Question.Limit {
 			t.Errorf("part of %d bytes, the limit is %d", len(a.Part), q.Question.Limit)
 		}

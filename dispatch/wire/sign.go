@@ -23,6 +23,8 @@ var (
 	ErrVersion = errors.New("message of another version")
 	// ErrKind means that the envelope carries another kind of message.
 	ErrKind = errors.New("message of another kind")
+	// ErrSealed means that the message is not encrypted, was altered, or was encrypted for another key.
+	ErrSealed = errors.New("message cannot be decrypted")
 	// ErrSignature means that the message was altered, or signed with another key.
 	ErrSignature = errors.New("signature does not verify")
 	// ErrUser means that a login statement was made for another user.
@@ -32,13 +34,26 @@ var (
 )
 
 // envelope is the outer form of every message. Body contains the exact bytes that were signed: JSON has no
-// canonical form, so they must not be encoded again on the way.
+// canonical form, so they must not be encoded again on the way. An encrypted message has Sealed in place of Body
+// and Sig, and Key is the id of its agent.
 type envelope struct {
 	Version int    `json:"v"`
 	Kind    Kind   `json:"kind"`
 	Key     string `json:"key"`
-	Body    []byte `json:"body"`
-	Sig     []byte `json:"sig"`
+	Body    []byte `json:"body,omitempty"`
+	Sig     []byte `json:"sig,omitempty"`
+	Sealed  []byte `json:"sealed,omitempty"`
+}
+
+func (e envelope) encode() ([]byte, error) {
+	data, err := json.Marshal(e)
+	if err != nil {
+		return nil, fmt.Errorf("encode %s: %w", e.Kind, err)
+	}
+	if len(data) > MaxSize {
+		return nil, fmt.Errorf("encode %s: message of %d bytes, the limit is %d", e.Kind, len(data), MaxSize)
+	}
+	return data, nil
 }
 
 // KeyID returns the id of a public key: the first 32 hex digits of its SHA-256.
@@ -61,9 +76,12 @@ func signed(kind Kind, body []byte) []byte {
 	return append(b, body...)
 }
 
-// Sign encodes body as JSON into an envelope of the given kind, signed with key. It fails if the key has the
-// wrong length, the body cannot be encoded, or the envelope exceeds MaxSize.
+// Sign encodes body as JSON into a clear envelope, signed with key. It fails if the kind must be encrypted, the
+// key has the wrong length, the body cannot be encoded, or the envelope exceeds MaxSize.
 func Sign(kind Kind, key ed25519.PrivateKey, body any) ([]byte, error) {
+	if !kind.clear() {
+		return nil, fmt.Errorf("sign %s: %w: it must be encrypted", kind, ErrKind)
+	}
 	if len(key) != ed25519.PrivateKeySize {
 		return nil, fmt.Errorf("sign %s: private key has %d bytes, want %d", kind, len(key), ed25519.PrivateKeySize)
 	}
@@ -72,19 +90,10 @@ func Sign(kind Kind, key ed25519.PrivateKey, body any) ([]byte, error) {
 		return nil, fmt.Errorf("sign %s: %w", kind, err)
 	}
 	pub, _ := key.Public().(ed25519.PublicKey)
-	data, err := json.Marshal(envelope{
-		Version: Version, Kind: kind, Key: KeyID(pub), Body: raw, Sig: ed25519.Sign(key, signed(kind, raw)),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("sign %s: %w", kind, err)
-	}
-	if len(data) > MaxSize {
-		return nil, fmt.Errorf("sign %s: message of %d bytes, the limit is %d", kind, len(data), MaxSize)
-	}
-	return data, nil
+	return envelope{Version: Version, Kind: kind, Key: KeyID(pub), Body: raw, Sig: ed25519.Sign(key, signed(kind, raw))}.encode()
 }
 
-// Open verifies an envelope with pub and decodes its body into the value that into points to. Unknown fields
+// Open verifies a clear envelope with pub and decodes its body into the value that into points to. Unknown fields
 // are ignored. Errors wrap ErrMalformed, ErrVersion, ErrKind or ErrSignature. into stays unchanged unless a
 // correctly signed body does not fit it.
 func Open(data []byte, kind Kind, pub ed25519.PublicKey, into any) error {
@@ -104,7 +113,7 @@ func verify(data []byte, kind Kind, pub ed25519.PublicKey) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", kind, err)
 	}
-	if env.Kind != kind {
+	if env.Kind != kind || !kind.clear() {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
 	if len(pub) != ed25519.PublicKeySize {

@@ -44,31 +44,24 @@ func altered(t *testing.T, data []byte, change func(*envelope)) []byte {
 
 func TestSignOpenRoundTrip(t *testing.T) {
 	key := testKey(1)
-	want := Order{
-		ID: "o1", Agent: "a1", Epoch: 3, Term: 4, Sequence: 5,
-		Issued: time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC), Expires: time.Date(2030, 1, 2, 4, 4, 5, 6, time.UTC),
-		Catalogs: []Catalog{{Digest: Digest(nil), Steps: 3}, {Digest: Digest([]byte("x")), Steps: 4}}, Contents: []Content{WholeContent([]byte("<&>\x00"))},
-	}
-	data := mustSign(t, KindOrder, key, want)
-	var got Order
-	if err := Open(data, KindOrder, pubOf(key), &got); err != nil {
-		t.Fatal(err)
-	}
-	if !reflect.DeepEqual(want, got) || got.Steps() != 7 {
-		t.Errorf("got %+v\nsent %+v", got, want)
+	want := Presence{Agent: "a1", Problem: "<&>", Started: time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC)}
+	data := mustSign(t, KindPresence, key, want)
+	var got Presence
+	if err := Open(data, KindPresence, pubOf(key), &got); err != nil || !reflect.DeepEqual(want, got) {
+		t.Errorf("got %+v, %v\nsent %+v", got, err, want)
 	}
 	if id, err := PeekKeyID(data); err != nil || id != KeyID(pubOf(key)) {
 		t.Errorf("PeekKeyID = %q, %v", id, err)
 	}
-	if kind, err := PeekKind(data); err != nil || kind != KindOrder {
+	if kind, err := PeekKind(data); err != nil || kind != KindPresence {
 		t.Errorf("PeekKind = %q, %v", kind, err)
 	}
 }
 
 func TestOpenRefuses(t *testing.T) {
 	key, other := testKey(1), testKey(2)
-	good := mustSign(t, KindResult, key, Result{Agent: "a", Sequence: 7})
-	replaced := mustSign(t, KindResult, key, Result{Agent: "a", Sequence: 8})
+	good := mustSign(t, KindLogin, key, Login{User: "a", Counter: 7})
+	replaced := mustSign(t, KindLogin, key, Login{User: "a", Counter: 8})
 	var second envelope
 	if err := json.Unmarshal(replaced, &second); err != nil {
 		t.Fatal(err)
@@ -80,34 +73,34 @@ func TestOpenRefuses(t *testing.T) {
 		pub  ed25519.PublicKey
 		want error
 	}{
-		{"altered body", altered(t, good, func(e *envelope) { e.Body[len(e.Body)/2] ^= 1 }), KindResult, pubOf(key), ErrSignature},
-		{"body of another message", altered(t, good, func(e *envelope) { e.Body = second.Body }), KindResult, pubOf(key), ErrSignature},
-		{"altered signature", altered(t, good, func(e *envelope) { e.Sig[0] ^= 1 }), KindResult, pubOf(key), ErrSignature},
-		{"no signature", altered(t, good, func(e *envelope) { e.Sig = nil }), KindResult, pubOf(key), ErrSignature},
-		{"short signature", altered(t, good, func(e *envelope) { e.Sig = e.Sig[:63] }), KindResult, pubOf(key), ErrSignature},
-		{"altered key id", altered(t, good, func(e *envelope) { e.Key = "f" + e.Key[1:] }), KindResult, pubOf(key), ErrSignature},
-		{"other key", good, KindResult, pubOf(other), ErrSignature},
-		{"other key with the right key id", altered(t, mustSign(t, KindResult, other, Result{}), func(e *envelope) { e.Key = KeyID(pubOf(key)) }), KindResult, pubOf(key), ErrSignature},
-		{"no key", good, KindResult, nil, ErrSignature},
-		{"other kind", good, KindOrder, pubOf(key), ErrKind},
-		{"altered kind", altered(t, good, func(e *envelope) { e.Kind = KindOrder }), KindOrder, pubOf(key), ErrSignature},
-		{"newer version", altered(t, good, func(e *envelope) { e.Version = 2 }), KindResult, pubOf(key), ErrVersion},
-		{"no version", altered(t, good, func(e *envelope) { e.Version = 0 }), KindResult, pubOf(key), ErrMalformed},
-		{"truncated", good[:len(good)-1], KindResult, pubOf(key), ErrMalformed},
-		{"trailing data", append(bytes.Clone(good), '{'), KindResult, pubOf(key), ErrMalformed},
-		{"empty", nil, KindResult, pubOf(key), ErrMalformed},
-		{"null", []byte("null"), KindResult, pubOf(key), ErrMalformed},
-		{"too large", append(bytes.Clone(good), bytes.Repeat([]byte{' '}, MaxSize)...), KindResult, pubOf(key), ErrMalformed},
-		{"signed body of another type", mustSign(t, KindResult, key, []int{1}), KindResult, pubOf(key), ErrMalformed},
+		{"altered body", altered(t, good, func(e *envelope) { e.Body[len(e.Body)/2] ^= 1 }), KindLogin, pubOf(key), ErrSignature},
+		{"body of another message", altered(t, good, func(e *envelope) { e.Body = second.Body }), KindLogin, pubOf(key), ErrSignature},
+		{"altered signature", altered(t, good, func(e *envelope) { e.Sig[0] ^= 1 }), KindLogin, pubOf(key), ErrSignature},
+		{"no signature", altered(t, good, func(e *envelope) { e.Sig = nil }), KindLogin, pubOf(key), ErrSignature},
+		{"short signature", altered(t, good, func(e *envelope) { e.Sig = e.Sig[:63] }), KindLogin, pubOf(key), ErrSignature},
+		{"altered key id", altered(t, good, func(e *envelope) { e.Key = "f" + e.Key[1:] }), KindLogin, pubOf(key), ErrSignature},
+		{"other key", good, KindLogin, pubOf(other), ErrSignature},
+		{"other key with the right key id", altered(t, mustSign(t, KindLogin, other, Login{}), func(e *envelope) { e.Key = KeyID(pubOf(key)) }), KindLogin, pubOf(key), ErrSignature},
+		{"no key", good, KindLogin, nil, ErrSignature},
+		{"other kind", good, KindPresence, pubOf(key), ErrKind},
+		{"altered kind", altered(t, good, func(e *envelope) { e.Kind = KindPresence }), KindPresence, pubOf(key), ErrSignature},
+		{"newer version", altered(t, good, func(e *envelope) { e.Version = 2 }), KindLogin, pubOf(key), ErrVersion},
+		{"no version", altered(t, good, func(e *envelope) { e.Version = 0 }), KindLogin, pubOf(key), ErrMalformed},
+		{"truncated", good[:len(good)-1], KindLogin, pubOf(key), ErrMalformed},
+		{"trailing data", append(bytes.Clone(good), '{'), KindLogin, pubOf(key), ErrMalformed},
+		{"empty", nil, KindLogin, pubOf(key), ErrMalformed},
+		{"null", []byte("null"), KindLogin, pubOf(key), ErrMalformed},
+		{"too large", append(bytes.Clone(good), bytes.Repeat([]byte{' '}, MaxSize)...), KindLogin, pubOf(key), ErrMalformed},
+		{"signed body of another type", mustSign(t, KindLogin, key, []int{1}), KindLogin, pubOf(key), ErrMalformed},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			var into Result
+			var into Login
 			err := Open(c.data, c.kind, c.pub, &into)
 			if !errors.Is(err, c.want) {
 				t.Errorf("error = %v, want %v", err, c.want)
 			}
-			if !reflect.DeepEqual(into, Result{}) {
+			if !reflect.DeepEqual(into, Login{}) {
 				t.Errorf("the target was changed: %+v", into)
 			}
 		})
@@ -125,13 +118,13 @@ func TestOpenToleratesUnknownFields(t *testing.T) {
 }
 
 func TestSignRefuses(t *testing.T) {
-	if _, err := Sign(KindResult, ed25519.PrivateKey{1}, Result{}); err == nil {
+	if _, err := Sign(KindLogin, ed25519.PrivateKey{1}, Login{}); err == nil {
 		t.Error("a short key signed")
 	}
-	if _, err := Sign(KindResult, testKey(1), func() {}); err == nil {
+	if _, err := Sign(KindLogin, testKey(1), func() {}); err == nil {
 		t.Error("a function was signed")
 	}
-	if _, err := Sign(KindResult, testKey(1), strings.Repeat("x", MaxSize)); err == nil {
+	if _, err := Sign(KindLogin, testKey(1), strings.Repeat("x", MaxSize)); err == nil {
 		t.Error("a message above MaxSize was signed")
 	}
 }
@@ -145,12 +138,12 @@ func TestKeyID(t *testing.T) {
 
 func FuzzOpen(f *testing.F) {
 	key := testKey(1)
-	f.Add(mustSign(f, KindResult, key, Result{Agent: "a"}))
+	f.Add(mustSign(f, KindLogin, key, Login{User: "a"}))
 	f.Add([]byte(`{"v":1,"kind":"reply","key":"","body":"e30=","sig":""}`))
 	f.Add([]byte(`{"v":2}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		var r Result
-		err := Open(data, KindResult, pubOf(key), &r)
+		var r Login
+		err := Open(data, KindLogin, pubOf(key), &r)
 		if err == nil {
 			return // another encoding of the seed
 		}

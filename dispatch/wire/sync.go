@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -152,30 +151,26 @@ const (
 	maxHeldSteps  = 1 << 16 // in a HeldOrder
 )
 
-// OpenSyncState verifies a sync state with the agent's key and validates it. Errors wrap an error of Open.
-func OpenSyncState(data []byte, pub ed25519.PublicKey) (SyncState, error) {
-	var s SyncState
-	if err := Open(data, KindSyncState, pub, &s); err != nil {
-		return SyncState{}, err
-	}
+// Validate returns an error that wraps ErrMalformed if an agent cannot have this state.
+func (s *SyncState) Validate() error {
 	if s.Journal == "" || s.Epoch == 0 || len(s.Orders) > maxHeldOrders {
-		return SyncState{}, fmt.Errorf("open sync state: %w: journal %q, epoch %d, %d orders", ErrMalformed, s.Journal, s.Epoch, len(s.Orders))
+		return fmt.Errorf("sync state: %w: journal %q, epoch %d, %d orders", ErrMalformed, s.Journal, s.Epoch, len(s.Orders))
 	}
 	for _, h := range s.Orders {
 		if h.ID == "" || h.ChangeNum < 0 || len(h.Steps) == 0 || len(h.Steps) > maxHeldSteps || h.Sequence > s.Highest {
-			return SyncState{}, fmt.Errorf("open sync state: %w: order %.40q has %d steps and sequence %d", ErrMalformed, h.ID, len(h.Steps), h.Sequence)
+			return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d", ErrMalformed, h.ID, len(h.Steps), h.Sequence)
 		}
 		for _, o := range []byte(h.Steps) {
 			switch Outcome(o) {
 			case OutcomeOK, OutcomeChanged, OutcomeError, OutcomeInterrupted, OutcomeSkipped:
 			case OutcomePending:
 				if h.Done {
-					return SyncState{}, fmt.Errorf("open sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
+					return fmt.Errorf("sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
 				}
 			default:
-				return SyncState{}, fmt.Errorf("open sync state: %w: unknown outcome %q", ErrMalformed, o)
+				return fmt.Errorf("sync state: %w: unknown outcome %q", ErrMalformed, o)
 			}
 		}
 	}
-	return s, nil
+	return nil
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"encoding/json"
 	"errors"
 	"reflect"
 	"testing"
@@ -19,10 +20,10 @@ func testSyncState() SyncState {
 }
 
 func TestSyncStateRoundTrip(t *testing.T) {
-	key := testKey(1)
+	o, a := testPair(1, 0)
+	var got SyncState
 	want := testSyncState()
-	got, err := OpenSyncState(mustSign(t, KindSyncState, key, want), pubOf(key))
-	if err != nil || !reflect.DeepEqual(got, want) || !got.Complete() {
+	if err := o.Open(mustSeal(t, a, KindSyncState, want), KindSyncState, &got); err != nil || got.Validate() != nil || !reflect.DeepEqual(got, want) || !got.Complete() {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for name, change := range map[string]func(*SyncState){
@@ -39,8 +40,7 @@ func TestSyncStateRoundTrip(t *testing.T) {
 	}
 }
 
-func TestOpenSyncStateRefuses(t *testing.T) {
-	key := testKey(1)
+func TestInvalidSyncStatesAreRefused(t *testing.T) {
 	for name, change := range map[string]func(*SyncState){
 		"no journal":                 func(s *SyncState) { s.Journal = "" },
 		"no epoch":                   func(s *SyncState) { s.Epoch = 0 },
@@ -55,17 +55,9 @@ func TestOpenSyncStateRefuses(t *testing.T) {
 	} {
 		s := testSyncState()
 		change(&s)
-		if _, err := OpenSyncState(mustSign(t, KindSyncState, key, s), pubOf(key)); !errors.Is(err, ErrMalformed) {
+		if err := s.Validate(); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
-	}
-	data := mustSign(t, KindSyncState, testKey(2), testSyncState())
-	if _, err := OpenSyncState(data, pubOf(key)); !errors.Is(err, ErrSignature) {
-		t.Errorf("another's signature: %v", err)
-	}
-	data = mustSign(t, KindResult, key, testSyncState())
-	if _, err := OpenSyncState(data, pubOf(key)); !errors.Is(err, ErrKind) {
-		t.Errorf("a reply: %v", err)
 	}
 }
 
@@ -80,22 +72,16 @@ func TestOutcomeOf(t *testing.T) {
 	}
 }
 
-// FuzzOpenSyncState signs arbitrary bodies, since the fuzzer cannot.
-func FuzzOpenSyncState(f *testing.F) {
-	key := testKey(1)
-	body, err := verify(mustSign(f, KindSyncState, key, testSyncState()), KindSyncState, pubOf(key))
+func FuzzSyncState(f *testing.F) {
+	body, err := json.Marshal(testSyncState())
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(body)
 	f.Add([]byte(`{"journal":"j","epoch":1,"orders":[{"id":"o","steps":".","changeNum":0}]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		data, err := Sign(KindSyncState, key, rawBody(body))
-		if err != nil {
-			return // no JSON
-		}
-		s, err := OpenSyncState(data, pubOf(key))
-		if err != nil {
+		var s SyncState
+		if json.Unmarshal(body, &s) != nil || s.Validate() != nil {
 			return
 		}
 		_ = s.Complete()
@@ -103,10 +89,6 @@ func FuzzOpenSyncState(f *testing.F) {
 			if h.Sequence > s.Highest || h.Steps == "" || h.ID == "" {
 				t.Errorf("opened: %+v", h)
 			}
-		}
-		again, err := OpenSyncState(mustSign(t, KindSyncState, key, s), pubOf(key))
-		if err != nil || again.Digest != s.Digest || len(again.Orders) != len(s.Orders) || again.Complete() != s.Complete() {
-			t.Errorf("%+v was opened again as %+v, %v", s, again, err)
 		}
 	})
 }

@@ -1,6 +1,6 @@
-// Package wire defines the messages between the orchestrator and the agents. They are versioned and signed,
-// and are the same on the embedded hub and on RabbitMQ. Agents import this package, so it imports nothing of
-// the server.
+// Package wire defines the messages between the orchestrator and the agents. They are versioned, signed and,
+// but for logins, enrolments and heartbeats, encrypted. They are the same on the embedded hub and on RabbitMQ.
+// Agents import this package, so it imports nothing of the server.
 package wire
 
 import (
@@ -26,6 +26,8 @@ const (
 	KindSyncRequest Kind = "sync-request"
 	KindQuery       Kind = "query"
 	KindContents    Kind = "contents"
+	KindSealingKey  Kind = "sealing-key"
+	kindSuccession  Kind = "succession" // only within an encrypted message
 
 	// Signed with the agent's key.
 	KindResult    Kind = "result"
@@ -39,6 +41,11 @@ const (
 	KindEnrol Kind = "enrol"
 	KindLogin Kind = "login"
 )
+
+// clear reports whether messages of this kind are only signed.
+func (k Kind) clear() bool {
+	return k == KindLogin || k == KindEnrol || k == KindPresence || k == kindSuccession
+}
 
 // Order is a change for one agent: the steps of its catalogs, which run one after the other.
 type Order struct {
@@ -202,6 +209,8 @@ type Presence struct {
 	Inventory NativeDigests `json:"inventory,omitzero"`
 	// Policy lets the orchestrator send the policy if the agent has another one.
 	Policy PolicyStatus `json:"policy,omitzero"`
+	// Keys lets both sides follow the rotations of the other.
+	Keys KeyStatus `json:"keys"`
 }
 
 // MaxProblem is the maximum length of Presence.Problem in bytes.
@@ -216,7 +225,8 @@ type Enrol struct {
 	Key        ed25519.PublicKey `json:"key"`        // the agent's
 	SealingKey []byte            `json:"sealingKey"` // X25519 public key, to encrypt for the agent
 	Proof      []byte            `json:"proof"`
-	Name       string            `json:"name"` // requested host name
+	Trusted    OrganizationKeys  `json:"trusted"` // those of the token
+	Name       string            `json:"name"`    // requested host name
 	Facts      map[string]string `json:"facts,omitempty"`
 	ReplyTo    string            `json:"replyTo"`         // queue for the Welcome or the Refusal
 	Again      bool              `json:"again,omitempty"` // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
@@ -225,12 +235,11 @@ type Enrol struct {
 
 // Welcome accepts an enrolment. Repeating the enrolment returns the same Welcome.
 type Welcome struct {
-	Agent        string            `json:"agent"`
-	Organization string            `json:"organization"`
-	Environment  string            `json:"environment"`
-	Host         string            `json:"host"`
-	Key          ed25519.PublicKey `json:"key"` // the organization's, equal to EnrolToken.Key
-	Epoch        uint64            `json:"epoch"`
+	Agent        string `json:"agent"`
+	Organization string `json:"organization"`
+	Environment  string `json:"environment"`
+	Host         string `json:"host"`
+	Epoch        uint64 `json:"epoch"`
 }
 
 // Refusal rejects an enrolment. Reason is for the person at the machine and says what to do.

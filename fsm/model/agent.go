@@ -1,6 +1,9 @@
 package model
 
-import "time"
+import (
+	"bytes"
+	"time"
+)
 
 // Agent is the row of a machine's agent, with the keys that it generated.
 type Agent struct {
@@ -12,6 +15,9 @@ type Agent struct {
 	SealingKey []byte    `json:"sealingKey"` // X25519, to encrypt for the agent
 	TokenID    string    `json:"tokenId"`    // the token with which it enrolled
 	Enrolled   time.Time `json:"enrolled"`
+
+	SealingSerial uint64        `json:"sealingSerial,omitempty"` // rises with each new SealingKey
+	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // that the agent trusts, as far as it has reported
 }
 
 // Table names the table of agents.
@@ -22,7 +28,7 @@ func (a *Agent) Key() string { return a.ID }
 
 // Ranges returns all agents, those of the organization, and the one of the host.
 func (a *Agent) Ranges() []string {
-	return []string{AllAgents, "org/" + a.OrgID, AgentOfHost(a.HostID)}
+	return []string{AllAgents, AgentsOf(a.OrgID), AgentOfHost(a.HostID)}
 }
 
 // Parent returns the host that the agent stands for.
@@ -30,6 +36,9 @@ func (a *Agent) Parent() (table, key string) { return "host", a.HostID }
 
 // AllAgents is the range of all agents.
 const AllAgents = "all"
+
+// AgentsOf returns the range of an organization's agents.
+func AgentsOf(orgID string) string { return "org/" + orgID }
 
 // AgentOfHost returns the unique range of a host's agent.
 func AgentOfHost(hostID string) string { return "host/" + hostID }
@@ -137,12 +146,29 @@ func (t *EnrolToken) Parent() (table, key string) { return "environment", t.EnvI
 // EnrolTokensOf returns the range of an environment's enrolment tokens.
 func EnrolTokensOf(envID string) string { return ObjectsOf(envID) }
 
-// OrgKey is the row of an organization's signing key. Agents pin its public half when they enrol.
+// OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown, logged or exported.
 type OrgKey struct {
-	OrgID     string `json:"orgId"`
-	PublicKey []byte `json:"publicKey"` // Ed25519
-	Seed      []byte `json:"seed"`      // Ed25519 seed: secret, never shown, logged or exported
+	OrgID       string        `json:"orgId"`
+	Public      OrgPublicKeys `json:"public"`
+	Seed        []byte        `json:"seed"`        // never changes; salts, tokens of machines and Secrets are derived from it
+	Secrets     [][]byte      `json:"secrets"`     // of signing keys, one for each cluster key; the first is the current one
+	SealingKeys [][]byte      `json:"sealingKeys"` // X25519, newest first
 }
+
+// OrgPublicKeys are the public keys of one generation.
+type OrgPublicKeys struct {
+	Generation uint64 `json:"generation,omitempty"`
+	Signing    []byte `json:"signing"`
+	Sealing    []byte `json:"sealing,omitempty"`
+}
+
+// Equal reports whether all keys and the generation are the same.
+func (k OrgPublicKeys) Equal(o OrgPublicKeys) bool {
+	return k.Generation == o.Generation && bytes.Equal(k.Signing, o.Signing) && bytes.Equal(k.Sealing, o.Sealing)
+}
+
+// OrgKeysInRotation is the range of the rows that have earlier sealing keys.
+const OrgKeysInRotation = "rotating"
 
 // Table names the table of signing keys.
 func (*OrgKey) Table() string { return "orgkey" }
@@ -150,14 +176,19 @@ func (*OrgKey) Table() string { return "orgkey" }
 // Key returns the organization's id.
 func (k *OrgKey) Key() string { return k.OrgID }
 
-// Ranges returns none.
-func (*OrgKey) Ranges() []string { return nil }
+// Ranges returns OrgKeysInRotation or none.
+func (k *OrgKey) Ranges() []string {
+	if len(k.SealingKeys) > 1 {
+		return []string{OrgKeysInRotation}
+	}
+	return nil
+}
 
 // Parent returns the organization.
 func (k *OrgKey) Parent() (table, key string) { return "organization", k.OrgID }
 
 // Order is the row of an order. It is written before the order is published, and contains what a later leader needs to publish
-// the same bytes.
+// it again.
 type Order struct {
 	ID       string    `json:"id"`
 	AgentID  string    `json:"agentId"`

@@ -5,6 +5,7 @@ package seal
 import (
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -63,6 +64,13 @@ func gcm(raw []byte) cipher.AEAD {
 		}
 	}
 	panic(fmt.Sprintf("a key of %d bytes: %v", len(raw), err))
+}
+
+// Derive returns a secret of 32 bytes that depends on the key and on seed.
+func (k *Key) Derive(seed []byte) []byte {
+	mac := hmac.New(sha256.New, k.raw[:])
+	mac.Write(bind("muster derived secret 1", string(seed)))
+	return mac.Sum(nil)
 }
 
 // ID returns the first bytes of a digest of the key in hex, so a changed key has another id.

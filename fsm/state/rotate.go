@@ -128,3 +128,23 @@ func ClusterKeyIDs(r Reader) []string {
 	slices.Sort(ids)
 	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
 }
+
+// DeriveSecrets derives a secret from seed with each cluster key that this node has, the active key first. It returns nil if the node
+// lacks the active key. The result does not count as a read of a transaction.
+func DeriveSecrets(r Reader, seed []byte) [][]byte {
+	ring := r.store().keys.ring
+	if ring == nil {
+		return nil
+	}
+	active, err := ring.Get(clusterKeys(r.peek(tableClusterKey, clusterKeysRow)).Active)
+	if err != nil {
+		return nil
+	}
+	secrets := [][]byte{active.Derive(seed)}
+	for _, k := range ring.Keys() {
+		if k != active {
+			secrets = append(secrets, k.Derive(seed))
+		}
+	}
+	return secrets
+}

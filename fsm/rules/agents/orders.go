@@ -2,7 +2,6 @@
 package agents
 
 import (
-	"crypto/ed25519"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
@@ -92,18 +91,4 @@ func CloseOrder(tx *state.Tx, o *model.Order, text string, interrupted bool) err
 		return err
 	}
 	return PutChange(tx, c)
-}
-
-// SigningKey returns the key with which an organization signs orders.
-func SigningKey(r state.Reader, orgID string) (ed25519.PrivateKey, error) {
-	k, ok := state.Get[model.OrgKey](r, orgID)
-	if !ok {
-		return nil, model.Errorf(model.NotFound, "the organization has no signing key")
-	}
-	return ed25519.NewKeyFromSeed(k.Seed), nil
-}
-
-// PutSigningKey stores the signing key of a new organization.
-func PutSigningKey(tx *state.Tx, orgID string, key ed25519.PrivateKey) error {
-	return state.Put(tx, &model.OrgKey{OrgID: orgID, PublicKey: key.Public().(ed25519.PublicKey), Seed: key.Seed()})
 }

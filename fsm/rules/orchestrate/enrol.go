@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
@@ -61,7 +62,8 @@ type Enrolment struct {
 	AgentID    string
 	PublicKey  ed25519.PublicKey
 	SealingKey []byte
-	Name       string // requested host name
+	Trusted    model.OrgPublicKeys // by the token
+	Name       string              // requested host name
 	Facts      map[string]string
 	Again      bool // only check whether the agent was deleted and its machine may enrol with new keys
 }
@@ -164,6 +166,12 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	a := &model.Agent{
 		ID: e.AgentID, OrgID: token.OrgID, EnvID: host.EnvID(), HostID: host.Key(), PublicKey: e.PublicKey, SealingKey: e.SealingKey,
 		TokenID: e.TokenID, Enrolled: tx.Now(),
+	}
+	if err := agents.OvertakeKeys(tx, a.OrgID, e.Trusted); err != nil {
+		return nil, err
+	}
+	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the Welcome brings them
+		a.OrgKeys = keys.Public
 	}
 	if err := state.Put(tx, a); err != nil {
 		return nil, err

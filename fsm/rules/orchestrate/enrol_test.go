@@ -97,7 +97,7 @@ func TestEnrolTokens(t *testing.T) {
 	if _, err := orchestrate.AgentKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown agent: %v", err)
 	}
-	if _, err := agents.SigningKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
+	if _, err := agents.KeysOf(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown organization: %v", err)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -192,15 +191,15 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	return restartWork(tx, w)
 }
 
-// MachineToken derives the enrolment token of an instance from the organization's signing key: its id and the seed of its key. It
+// MachineToken derives the enrolment token of an instance from the organization's seed: its id and the seed of its key. It
 // is not stored, and every leader derives the same one for a repeated call of the driver.
 func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
-	key, err := agents.SigningKey(r, orgID)
-	if err != nil {
-		return "", nil, err
+	key, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok {
+		return "", nil, model.Errorf(model.NotFound, "the organization has no keys")
 	}
 	const idBytes = 8
-	raw, err := hkdf.Key(sha256.New, key.Seed(), nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
+	raw, err := hkdf.Key(sha256.New, key.Seed, nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
 	if err != nil {
 		return "", nil, model.Errorf(model.Internal, "derive the token of a machine: %v", err)
 	}

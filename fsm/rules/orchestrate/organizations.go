@@ -2,8 +2,6 @@ package orchestrate
 
 import (
 	"cmp"
-	"crypto/ed25519"
-	"crypto/rand"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -28,11 +26,7 @@ func CreateOrganization(tx *state.Tx, doc model.Organization, creatorID string, 
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
 	}
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, model.Errorf(model.Internal, "no signing key could be made: %v", err)
-	}
-	if err := agents.PutSigningKey(tx, o.ID, key); err != nil {
+	if err := agents.CreateKeys(tx, o.ID); err != nil {
 		return nil, err
 	}
 	owner := lookup.OwnerOf(o)

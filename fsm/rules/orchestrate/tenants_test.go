@@ -186,9 +186,9 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 	if list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)
 	}
-	mine, err1 := agents.SigningKey(w.DB.Local(), w.Org)
-	theirs, err2 := agents.SigningKey(w.DB.Local(), other)
-	if err1 != nil || err2 != nil || mine.Equal(theirs) {
+	mine, err1 := agents.KeysOf(w.DB.Local(), w.Org)
+	theirs, err2 := agents.KeysOf(w.DB.Local(), other)
+	if err1 != nil || err2 != nil || mine.Signing.Equal(theirs.Signing) {
 		t.Errorf("two organizations sign with one key: %v %v", err1, err2)
 	}
 }

@@ -133,7 +133,8 @@ func (h *hostile) dial(ctx context.Context, i int, login func() (string, string,
 // floodAsAgent publishes the same signed reply, new alerts and heartbeats on several connections.
 func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 	user := bus.AgentUser(s.AgentID())
-	reply, _ := wire.Sign(wire.KindResult, s.Key, wire.Result{Order: "x", Sequence: 1, Outcomes: "o"})
+	keys := wire.Agent{Key: s.Key, Organization: s.Identity.Keys}
+	reply, _ := keys.Seal(wire.KindResult, wire.Result{Order: "x", Sequence: 1, Outcomes: "o"})
 	beat, _ := wire.Sign(wire.KindPresence, s.Key, wire.Presence{Agent: s.AgentID(), Version: "1", Started: time.Now()})
 	var sequence, logins atomic.Uint64
 	logins.Store(uint64(time.Now().UnixNano()))
@@ -142,7 +143,7 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 		"heartbeats":     func() (bus.Topic, []byte) { return bus.TopicPresence, beat },
 		"alerts": func() (bus.Topic, []byte) {
 			n := sequence.Add(1)
-			b, _ := wire.Sign(wire.KindAlert, s.Key, wire.Alert{Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
+			b, _ := keys.Seal(wire.KindAlert, wire.Alert{Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
 			return bus.TopicAlert, b
 		},
 	} {

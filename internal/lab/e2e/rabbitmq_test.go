@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/fsm/model"
@@ -41,7 +42,8 @@ func (r *killRig) queryMachine(root string) {
 }
 
 // TestRabbitMQLostMidChange stops RabbitMQ during a change, deletes all its data, and starts it again. The
-// change must succeed, and each script must have run exactly once.
+// change must succeed, and each script must have run exactly once. Before that, the broker must not be able to
+// read any message.
 func TestRabbitMQLostMidChange(t *testing.T) {
 	t.Parallel()
 	rabbittest.Need(t)
@@ -61,6 +63,9 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	}
 	r.agent = a
 	r.waitState("victim", model.HostReady)
+	var id *agent.Identity
+	poll.Until(t, "the agent's identity", func() bool { id, _ = agent.ReadIdentity(a.State); return id != nil })
+	checkTap := r.tapBroker(b.URL, id.Agent)
 	r.queryMachine(a.Root)
 	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait", "kernelName: linux")
 	doc, texts := killApplication()
@@ -81,6 +86,8 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r.set("context", "settings.create", r.params("host", "victim", "app", "lines"), "round", "0")
 	r.waitForChanges("victim")
 	r.check(0)
+	checkTap("/opt/s1.sh", ">> lines", "/large", "0123456789abcdef", "kernelName", `"outcomes"`)
+	r.expectMuster(0, 0, "organization key rotate "+r.params()["org"], "GENERATION")
 	count := func() (n int) {
 		for s := range scripts {
 			n += r.lines()[r.expectedLine(strconv.Itoa(s))]

@@ -47,7 +47,7 @@ function EncryptionKey({ org }) {
   const run = () =>
     confirmWrite({
       title: "Rotate the encryption key",
-      text: "All secrets of the organization are encrypted again with a new key, in the background.",
+      text: "All secrets of the organization are encrypted again with a new key, in the background. Its agents get new keys, too.",
       verb: "Rotate key",
       request: { method: "POST", path },
       command: command("organization", "key", "rotate", org),
@@ -56,6 +56,7 @@ function EncryptionKey({ org }) {
   return html`
     <${Option} title="Encryption key" action=${key?.id && !key.rotating && { label: "Rotate key", run }}>
       <${ErrorMessage} error=${error} />${key && state} ${key?.rotating && html`<span class="tag on">Rotating</span>`}
+      ${key?.agentsWithOldKeys > 0 && html`<span class="tag on">Agents with old keys: ${key.agentsWithOldKeys}</span>`}
     <//>
   `;
 }

@@ -136,11 +136,19 @@ func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 }
 
 func organizationKey() command {
-	cols := columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating")
-	return command{use: "key", short: "The key that encrypts an organization's stored secrets",
+	cols := columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating",
+		"GENERATION", "generation", "AGENTS WITH OLD KEYS", "agentsWithOldKeys")
+	return command{use: "key", short: "The keys for an organization's stored secrets, and for the messages of its agents",
+		long: `The keys for an organization's stored secrets, and for the messages of its agents.
+
+A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys within
+seconds, others when they return, and enrolment tokens stay valid.
+
+After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
+signing key can still deceive the agents that have old keys: give these new ones with muster machine reenrol.`,
 		example: "  muster organization key show acme\n  muster organization key rotate acme",
 		sub: []command{
-			{use: "show ORGANIZATION", short: "Show the key's id, and whether it is being rotated", route: "organizations.key.show", columns: cols},
-			{use: "rotate ORGANIZATION", short: "Create a new key; stored data is encrypted again in the background", route: "organizations.key.rotate", columns: cols},
+			{use: "show ORGANIZATION", short: "Show the keys, and how far a rotation is", route: "organizations.key.show", columns: cols},
+			{use: "rotate ORGANIZATION", short: "Create new keys; stored data and agents follow in the background", route: "organizations.key.rotate", columns: cols},
 		}}
 }

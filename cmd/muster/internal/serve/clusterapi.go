@@ -299,7 +299,7 @@ func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses in
 	if !ok {
 		return "", "", model.Errorf(model.NotFound, "environment not found")
 	}
-	key, err := agents.SigningKey(tx, orgID)
+	keys, err := agents.KeysOf(tx, orgID)
 	if err != nil {
 		return "", "", err
 	}
@@ -309,7 +309,7 @@ func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses in
 	}
 	t := wire.EnrolToken{
 		ID: hex.EncodeToString(raw[ed25519.SeedSize:]), Seed: raw[:ed25519.SeedSize], CA: e.pin(tx),
-		Key: key.Public().(ed25519.PublicKey), Organization: org.Name, Environment: env.Name,
+		Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: orgID, Organization: org.Name, Environment: env.Name,
 	}
 	if _, err := orchestrate.CreateEnrolToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey), uses, expires, tx.Actor()); err != nil {
 		return "", "", err
@@ -319,7 +319,7 @@ func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses in
 
 // MachineToken returns the text of the token with which the agent of an instance enrols.
 func (e enrolTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string, error) {
-	key, err := agents.SigningKey(r, i.OrgID)
+	keys, err := agents.KeysOf(r, i.OrgID)
 	if err != nil {
 		return "", err
 	}
@@ -327,7 +327,7 @@ func (e enrolTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string,
 	if err != nil {
 		return "", err
 	}
-	t := wire.EnrolToken{ID: id, Seed: seed, CA: e.pin(r), Key: key.Public().(ed25519.PublicKey)}
+	t := wire.EnrolToken{ID: id, Seed: seed, CA: e.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: i.OrgID}
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization, t.Environment = doc.Organization, doc.Environment
 	}

@@ -1,0 +1,137 @@
+package dispatch_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+func (r *rig) rotateKeys() {
+	r.t.Helper()
+	r.update(func(tx *state.Tx) error { return agents.RotateKeys(tx, r.org) })
+}
+
+func (r *rig) orgKeys() agents.Keys {
+	r.t.Helper()
+	k, err := agents.KeysOf(r.db.Local(), r.org)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return k
+}
+
+// waitForCurrentKeys waits until the agent has stored and confirmed the current keys of its organization.
+func (m *machine) waitForCurrentKeys() {
+	m.r.t.Helper()
+	poll.Until(m.r.t, "the agent to have the current keys", func() bool {
+		id, err := agent.ReadIdentity(m.dir)
+		row, _ := state.Get[model.Agent](m.r.db.Local(), m.id)
+		current := m.r.orgKeys().Public
+		return err == nil && id.Keys.Equal(wire.OrganizationKeys(current)) && row.OrgKeys.Equal(current)
+	})
+}
+
+func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	oldToken := r.newToken(0)
+	busy, offline := r.newMachine(), r.enrolMachine(r.newToken(0), "web2")
+	offline.stop()
+	goOn := busy.block("0")
+	changes := map[*machine][]string{}
+	queue := func(n int) {
+		for _, m := range []*machine{busy, offline} {
+			changes[m] = append(changes[m], m.queue(fmt.Sprint(n)))
+		}
+	}
+	queue(0)
+	poll.Until(t, "the first script", func() bool { return busy.hasStarted("0") })
+	r.rotateKeys()
+	queue(1)
+	goOn()
+	busy.waitDone(changes[busy][1])
+	r.rotateKeys()
+	queue(2)
+	late := r.enrolMachine(oldToken, "web3")
+	late.checkNewChangeRuns()
+	deleteOld := func() int {
+		if err := agents.DeleteOldSealingKeys(r.ctx, r.db, r.db.Local()); err != nil {
+			t.Fatal(err)
+		}
+		return len(r.orgKeys().Sealing)
+	}
+	busy.waitForCurrentKeys()
+	if behind, kept := agents.AgentsWithOldKeys(r.db.Local(), r.org), deleteOld(); behind != 1 || kept != 3 {
+		t.Errorf("with one agent offline, %d have old keys and %d sealing keys are kept", behind, kept)
+	}
+	offline.start()
+	for m, ids := range changes {
+		for n, id := range ids {
+			if c := m.waitDone(id); c.Failed() || m.runs(fmt.Sprint(n)) != 1 {
+				t.Errorf("change %d ran %d times: %+v", n, m.runs(fmt.Sprint(n)), c)
+			}
+		}
+		m.waitForCurrentKeys()
+	}
+	if kept := deleteOld(); kept != 1 {
+		t.Errorf("%d sealing keys are kept after all agents have confirmed the new one", kept)
+	}
+	offline.checkNewChangeRuns()
+}
+
+func TestAgentsReturnAfterRestoreOfSnapshotFromBeforeRotations(t *testing.T) {
+	t.Parallel()
+	r, m := newRestoreRig(t)
+	snapshot := r.db.Save(t)
+	r.rotateKeys()
+	r.rotateKeys()
+	m.waitDone(m.queue("before"))
+	m.waitForCurrentKeys()
+	m.stop()
+	r.restore(snapshot)
+	m.start()
+	m.checkNewChangeRuns()
+	if g := r.orgKeys().Public.Generation; g != 3 {
+		t.Errorf("the organization has the keys of generation %d, and the agent had those of 2", g)
+	}
+}
+
+func TestAgentThatLostItsSealingKeyGetsOrdersAgain(t *testing.T) {
+	t.Parallel()
+	_, m := newRestoreRig(t)
+	m.stop()
+	if err := os.Remove(filepath.Join(m.dir, "sealing.json")); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	m.checkNewChangeRuns()
+}
+
+func TestAgentWithForeignKeyShowsAProblemAndRotatesNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	a := r.newAgent()
+	a.enrol(r.newToken(1), "web1")
+	s, _ := a.connect()
+	keys := a.keyStatus()
+	keys.Organization.Generation = 5
+	beat := wire.Presence{Agent: a.id, Version: "1", Started: time.Now(), Keys: keys}
+	poll.Until(t, "the problem", func() bool {
+		a.send(s, wire.KindPresence, bus.TopicPresence, beat)
+		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster machine reenrol")
+	})
+	if g := r.orgKeys().Public.Generation; g != 0 {
+		t.Errorf("an agent moved the keys to generation %d", g)
+	}
+}

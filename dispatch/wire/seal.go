@@ -1,0 +1,200 @@
+package wire
+
+import (
+	"bytes"
+	"crypto/ecdh"
+	"crypto/ed25519"
+	"crypto/hpke"
+	"encoding/json"
+	"fmt"
+)
+
+// OrganizationKeys are the public keys of an organization.
+type OrganizationKeys struct {
+	Generation uint64 `json:"generation,omitempty"` // rises with each rotation, from 0
+	Signing    []byte `json:"signing"`              // Ed25519
+	Sealing    []byte `json:"sealing,omitempty"`    // X25519; an enrolment token lacks it
+}
+
+// Equal reports whether all keys and the generation are the same.
+func (k OrganizationKeys) Equal(o OrganizationKeys) bool {
+	return k.Generation == o.Generation && bytes.Equal(k.Signing, o.Signing) && bytes.Equal(k.Sealing, o.Sealing)
+}
+
+// SealingKey is a public key that an agent wants its messages encrypted for. As a message of KindSealingKey, it is the key that the
+// orchestrator has recorded.
+type SealingKey struct {
+	Public []byte `json:"public"`           // X25519
+	Serial uint64 `json:"serial,omitempty"` // rises with each key of the agent, so that a replayed heartbeat cannot bring an old key back
+}
+
+// KeyStatus is the part of a heartbeat that says which keys an agent uses.
+type KeyStatus struct {
+	Organization OrganizationKeys `json:"organization"`
+	Sealing      SealingKey       `json:"sealing"`
+	Unconfirmed  bool             `json:"unconfirmed,omitempty"` // the agent keeps its previous key until it gets a KindSealingKey with this one
+}
+
+// Orchestrator seals the messages of an organization for one agent, and opens those of the agent. It is safe for concurrent use.
+type Orchestrator struct {
+	Key         ed25519.PrivateKey
+	SealingKeys []*ecdh.PrivateKey // each of them opens
+	// Succession, from SignSuccession, leads an agent with earlier keys to Key. It is nil if the agent has the current ones.
+	Succession []byte
+
+	AgentKey        ed25519.PublicKey
+	AgentSealingKey []byte
+}
+
+// Agent seals the messages of an agent, and opens those of its organization.
+type Agent struct {
+	Key          ed25519.PrivateKey
+	SealingKeys  []*ecdh.PrivateKey // each of them opens
+	Organization OrganizationKeys
+}
+
+// The directions of a message.
+const (
+	toAgent   = "to agent"
+	fromAgent = "from agent"
+)
+
+// sealedHeader is the first line of the plaintext of a sealed envelope. The body follows it.
+type sealedHeader struct {
+	Sig        []byte `json:"sig"`
+	Succession []byte `json:"succession,omitempty"`
+}
+
+// address is what both the signature and the encryption of a message are bound to. So the receiver of a message cannot pass it on to
+// another agent, and nobody can send it back or give it another kind.
+type address struct {
+	kind             Kind
+	agent, direction string
+}
+
+func (a address) info() []byte {
+	return []byte("muster-sealed-v1\x00" + string(a.kind) + "\x00" + a.agent + "\x00" + a.direction + "\x00")
+}
+
+// SignSuccession returns the statement that keys replace those of the earlier signing key.
+func SignSuccession(earlier ed25519.PrivateKey, keys OrganizationKeys) ([]byte, error) {
+	return Sign(kindSuccession, earlier, keys)
+}
+
+// Seal signs body and encrypts it for the agent. It fails if a key is invalid, or if the envelope exceeds MaxSize.
+func (o Orchestrator) Seal(kind Kind, body any) ([]byte, error) {
+	return seal(address{kind, AgentID(o.AgentKey), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
+}
+
+// Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion, ErrKind, ErrSealed or
+// ErrSignature.
+func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
+	at := address{kind, AgentID(o.AgentKey), fromAgent}
+	header, body, err := decrypt(data, at, o.SealingKeys)
+	if err != nil {
+		return err
+	}
+	return decodeSigned(at, o.AgentKey, header.Sig, body, into)
+}
+
+// Seal signs body and encrypts it for the organization. It fails like Orchestrator.Seal.
+func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
+	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, nil, body)
+}
+
+// Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now on: those of a
+// succession in the message that the trusted key has signed, or else a.Organization. Errors are those of Orchestrator.Open.
+func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
+	at, keys := address{kind, a.id(), toAgent}, a.Organization
+	header, body, err := decrypt(data, at, a.SealingKeys)
+	if err != nil {
+		return keys, err
+	}
+	// A succession that does not verify may be one that the agent has followed already. The signature of the message decides.
+	var next OrganizationKeys
+	if header.Succession != nil && Open(header.Succession, kindSuccession, keys.Signing, &next) == nil && next.Generation >= keys.Generation {
+		keys = next
+	}
+	if err := decodeSigned(at, keys.Signing, header.Sig, body, into); err != nil {
+		return a.Organization, err
+	}
+	return keys, nil
+}
+
+func (a Agent) id() string { return AgentID(a.Key.Public().(ed25519.PublicKey)) }
+
+func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body any) ([]byte, error) {
+	raw, err := json.Marshal(body)
+	if err != nil {
+		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
+	}
+	header, err := json.Marshal(sealedHeader{Sig: ed25519.Sign(key, append(at.info(), raw...)), Succession: succession})
+	if err != nil {
+		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
+	}
+	encrypted, err := encrypt(receiver, at.info(), append(append(header, '\n'), raw...))
+	if err != nil {
+		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
+	}
+	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
+}
+
+// decrypt returns the parts of a sealed envelope. It does not check the signature.
+func decrypt(data []byte, at address, keys []*ecdh.PrivateKey) (header sealedHeader, body []byte, err error) {
+	env, err := parse(data)
+	switch {
+	case err != nil:
+		return header, nil, fmt.Errorf("open %s: %w", at.kind, err)
+	case env.Kind != at.kind:
+		return header, nil, fmt.Errorf("open %s: %w: %.32q", at.kind, ErrKind, env.Kind)
+	case env.Sealed == nil:
+		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", at.kind, ErrSealed)
+	}
+	for _, key := range keys {
+		text, err := decryptWith(key, at.info(), env.Sealed)
+		if err != nil {
+			continue
+		}
+		line, body, _ := bytes.Cut(text, []byte("\n"))
+		if err := json.Unmarshal(line, &header); err != nil {
+			return header, nil, fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
+		}
+		return header, body, nil
+	}
+	return header, nil, fmt.Errorf("open %s: %w", at.kind, ErrSealed)
+}
+
+func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any) error {
+	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, append(at.info(), body...), sig) {
+		return fmt.Errorf("open %s: %w", at.kind, ErrSignature)
+	}
+	if err := json.Unmarshal(body, into); err != nil {
+		return fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
+	}
+	return nil
+}
+
+// encrypt uses HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20-Poly1305.
+func encrypt(receiver, info, text []byte) ([]byte, error) {
+	to, err := hpke.DHKEM(ecdh.X25519()).NewPublicKey(receiver)
+	if err != nil {
+		return nil, err
+	}
+	return hpke.Seal(to, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, text)
+}
+
+func decryptWith(key *ecdh.PrivateKey, info, encrypted []byte) ([]byte, error) {
+	k, err := hpke.NewDHKEMPrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	return hpke.Open(k, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, encrypted)
+}
+
+// CheckSealingKey returns an error that wraps ErrMalformed if nothing can be encrypted for a public key.
+func CheckSealingKey(public []byte) error {
+	if _, err := encrypt(public, nil, nil); err != nil {
+		return fmt.Errorf("%w: the sealing key is invalid: %w", ErrMalformed, err)
+	}
+	return nil
+}

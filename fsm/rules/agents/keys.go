@@ -1,0 +1,183 @@
+package agents
+
+import (
+	"bytes"
+	"context"
+	"crypto/ecdh"
+	"crypto/ed25519"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be missing from a
+// snapshot that is older than the rotation, and after a restore no agent would trust the cluster.
+
+// maxSealingKeys bounds the keys that a message of an agent is tried with. An agent with an older one repeats its messages after it
+// has got the current keys.
+const maxSealingKeys = 8
+
+// Keys are the keys with which an organization talks to its agents.
+type Keys struct {
+	Signing ed25519.PrivateKey
+	Sealing []*ecdh.PrivateKey // newest first
+	Public  model.OrgPublicKeys
+
+	row *model.OrgKey
+}
+
+// KeysOf returns the keys of an organization. Error: NotFound.
+func KeysOf(r state.Reader, orgID string) (Keys, error) {
+	row, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok {
+		return Keys{}, model.Errorf(model.NotFound, "the organization has no signing key")
+	}
+	k := Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}
+	for _, raw := range row.SealingKeys {
+		key, err := ecdh.X25519().NewPrivateKey(raw)
+		if err != nil {
+			return Keys{}, fmt.Errorf("sealing key of organization %s: %w", orgID, err)
+		}
+		k.Sealing = append(k.Sealing, key)
+	}
+	return k, nil
+}
+
+// SigningKeyOf returns the private signing key of another generation, or nil if the keys are not the organization's.
+func (k Keys) SigningKeyOf(r state.Reader, keys model.OrgPublicKeys) ed25519.PrivateKey {
+	if secret := k.secretOf(r, keys); secret != nil {
+		return signingKey(secret, keys.Generation)
+	}
+	return nil
+}
+
+func (k Keys) secretOf(r state.Reader, keys model.OrgPublicKeys) []byte {
+	for _, secret := range slices.Concat(k.row.Secrets, state.DeriveSecrets(r, k.row.Seed)) {
+		if bytes.Equal(signingKey(secret, keys.Generation).Public().(ed25519.PublicKey), keys.Signing) {
+			return secret
+		}
+	}
+	return nil
+}
+
+func signingKey(secret []byte, generation uint64) ed25519.PrivateKey {
+	mac := hmac.New(sha256.New, secret)
+	mac.Write(binary.BigEndian.AppendUint64([]byte("signing key "), generation))
+	return ed25519.NewKeyFromSeed(mac.Sum(nil))
+}
+
+// CreateKeys stores the keys of a new organization. Error: Unavailable (the cluster has no key yet).
+func CreateKeys(tx *state.Tx, orgID string) error {
+	row := &model.OrgKey{OrgID: orgID, Seed: make([]byte, ed25519.SeedSize)}
+	_, _ = rand.Read(row.Seed) // never fails
+	return putGeneration(tx, row, 0)
+}
+
+// RotateKeys gives an organization a new signing key and a new sealing key. Errors: NotFound, Unavailable.
+func RotateKeys(tx *state.Tx, orgID string) error {
+	row, ok := state.Edit[model.OrgKey](tx, orgID)
+	if !ok {
+		return model.Errorf(model.NotFound, "the organization has no signing key")
+	}
+	return putGeneration(tx, row, row.Public.Generation+1)
+}
+
+func putGeneration(tx *state.Tx, row *model.OrgKey, generation uint64) error {
+	secrets := state.DeriveSecrets(tx, row.Seed)
+	if len(secrets) == 0 {
+		return model.Errorf(model.Unavailable, "the cluster has no key yet, as it is still starting: try again in a moment")
+	}
+	sealing, err := ecdh.X25519().GenerateKey(rand.Reader)
+	if err != nil {
+		return fmt.Errorf("generate a sealing key: %w", err)
+	}
+	row.Secrets = withFirst(row.Secrets, secrets[0])
+	row.SealingKeys = withFirst(row.SealingKeys[:min(len(row.SealingKeys), maxSealingKeys-1)], sealing.Bytes())
+	row.Public = model.OrgPublicKeys{
+		Generation: generation, Signing: signingKey(secrets[0], generation).Public().(ed25519.PublicKey), Sealing: sealing.PublicKey().Bytes(),
+	}
+	return state.Put(tx, row)
+}
+
+// withFirst returns a list that begins with key and has it once.
+func withFirst(keys [][]byte, key []byte) [][]byte {
+	return append([][]byte{key}, slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool { return bytes.Equal(k, key) })...)
+}
+
+// OvertakeKeys rotates the keys of an organization past those that an agent trusts, if a restore has lost that rotation. Agents never
+// return to an earlier generation. It does nothing if the keys are not the organization's.
+func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error {
+	k, err := KeysOf(tx, orgID)
+	if err != nil || trusted.Generation < k.Public.Generation || bytes.Equal(trusted.Signing, k.Public.Signing) {
+		return err
+	}
+	secret := k.secretOf(tx, trusted)
+	if secret == nil {
+		return nil
+	}
+	row, _ := state.Edit[model.OrgKey](tx, orgID)
+	row.Secrets = withFirst(row.Secrets, secret)
+	return putGeneration(tx, row, trusted.Generation+1)
+}
+
+// RecordKeys records which keys of its organization an agent trusts, and the agent's sealing key if its serial is higher than the
+// recorded one. It does nothing for an agent that was deleted.
+func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, sealingKey []byte, serial uint64) error {
+	a, ok := state.Edit[model.Agent](tx, agentID)
+	if !ok || a.OrgKeys.Equal(trusted) && serial <= a.SealingSerial {
+		return nil
+	}
+	if err := OvertakeKeys(tx, a.OrgID, trusted); err != nil {
+		return err
+	}
+	if a.OrgKeys = trusted; serial > a.SealingSerial {
+		a.SealingKey, a.SealingSerial = sealingKey, serial
+	}
+	return state.Put(tx, a)
+}
+
+// AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys.
+func AgentsWithOldKeys(r state.Reader, orgID string) (n int) {
+	row, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok || row.Public.Generation == 0 {
+		return 0
+	}
+	for _, a := range state.List[model.Agent](r, model.AgentsOf(orgID)) {
+		if !a.OrgKeys.Equal(row.Public) {
+			n++
+		}
+	}
+	return n
+}
+
+// Updater commits transactions.
+type Updater interface {
+	Update(ctx context.Context, fn func(tx *state.Tx) error) error
+}
+
+// DeleteOldSealingKeys deletes the earlier sealing keys of the organizations whose agents have all confirmed the current one in view.
+func DeleteOldSealingKeys(ctx context.Context, db Updater, view *state.View) error {
+	for _, seen := range state.List[model.OrgKey](view, model.OrgKeysInRotation) {
+		if AgentsWithOldKeys(view, seen.OrgID) > 0 {
+			continue
+		}
+		err := db.Update(ctx, func(tx *state.Tx) error {
+			row, ok := state.Edit[model.OrgKey](tx, seen.OrgID)
+			if !ok || !row.Public.Equal(seen.Public) {
+				return nil
+			}
+			row.SealingKeys = row.SealingKeys[:1]
+			return state.Put(tx, row)
+		})
+		if err != nil {
+			return fmt.Errorf("delete the old sealing keys of organization %s: %w", seen.OrgID, err)
+		}
+	}
+	return nil
+}
