@@ -11,6 +11,9 @@ import "strings"
 // PluginPrefix begins the name of a collection that a plugin provides. Only the machine knows its attributes.
 const PluginPrefix = "plugin."
 
+// Incomplete is a member of an observed state. It says that the resource differs in more than the reported attributes can express.
+const Incomplete = "incomplete"
+
 // Attributes is a pointer to the attributes of one resource.
 type Attributes interface {
 	// ID returns the id of the resource on a machine. It depends only on the fields that are tagged id, and on the name of the resource

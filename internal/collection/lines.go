@@ -16,8 +16,8 @@ type Line struct {
 	Path      string   `json:"path" id:"true"`                         // the file
 	Line      string   `json:"line,omitempty"`                         // the whole line; required unless matching lines are absent
 	Match     string   `json:"match,omitempty" id:"true"`              // a regular expression for the lines that it replaces
-	After     string   `json:"after,omitempty"`                        // a new line follows the last match of this regular expression
-	Before    string   `json:"before,omitempty"`                       // a new line precedes the first match of this regular expression
+	After     string   `json:"after,omitempty"`                        // the line must follow a match of this regular expression; a new one follows the last
+	Before    string   `json:"before,omitempty"`                       // the line must precede the first match of this regular expression
 	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
 	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
 	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
@@ -27,7 +27,7 @@ type Line struct {
 func lines() Definition {
 	return Definition{
 		Name: "lines", Noun: "line", New: func() Attributes { return new(Line) },
-		Example: `{"path": "/etc/ssh/sshd_config", "match": "^#?PermitRootLogin ", "line": "PermitRootLogin no"}`,
+		Example: `{"path": "/etc/ssh/sshd_config", "match": "^#?PermitRootLogin ", "line": "PermitRootLogin no", "before": "^Match "}`,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
 )
@@ -23,6 +24,21 @@ func New(e *textfile.Editor) []resource.Collection {
 		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
 		keyCollection{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
 	}
+}
+
+// errAmbiguous is returned for an edit whose meaning depends on the program that reads the file.
+var errAmbiguous = errors.New("the file was not changed")
+
+// nameLines returns "line 3 of /f" or "lines 3, 9 of /f" for indexes. Errors do not quote lines, which may be secret.
+func nameLines(file string, indexes []int) string {
+	var numbers []string
+	for _, i := range indexes {
+		numbers = append(numbers, strconv.Itoa(i+1))
+	}
+	if len(numbers) == 1 {
+		return "line " + numbers[0] + " of " + file
+	}
+	return "lines " + strings.Join(posix.Abbreviate(numbers), ", ") + " of " + file
 }
 
 // validator returns a Part.Validate that runs the attribute validate. Its errors hide value, which may be secret.

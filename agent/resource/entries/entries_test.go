@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -74,7 +75,7 @@ func edits() []edit {
 		{"after", "lines", `{"path":"/f","after":"^a","line":"x"}`, "a\na\nb\n", "a\na\nx\nb\n"},
 		{"before", "lines", `{"path":"/f","before":"^a","line":"x"}`, "\ufeffa\na\n", "\ufeffx\na\na\n"},
 		{"absent lines", "lines", `{"path":"/f","match":"^x","ensure":"absent"}`, "a\nx1\nb\nx2", "a\nb\n"},
-		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=3\n", "k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\n"},
+		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=1\n", "k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\nk=2\n"},
 		{"new key", "ini", key, "\ufeff[s]\nkk = 1\n\n; t\n[t]\n", "\ufeff[s]\nkk = 1\nk = 2\n\n; t\n[t]\n"},
 		{"new section", "ini", key, "a=1", "a=1\n[s]\nk=2\n"},
 		{"continuation", "ini", key, "[s]\na=1 \\\n k=5\nk=1 \\\n more\n", "[s]\na=1 \\\n k=5\nk=2\n"},
@@ -89,8 +90,10 @@ func edits() []edit {
 	}
 }
 
-func TestEditsKeepOtherBytesAndAreUndone(t *testing.T) {
-	for _, c := range edits() {
+func TestEditsKeepOtherBytesAndAreUndone(t *testing.T) { testEdits(t, edits()) }
+
+func testEdits(t *testing.T, edits []edit) {
+	for _, c := range edits {
 		t.Run(c.name, func(t *testing.T) {
 			r := newRig(t, c.before)
 			installed := r.Install(t, c.collection, "x", c.want)
@@ -103,12 +106,16 @@ func TestEditsKeepOtherBytesAndAreUndone(t *testing.T) {
 
 // FuzzFiles tests that one Apply is enough for any content, and one release.
 func FuzzFiles(f *testing.F) {
-	for i, c := range edits() {
+	all := slices.Concat(edits(), anchoredEdits(), valueEdits(), aliasEdits())
+	for i, c := range all {
 		f.Add(uint8(i), c.after+c.before)
 	}
 	f.Fuzz(func(t *testing.T, i uint8, content string) {
-		c := edits()[int(i)%len(edits())]
-		newRig(t, "#\n"+content[:min(len(content), 4096)]+"\n#\n").Install(t, c.collection, "x", c.want).Release(t)
+		c := all[int(i)%len(all)]
+		content = "#\n" + content[:min(len(content), 4096)] + "\n#\n"
+		if !errors.Is(newRig(t, content).Try(t, c.collection, c.want), errAmbiguous) {
+			newRig(t, content).Install(t, c.collection, "x", c.want).Release(t)
+		}
 	})
 }
 

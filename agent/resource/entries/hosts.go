@@ -11,6 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
+const hostsFile = "/etc/hosts"
+
 type hosts struct{ editor *textfile.Editor }
 
 // hostsLine is a line of /etc/hosts, seen from one name.
@@ -69,7 +71,7 @@ func canonicalSet(texts []string, except string) []string {
 
 func hostsPart(name string) textfile.Part {
 	return textfile.Part{
-		Path:   "/etc/hosts",
+		Path:   hostsFile,
 		Select: textfile.Where(func(line string) bool { return parseHostsLine(line, name).named }),
 		Remainder: func(line string) string {
 			if h := parseHostsLine(line, name); !h.own() {
@@ -116,12 +118,24 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 			d.Add("aliases", a.Aliases, aliases)
 		}
 	}
-	if a.Aliases != nil {
-		aliases = a.Aliases
-	}
-	return d, func() error {
+	edit := func() error {
 		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string { return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...)) })
-	}, err
+	}
+	var exclusive []string
+	switch {
+	case err != nil, a.Ensure == resource.Absent:
+	case a.Aliases == nil:
+		return d, edit, nil
+	default:
+		aliases, exclusive = a.Aliases, canonicalSet(a.Aliases, id)
+	}
+	if err == nil && d.Empty() {
+		var reason string
+		if reason, err = k.compareAliases(ctx, id, exclusive); reason != "" {
+			d = textfile.Ineffective(reason)
+		}
+	}
+	return d, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
 }
 
 // rewriteHosts gives each address a line with the names, and takes the first name off the lines of other hosts.

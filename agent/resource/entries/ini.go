@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,39 +15,23 @@ import (
 
 type ini struct{ editor *textfile.Editor }
 
-// splitKey returns the key and the value of a line. Comments and empty lines have no key.
-func splitKey(line string) (key, value string) {
-	key, value, _ = strings.Cut(line, "=")
-	if key = strings.TrimSpace(key); strings.HasPrefix(key, "#") || strings.HasPrefix(key, ";") {
-		return "", ""
-	}
-	return key, strings.TrimSpace(value)
-}
-
-// endsWithBackslash reports whether the next line continues a value. Without the space, the backslash may as well end a path of Windows.
-func endsWithBackslash(line string) bool { return strings.HasSuffix(line, ` \`) }
-
-// scanSection returns the lines of a key in all sections of a name, with their continuations. end is the index after the last key or
-// heading of these sections, or -1.
-func scanSection(lines []string, section, key string) (found []int, end int) {
-	var currentSection, currentKey string
-	end, continued := -1, false
-	for i, line := range lines {
-		heading, _, closed := strings.Cut(strings.TrimSpace(line), "]")
-		isHeading := closed && strings.HasPrefix(heading, "[") && !continued
-		if isHeading {
-			currentSection, currentKey = strings.TrimSpace(heading[1:]), ""
-		} else if !continued {
-			currentKey, _ = splitKey(line)
-		}
-		continued = currentKey != "" && endsWithBackslash(line)
-		if currentSection == section && (isHeading || currentKey != "") {
-			if end = i + 1; currentKey == key {
-				found = append(found, i)
+// findKey returns the assignments of a key in all sections of a name, and the last key or heading of these sections, or nil.
+func findKey(all []statement, section, key string) (found []statement, last *statement) {
+	for i, s := range all {
+		if s.section == section {
+			if last = &all[i]; s.key == key {
+				found = append(found, s)
 			}
 		}
 	}
-	return found, end
+	return found, last
+}
+
+func indexesOf(statements []statement) (indexes []int) {
+	for _, s := range statements {
+		indexes = append(indexes, s.indexes...)
+	}
+	return indexes
 }
 
 func iniPart(id string) textfile.Part {
@@ -55,12 +40,12 @@ func iniPart(id string) textfile.Part {
 	return textfile.Part{
 		Path: file,
 		Select: func(lines []string) []int {
-			found, _ := scanSection(lines, section, key)
-			return found
+			found, _ := findKey(scanStatements(lines), section, key)
+			return indexesOf(found)
 		},
 		Place: func(lines []string) (int, string) {
-			if _, end := scanSection(lines, section, key); end >= 0 {
-				return end, ""
+			if _, last := findKey(scanStatements(lines), section, key); last != nil {
+				return last.last() + 1, ""
 			}
 			if section != "" {
 				return len(lines), "[" + section + "]"
@@ -102,32 +87,111 @@ func (k ini) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(found) > 0}, err
 }
 
+// dropIn matches the path of a file that adds to a unit of systemd.
+var dropIn = regexp.MustCompile(`[./](service|socket|timer|path|mount|automount|swap|slice|scope|target|network|conf)\.d/[^/]+\.conf$`)
+
+// inEffect returns the assignments after the last reset, which is an empty assignment that empties a list. In a drop-in file of systemd
+// the list may come from another file, so there a reset needs no assignment after it.
+func inEffect(found []statement, file, value string) []statement {
+	for i, s := range slices.Backward(found) {
+		if s.value == "" && (i < len(found)-1 || value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file)) {
+			return found[i+1:]
+		}
+	}
+	return found
+}
+
+// checkExtent returns an error if it is not certain where a value ends.
+func checkExtent(file string, all, changed []statement) error {
+	for _, s := range changed {
+		switch {
+		case s.doubtful > 0:
+			return fmt.Errorf("%w: %s is indented deeper than the key above it, so it may continue its value: align or remove it",
+				errAmbiguous, nameLines(file, []int{s.doubtful}))
+		case s.isOpen():
+			return fmt.Errorf("%w: the value in %s has no closing quote or bracket: put it on one line, or describe the whole file",
+				errAmbiguous, nameLines(file, s.indexes))
+		}
+	}
+	for _, s := range all {
+		if s.value == "" && s.doubtful > 0 && slices.Contains(indexesOf(changed), s.doubtful) {
+			return checkExtent(file, nil, []statement{s})
+		}
+	}
+	return nil
+}
+
 func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resource.Diff, func() error, error) {
 	p, value := iniPart(id), strings.TrimSpace(*cmp.Or(a.Value, new(string)))
 	p.Validate = validator(k.editor, a.Validator, value)
-	old, err := k.editor.Lines(p)
-	d := textfile.Presence(a.Ensure, len(old) > 0)
-	if a.Ensure == resource.Absent {
-		return d, func() error { return k.editor.Set(ctx, p) }, err
+	lines, err := k.editor.Lines(textfile.AllLines(p.Path))
+	all := scanStatements(lines)
+	found, _ := findKey(all, a.Section, a.Key)
+	if other := slices.DeleteFunc(slices.Clone(all), func(s statement) bool { return !s.mayBe(a.Section, a.Key) }); len(other) > 0 && len(found) == 0 {
+		reason := nameLines(p.Path, indexesOf(other)) + " may be this key in another spelling: state it as the file does, or use lines"
+		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
 	}
-	for _, line := range old {
-		if key, observed := splitKey(line); key == a.Key && observed != value {
-			d.Add("value", *a.Value, textfile.Clip(observed))
+	if a.Ensure == resource.Absent {
+		return textfile.Presence(a.Ensure, len(found) > 0), func() error {
+			if err := checkExtent(p.Path, all, found); err != nil {
+				return err
+			}
+			return k.editor.Set(ctx, p)
+		}, err
+	}
+	current := inEffect(found, p.Path, value)
+	d := textfile.Presence(a.Ensure, len(current) > 0)
+	for _, s := range current {
+		if s.value != value {
+			d.Add("value", *a.Value, textfile.Clip(s.value))
 		}
 	}
 	return d, func() error {
-		if len(old) > 0 {
-			return k.editor.Set(ctx, p, withValue(old[0], value))
+		switch {
+		case len(found) == 0:
+			return k.add(ctx, p, a, lines, value)
+		case slices.ContainsFunc(current, func(s statement) bool { return s.value != current[0].value }):
+			return fmt.Errorf("%w: %s give the key different values, and each may count: remove all but one, or use lines",
+				errAmbiguous, nameLines(p.Path, indexesOf(current)))
 		}
-		all, err := k.editor.Lines(textfile.AllLines(p.Path))
-		if err = cmp.Or(err, prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode)); err != nil {
+		if err := checkExtent(p.Path, all, current); err != nil {
 			return err
 		}
-		if at, _ := p.Place(all); at > 0 {
-			if key, _ := splitKey(all[at-1]); key != "" && endsWithBackslash(all[at-1]) {
-				return fmt.Errorf("line %d of %s ends with a backslash, so a new line would continue it: remove the backslash", at, p.Path)
-			}
-		}
-		return k.editor.Set(ctx, p, a.Key+separator(all)+value)
+		return k.editor.Set(ctx, p, rewriteKey(lines, found, len(found)-len(current), value)...)
 	}, err
+}
+
+// rewriteKey returns the lines of assignments, of which the first ones are kept and the others get a value.
+func rewriteKey(lines []string, found []statement, kept int, value string) (rewritten []string) {
+	for _, i := range indexesOf(found[:kept]) {
+		rewritten = append(rewritten, lines[i])
+	}
+	for _, s := range found[kept:] {
+		rewritten = append(append(rewritten, withValue(lines[s.indexes[0]], value)), make([]string, len(s.indexes)-1)...)
+	}
+	if kept == len(found) {
+		rewritten = append(rewritten, withValue(lines[found[kept-1].indexes[0]], value))
+	}
+	return rewritten
+}
+
+// add inserts a key with the indentation of the one before it.
+func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lines []string, value string) error {
+	if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
+		return err
+	}
+	all, indent := scanStatements(lines), ""
+	at, heading := p.Place(lines)
+	for _, s := range all {
+		if s.last() != at-1 || s.key == "" {
+			continue
+		}
+		if endsWithBackslash(lines[at-1]) {
+			return fmt.Errorf("%w: line %d of %s ends with a backslash, so a new line would continue it: remove the backslash", errAmbiguous, at, p.Path)
+		}
+		if heading == "" {
+			indent = indentation(lines[s.indexes[0]])
+		}
+	}
+	return k.editor.Set(ctx, p, indent+a.Key+separator(lines)+value)
 }

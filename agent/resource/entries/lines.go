@@ -29,6 +29,12 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 	if a.Line != "" {
 		s.stated = []string{a.Line}
 	}
+	if a.After+a.Before != "" {
+		s.part.Moves = true
+		s.region = func(lines []string) region {
+			return findRegion(lines, a, func(line string) bool { return s.selects(line, true) })
+		}
+	}
 	if pattern, ok := strings.CutPrefix(name, "~"); ok && (a.Match != "" || a.Line == "") { // a name may begin with ~, too
 		match, err := regexp.Compile(pattern)
 		if err != nil {
@@ -84,10 +90,40 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 			d.Add("line", a.Line, a.Line+"\n"+a.Line)
 		}
 	})
+	if err != nil {
+		return d, nil, err
+	}
+	all, err := k.editor.Lines(textfile.AllLines(a.Path))
+	indexes := s.part.Select(all)
+	if s.moves = isMisplaced(s, all, indexes); s.moves && d.Empty() {
+		d = textfile.Ineffective(nameLines(a.Path, indexes) + ": it is on the wrong side of its anchor")
+	}
 	return d, func() error {
+		if s.unique && !s.absent && spansBlocks(all, indexes) {
+			return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
+				errAmbiguous, nameLines(a.Path, indexes))
+		}
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
 			return err
 		}
 		return s.apply(ctx, old)
 	}, err
+}
+
+// isMisplaced reports whether the file has lines of the set, but an edit in place would leave none in its region.
+func isMisplaced(s *set, all []string, indexes []int) bool {
+	if s.region == nil || s.absent || len(indexes) == 0 {
+		return false
+	}
+	var old []string
+	for _, i := range indexes {
+		old = append(old, all[i])
+	}
+	r, kept := s.region(all), s.rewrite(old)
+	for n, i := range indexes {
+		if kept[n] != "" && r.contains(i) {
+			return false
+		}
+	}
+	return true
 }

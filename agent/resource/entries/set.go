@@ -24,6 +24,8 @@ type set struct {
 	identity func(line string) string       // equal for two forms of one entry
 	same     func(stated, line string) bool // the form need not change
 	replaces func(line string) bool         // selects further lines
+	region   func(lines []string) region    // where the lines must be; nil is anywhere
+	moves    bool                           // the first stated line is in the wrong place
 
 	owner        string // begins the claims of this resource
 	claims       textfile.Part
@@ -56,8 +58,20 @@ func (s *set) load(id string) error {
 	for i, line := range s.stated {
 		s.index[s.digest(line)] = i
 	}
-	s.part.Select = textfile.Where(func(line string) bool { return s.selects(line, true) })
+	s.part.Select = s.where(func(line string) bool { return s.selects(line, true) })
 	return err
+}
+
+// where is like textfile.Where, but leaves out the lines of other blocks.
+func (s *set) where(selected func(line string) bool) func([]string) []int {
+	return func(lines []string) []int {
+		indexes := textfile.Where(selected)(lines)
+		if s.region == nil {
+			return indexes
+		}
+		r := s.region(lines)
+		return slices.DeleteFunc(indexes, func(i int) bool { return r.block && !r.contains(i) })
+	}
 }
 
 // selects reports whether a line is the resource's. With spareFound it does not replace those that others have found.
@@ -71,7 +85,7 @@ func (s *set) selects(line string, spareFound bool) bool {
 // parts returns what a release restores, which excludes the lines that others claim.
 func (s *set) parts() []textfile.Part {
 	own := s.part
-	own.Select = textfile.Where(func(line string) bool { return s.selects(line, false) && !s.shared[s.digest(line)] })
+	own.Select = s.where(func(line string) bool { return s.selects(line, false) && !s.shared[s.digest(line)] })
 	return []textfile.Part{own, s.claims}
 }
 
@@ -102,6 +116,9 @@ func (s *set) rewrite(old []string) (lines []string) {
 		}
 		seen[i] = seen[i] || stated
 		lines = append(lines, line)
+	}
+	if i := slices.IndexFunc(lines, func(line string) bool { return line != "" }); s.moves && i >= 0 {
+		lines[i], missing = "", append(missing, lines[i])
 	}
 	return append(lines, missing...)
 }

@@ -1,6 +1,7 @@
 package entries
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,13 +36,13 @@ func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessag
 	return apply()
 }
 
-// triggers returns the list of users, and the directory of a local user's keys.
+// triggers returns the list of users, and a local user's home and directory of keys.
 func (k sshKeys) triggers(id string) []string {
 	name, _, _ := strings.Cut(id, "#")
 	users, _ := k.editor.Machine.Users() // Check reports the error
 	for _, user := range users {
 		if user.Name == name && path.IsAbs(user.Home) {
-			return []string{"/etc/passwd", path.Join(user.Home, ".ssh")}
+			return []string{"/etc/passwd", path.Clean(user.Home), path.Join(user.Home, ".ssh")}
 		}
 	}
 	return []string{"/etc/passwd"}
@@ -114,15 +115,14 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 	}
 	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
 	var modes map[string]uint32
-	var foreign bool
+	var obstacle error
 	if err == nil && !s.absent {
-		modes, foreign, err = k.checkAccess(s.part.Path, s.part.Owner)
+		modes, obstacle, err = k.checkAccess(s.part.Path, s.part.Owner)
 	}
-	wrongOwner := fmt.Errorf("sshd ignores %s because of its owner: review it, and use chown %s", s.part.Path, a.User)
-	if d.Empty() && foreign {
-		d = textfile.Ineffective(wrongOwner.Error())
+	if d.Empty() && obstacle != nil {
+		d = textfile.Ineffective(obstacle.Error())
 	} else if d.Empty() && len(modes) > 0 {
-		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it or its directory")
+		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it, its directory or the home")
 	}
 	return d, func() error {
 		for name, perm := range modes {
@@ -135,31 +135,37 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 				return err
 			}
 		}
-		if err := s.apply(ctx, old); err != nil || !foreign {
-			return err
-		}
-		return wrongOwner // the user may have moved somebody else's file there
+		return cmp.Or(s.apply(ctx, old), obstacle)
 	}, err
 }
 
-// checkAccess returns new modes for a file of keys and its directory, as far as others than the owner may write to them. foreign reports
-// whether one belongs to a third user, or to root without being open to others: sshd reads the keys as their user.
-func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint32, foreign bool, _ error) {
+// checkAccess returns new modes for a file of keys, its directory and the home, as far as others than the owner may write to them.
+// obstacle is a reason to ignore the keys that the agent does not remove: the user may have moved somebody else's file there, and a home
+// of root may be shared. sshd reads the keys as their user, so what belongs to root must be open to others.
+func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint32, obstacle, _ error) {
 	modes = map[string]uint32{}
-	for _, name := range []string{path.Dir(file), file} {
+	home := path.Dir(k.editor.Machine.RealPath(path.Dir(file)))
+	for _, name := range []string{file, path.Dir(file), home} {
 		info, err := k.editor.Machine.Lstat(name)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, false, err
+			return nil, nil, err
 		}
-		if err != nil || info.Type == fs.ModeSymlink {
+		if err != nil || info.Type == fs.ModeSymlink || name == "/" {
 			continue
 		}
-		if info.Perm&0o022 != 0 {
+		other := int(info.UID) != user.UID && !k.editor.Machine.Unprivileged()
+		if other && (info.UID != 0 || info.Perm&0o055 == 0) {
+			obstacle = fmt.Errorf("sshd ignores %s because of the owner of %s: review it, and use chown %s", file, name, user.Name)
+		}
+		switch {
+		case info.Perm&0o022 == 0:
+		case name == home && (other || info.Perm&0o1000 != 0):
+			obstacle = fmt.Errorf("sshd ignores %s because others may write to %s: give the user a home of its own", file, name)
+		default:
 			modes[name] = info.Perm &^ 0o022
 		}
-		foreign = foreign || int(info.UID) != user.UID && (info.UID != 0 || info.Perm&0o055 == 0)
 	}
-	return modes, foreign && !k.editor.Machine.Unprivileged(), nil
+	return modes, obstacle, nil
 }
 
 func (k sshKeys) createDirectory(user *sys.User) error {

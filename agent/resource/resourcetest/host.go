@@ -50,11 +50,28 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 	return r
 }
 
+// Try applies a resource named x, and returns the error.
+func (h Host) Try(t *testing.T, kind, want string) error {
+	t.Helper()
+	r := h.describe(t, kind, "x", want)
+	_, err := r.col.Apply(t.Context(), r.id, r.want)
+	return err
+}
+
+// Check returns the difference of the resource.
+func (r Installed) Check(t *testing.T) resource.Diff {
+	t.Helper()
+	d, err := r.col.Check(t.Context(), r.id, r.want)
+	if err != nil {
+		t.Fatalf("Check(%s): %v", r.want, err)
+	}
+	return d
+}
+
 // Refuse tests that applying a resource named x fails with a message.
 func (h Host) Refuse(t *testing.T, kind, want, text string) {
 	t.Helper()
-	r := h.describe(t, kind, "x", want)
-	if _, err := r.col.Apply(t.Context(), r.id, r.want); err == nil || !strings.Contains(err.Error(), text) {
+	if err := h.Try(t, kind, want); err == nil || !strings.Contains(err.Error(), text) {
 		t.Errorf("Apply(%s) = %v, want an error with %q", want, err, text)
 	}
 }

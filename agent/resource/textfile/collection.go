@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"reflect"
 
@@ -114,7 +115,31 @@ func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessa
 		return resource.Diff{}, err
 	}
 	d, _, err := c.kind.Plan(ctx, id, a)
+	if err == nil && c.differsBeyond(ctx, id, want, d) {
+		d.Context = resource.State{collection.Incomplete: true}
+	}
 	return d, err
+}
+
+// differsBeyond reports whether a description with the observed values would still change the machine. A live value is reported in place
+// of the stored one, so for those kinds only what no attribute expresses counts.
+func (c *Collection[A]) differsBeyond(ctx context.Context, id string, want json.RawMessage, d resource.Diff) bool {
+	adopted, err := collection.ParseObject(want)
+	if err != nil || d.Empty() || d.Observed["present"] != nil {
+		return false
+	}
+	maps.Copy(adopted, d.Observed)
+	delete(adopted, "running") // no attribute: enabled describes it
+	if want, err = json.Marshal(adopted); err != nil {
+		return false
+	}
+	a, err := c.decode(id, want)
+	if err != nil {
+		return true
+	}
+	rest, _, err := c.kind.Plan(ctx, id, a)
+	_, live := c.kind.(Live)
+	return err == nil && !rest.Empty() && (!live || rest.Context["reason"] != nil)
 }
 
 func (c *Collection[A]) verify(ctx context.Context, a A) error {

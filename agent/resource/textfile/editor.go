@@ -30,6 +30,8 @@ type Part struct {
 	Select func(lines []string) []int
 	// Place returns where the first line is inserted, and a heading that must be inserted before it. Nil is the end of the file.
 	Place func(lines []string) (at int, heading string)
+	// Moves says that Place applies to all added lines, so that an edit can move a line and a restore moves it back.
+	Moves bool
 	// Remainder returns what an edit leaves of a line that the part shares with others. It may be nil.
 	Remainder func(line string) string
 	// Validate, unless it is nil, must accept a file with the new content. candidate is its path for programs.

@@ -86,7 +86,7 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 		}
 	}
 	added := lines[min(len(indexes), len(lines)):]
-	if len(indexes) == 0 && len(added) > 0 && p.Place != nil {
+	if (len(indexes) == 0 || p.Moves) && len(added) > 0 && p.Place != nil {
 		var heading string
 		if at, heading = p.Place(d.lines); heading != "" {
 			added = append([]string{heading}, added...)
@@ -94,6 +94,11 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 	}
 	for n, line := range added {
 		d.insert(at+n, line, d.newline)
+	}
+	for n, i := range deleted {
+		if i >= at {
+			deleted[n] += len(added)
+		}
 	}
 	*d = *d.without(deleted)
 }

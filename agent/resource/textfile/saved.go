@@ -69,11 +69,12 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		original = append(original, string(line.Text))
 	}
 	indexes := p.Select(d.lines)
-	if isRepetition(d.pick(indexes), original) {
+	moved := p.Moves && len(indexes) == len(original)
+	if isRepetition(d.pick(indexes), original) && !moved {
 		return f, nil
 	}
 	indexes = p.withRemainders(d, indexes, original)
-	if placed := d.without(indexes); len(indexes) != len(original) && placed.putBack(s.Lines) && len(p.Select(placed.lines)) == len(original) {
+	if placed := d.without(indexes); (len(indexes) != len(original) || moved) && placed.putBack(s.Lines) && len(p.Select(placed.lines)) == len(original) {
 		d = placed
 	} else {
 		d.replace(p, indexes, original)

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 	"github.com/muster-hq/muster/internal/filetree"
 )
 
@@ -133,6 +134,8 @@ func (p *Proposal) checkObserved() error {
 		return errors.New("the agent has not reported its values: see muster drift list")
 	case plan.Ineffective(p.Drift) != "":
 		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive", plan.Ineffective(p.Drift))
+	case isIncomplete(p.Drift):
+		return errors.New("the machine has more than the description can state, and would lose it: edit the application, reapply or waive")
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		text := string(p.observed[name])
@@ -147,6 +150,12 @@ func (p *Proposal) checkObserved() error {
 		}
 	}
 	return nil
+}
+
+// isIncomplete reports whether the machine would still differ from a description with the observed values.
+func isIncomplete(c *model.ComplianceRow) bool {
+	observed, _ := collection.ParseObject(c.Observed) // observedValues has decoded it
+	return observed[collection.Incomplete] == true
 }
 
 func isOffline(r state.Reader, hostID string) bool {

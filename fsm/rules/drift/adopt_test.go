@@ -94,6 +94,15 @@ func newSiteWithAllKinds(t *testing.T) *site {
 	return s
 }
 
+func TestDriftBeyondTheReportedValuesIsNotAdopted(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithAllKinds(t)
+	s.report("ini/size", `{"value": "2", "incomplete": true}`)
+	if err := s.Try(s.adopt("ini/size", new(model.Adoption))); err == nil || !strings.Contains(err.Error(), "would lose it") {
+		t.Errorf("error %v", err)
+	}
+}
+
 func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithAllKinds(t)

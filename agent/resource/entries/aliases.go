@@ -1,0 +1,138 @@
+package entries
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/textfile"
+)
+
+// takenAliases returns the note of the lines from which a name has taken its aliases. The record of the resource cannot have them, since
+// later edits add aliases. Each line of the note has the alias, the index of the line in /etc/hosts, and its text.
+func takenAliases(id string) textfile.Part {
+	p := textfile.AllLines("aliases-" + digest(id))
+	p.Private, p.Disposable, p.Perm = true, true, 0o600
+	return p
+}
+
+func parseTaken(note string) (alias string, index int, line string) {
+	alias, rest, _ := strings.Cut(note, " ")
+	number, line, _ := strings.Cut(rest, " ")
+	index, _ = strconv.Atoi(number) // a damaged note puts the line first
+	return alias, max(index, 0), line
+}
+
+// aliasPart returns the lines of other hosts that have an alias.
+func aliasPart(id, alias string) textfile.Part {
+	return textfile.Part{Path: hostsFile, Select: textfile.Where(func(line string) bool {
+		return parseHostsLine(line, alias).named && !parseHostsLine(line, id).own()
+	})}
+}
+
+// Current returns the aliases that were taken from other lines, with spaces between them.
+func (k hosts) Current(_ context.Context, id string) (string, error) {
+	notes, err := k.editor.Lines(takenAliases(id))
+	for i, note := range notes {
+		notes[i], _, _ = parseTaken(note)
+	}
+	return strings.Join(canonicalSet(notes, ""), " "), err
+}
+
+func (k hosts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
+	return k.moveAliases(ctx, id, strings.Fields(state), restoreFiles)
+}
+
+// moveAliases gives back the taken aliases that are not wanted, edits the lines of the name, and takes the wanted ones off other lines.
+func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit func() error) error {
+	notes, err := k.editor.Lines(takenAliases(id))
+	for i := len(notes) - 1; i >= 0 && err == nil; i-- {
+		if alias, index, line := parseTaken(notes[i]); !slices.Contains(wanted, alias) {
+			if err = k.giveBack(ctx, id, alias, index, line); err == nil {
+				notes = slices.Delete(notes, i, i+1)
+				err = k.editor.Set(ctx, takenAliases(id), notes...)
+			}
+		}
+	}
+	if err == nil {
+		err = edit()
+	}
+	for i := 0; i < len(wanted) && err == nil; i++ {
+		err = k.take(ctx, id, wanted[i])
+	}
+	return err
+}
+
+// take removes an alias from the lines of other hosts. It notes them first, from the last to the first.
+func (k hosts) take(ctx context.Context, id, alias string) error {
+	p := aliasPart(id, alias)
+	all, err := k.editor.Lines(textfile.AllLines(hostsFile))
+	indexes := p.Select(all)
+	if err != nil || len(indexes) == 0 {
+		return err
+	}
+	err = k.editor.Edit(ctx, takenAliases(id), func(notes []string) []string {
+		for _, i := range slices.Backward(indexes) {
+			if note := fmt.Sprint(alias, " ", i, " ", all[i]); !slices.Contains(notes, note) {
+				notes = append(notes, note)
+			}
+		}
+		return notes
+	})
+	if err != nil {
+		return err
+	}
+	return k.editor.Edit(ctx, p, func(lines []string) []string {
+		for i, line := range lines {
+			h := parseHostsLine(line, alias)
+			lines[i] = h.format(h.others)
+		}
+		return lines
+	})
+}
+
+// giveBack restores a line from which an alias was taken. If the rest of that line was edited, the alias gets a line of its own.
+func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line string) error {
+	was := parseHostsLine(line, alias)
+	rest := was.format(was.others)
+	found, err := k.editor.Lines(aliasPart(id, alias))
+	if err != nil || slices.ContainsFunc(found, func(l string) bool { return parseHostsLine(l, alias).address == was.address }) {
+		return err
+	}
+	if f, err := k.editor.Get(textfile.AllLines(hostsFile)); err != nil || !f.Exists {
+		return err
+	}
+	p := textfile.Part{
+		Path: hostsFile, Select: textfile.Where(func(l string) bool { return l == cmp.Or(rest, line) }),
+		Place: func(lines []string) (int, string) { return min(index, len(lines)), "" },
+	}
+	return k.editor.Edit(ctx, p, func(old []string) []string {
+		if len(old) == 0 && rest != "" {
+			return []string{hostsLine{address: was.address}.format([]string{alias})}
+		}
+		return append([]string{line}, old[min(1, len(old)):]...)
+	})
+}
+
+// compareAliases returns why aliases do not resolve as stated, or "".
+func (k hosts) compareAliases(ctx context.Context, id string, wanted []string) (string, error) {
+	all, fileErr := k.editor.Lines(textfile.AllLines(hostsFile))
+	taken, err := k.Current(ctx, id)
+	if err = cmp.Or(fileErr, err); err != nil {
+		return "", err
+	}
+	for _, alias := range wanted {
+		if indexes := aliasPart(id, alias).Select(all); len(indexes) > 0 {
+			return fmt.Sprintf("another host has the name %s, in %s", alias, nameLines(hostsFile, indexes)), nil
+		}
+	}
+	for alias := range strings.FieldsSeq(taken) {
+		if !slices.Contains(wanted, alias) {
+			return "the former alias " + alias + " is not back on its line", nil
+		}
+	}
+	return "", nil
+}
