@@ -341,7 +341,11 @@ func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, sa
 		if err := unix.Fstat(fd, &st); err != nil {
 			return err
 		}
-		return do(fd, &st, dir.mayGive(name, &st))
+		safe := dir.mayGive(name, &st)
+		if safe != nil && isMountedByRoot(fd) {
+			safe = nil
+		}
+		return do(fd, &st, safe)
 	})
 }
 

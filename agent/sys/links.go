@@ -130,6 +130,18 @@ func (m *Machine) RenameBase(name, to string) error {
 	})
 }
 
+// Rename is like RenameBase, for another directory of the same file system.
+func (m *Machine) Rename(name, to string) error {
+	return m.inDir(path.Dir(to), func(target directory) error {
+		return m.inParentDir(OpRename, name, func(dir directory, base string) error {
+			if err := unix.Renameat(dir.fd, base, target.fd, path.Base(to)); err != nil {
+				return err
+			}
+			return errors.Join(unix.Fsync(target.fd), unix.Fsync(dir.fd))
+		})
+	})
+}
+
 // OpenRoot opens a directory for work on a whole tree. No link in the tree leads out of it.
 func (m *Machine) OpenRoot(name string) (root *os.Root, err error) {
 	err = m.atDir(name, func(dir directory) error {

@@ -2,6 +2,7 @@ package sys
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -67,6 +68,37 @@ func readMounts() map[string]string {
 // IsMountPoint reports whether something is mounted on name. Without /proc it returns false.
 func (m *Machine) IsMountPoint(name string) bool {
 	return slices.Contains(slices.Collect(maps.Values(readMounts())), m.HostPath(m.RealPath(name)))
+}
+
+// WithMountPoint calls use with a path that leads to name, whatever users rename or link meanwhile. Other programs can use it too.
+func (m *Machine) WithMountPoint(name string, use func(pinned string) error) error {
+	return m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
+			return fmt.Errorf("%w: %s is a link that users can redirect; name the place to which it leads", ErrUnsafePath, name)
+		}
+		return use(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
+	})
+}
+
+// Bind also mounts at name what is mounted at source, with the same options. Only root must be able to change source.
+func (m *Machine) Bind(source, name string) error {
+	return m.WithMountPoint(name, func(pinned string) error { return unix.Mount(source, pinned, "", unix.MS_BIND, "") })
+}
+
+// Unmount unmounts the uppermost file system at name. It follows no final link.
+func (m *Machine) Unmount(name string) error {
+	return m.inParentDir(OpRemove, name, func(dir directory, base string) error {
+		return unix.Unmount(fmt.Sprintf("/proc/self/fd/%d/%s", dir.fd, base), unix.UMOUNT_NOFOLLOW)
+	})
+}
+
+// isMountedByRoot reports whether an open directory is the top of a mount, which no user can have moved there. Users can mount with FUSE,
+// and claim any owner.
+func isMountedByRoot(fd int) bool {
+	var st unix.Statx_t
+	var system unix.Statfs_t
+	return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_TYPE, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 &&
+		st.Mode&unix.S_IFMT == unix.S_IFDIR && unix.Fstatfs(fd, &system) == nil && system.Type != unix.FUSE_SUPER_MAGIC
 }
 
 // onlyIn returns the values of a whose keys are not in b.

@@ -65,7 +65,9 @@ func (w *walk) push(fd int, name string) error {
 	var st unix.Stat_t
 	err := unix.Fstat(fd, &st)
 	if err == nil && len(w.dirs) > 0 {
-		err = w.at().allows(name, st.Uid)
+		if err = w.at().allows(name, st.Uid); err != nil && isMountedByRoot(fd) {
+			err = nil
+		}
 	}
 	if err != nil {
 		_ = unix.Close(fd)

@@ -1,10 +1,9 @@
 package collection
 
 import (
-	"crypto/x509"
+	"encoding/asn1"
 	"encoding/pem"
 	"errors"
-	"fmt"
 	"strings"
 )
 
@@ -45,8 +44,14 @@ func (c *Certificate) Validate(string) error {
 	case strings.Count(c.Content, "-----BEGIN") > 1:
 		return errors.New("content has several certificates: give each a resource of its own")
 	}
-	if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-		return fmt.Errorf("content is not a valid certificate: %w", err)
+	// Package x509 refuses authorities that OpenSSL accepts, so the machine checks the rest.
+	var outline struct {
+		Body      []asn1.RawValue
+		Algorithm []asn1.RawValue
+		Signature asn1.BitString
+	}
+	if rest, err := asn1.Unmarshal(block.Bytes, &outline); err != nil || len(rest) > 0 || len(outline.Body) < 6 {
+		return errors.New("content is not a valid certificate: check it with openssl x509")
 	}
 	return nil
 }

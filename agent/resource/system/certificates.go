@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -167,6 +169,22 @@ func firstCertificate(data []byte) string {
 		return string(pem.EncodeToMemory(block))
 	}
 	return ""
+}
+
+// Verify asks OpenSSL about a certificate that package x509 refuses. Debian's tool copies anything into the bundle, and one unreadable
+// certificate makes all of it unusable.
+func (k certificates) Verify(ctx context.Context, a *collection.Certificate) error {
+	block, _ := pem.Decode([]byte(a.Content))
+	if a.Ensure == resource.Absent {
+		return nil
+	}
+	if _, err := x509.ParseCertificate(block.Bytes); err == nil {
+		return nil
+	}
+	if _, err := k.Run(ctx, sys.Command{Argv: []string{"openssl", "x509", "-noout"}, Stdin: pem.EncodeToMemory(block)}); err != nil {
+		return fmt.Errorf("content is an unusual certificate, which openssl must accept: %w", err)
+	}
+	return nil
 }
 
 func (k certificates) Plan(ctx context.Context, id string, a *collection.Certificate) (resource.Diff, func() error, error) {

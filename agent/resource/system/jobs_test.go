@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 const (
@@ -26,6 +27,15 @@ func testCron(t *testing.T, h host) {
 	for _, name := range (sys.BootJob{Name: "muster-firewall", Argv: []string{"nft"}}).Paths() {
 		sh(t, `test ! -e `+name)
 	}
+	t.Run("a second job in the file cannot be adopted", func(t *testing.T) {
+		for script, want := range map[string]bool{"s/true/false/": false, "$a @hourly root false": true} {
+			sh(t, `sed -i '`+script+`' /etc/cron.d/muster-firewall`)
+			if d := job.Check(t); (d.Context[collection.Incomplete] == true) != want {
+				t.Errorf("after %s the drift is %v, want incomplete = %t", script, d, want)
+			}
+			h.Install(t, "cron", "firewall", `{"schedule":"@daily","command":"true"}`)
+		}
+	})
 	job.Release(t)
 	sh(t, `systemd-run -u test-cron cron -f; useradd left`)
 	waitForContent(t, "/out/cron", cronOutput)

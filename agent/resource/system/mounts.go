@@ -47,6 +47,9 @@ func (k mounts) Current(_ context.Context, id string) (string, error) {
 	return fstabLine(a), err
 }
 
+// errKept is returned for options that a remount has not changed. fstab is written in spite of it, so that the next mount applies them.
+var errKept = errors.New("a remount does not change that: unmount it or reboot, and apply it again")
+
 func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
 	now, err := k.Current(ctx, id)
 	switch {
@@ -54,12 +57,27 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 	case state == "":
 		err = k.unmount(ctx, id)
 	default:
-		err = k.activate(ctx, new(parseFstabLine(state)))
+		if err = k.activate(ctx, new(parseFstabLine(state))); err == nil {
+			err = k.verifyReverted(ctx, id, state)
+		}
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errKept) {
 		return err
 	}
-	return cmp.Or(restoreFiles(), k.reloadSystemd(ctx))
+	return cmp.Or(restoreFiles(), k.reloadSystemd(ctx), err)
+}
+
+// verifyReverted returns errKept if an option of the entry that is about to be restored is still in effect.
+func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
+	entries, fileErr := k.Lines(fstabPart(id))
+	now, err := k.Current(ctx, id)
+	if err = cmp.Or(fileErr, err); err != nil {
+		return err
+	}
+	if kept := keptOptions(entries, state, now); len(kept) > 0 {
+		return fmt.Errorf("%s is still mounted with %s; %w", id, strings.Join(kept, ","), errKept)
+	}
+	return nil
 }
 
 func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
@@ -106,10 +124,10 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 		} else {
 			err = k.unmount(ctx, id)
 		}
-		if err != nil || !rewrite {
+		if err != nil && !errors.Is(err, errKept) || !rewrite {
 			return err
 		}
-		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx))
+		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx), err)
 	}, err
 }
 
@@ -156,7 +174,10 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 // activate mounts, remounts or replaces a file system, and verifies the result: mount(8) succeeds for a missing device with nofail.
 func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
-	if err = cmp.Or(err, k.checkPaths(a)); err != nil {
+	if err == nil && path.IsAbs(a.Device) {
+		err = k.checkPath(a.Device)
+	}
+	if err != nil {
 		return err
 	}
 	if live == nil {
@@ -170,8 +191,7 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 		return k.remount(ctx, a, live)
 	}
 	// The new file system is tried elsewhere first, so that a mistake does not cost the old one.
-	trial := "/run/muster-mount-" + fileName(a.Path)
-	if err := cmp.Or(k.unmount(ctx, trial), k.mount(ctx, *a, trial), k.unmount(ctx, trial), ignoreMissing(k.Machine.Remove(trial))); err != nil {
+	if err := k.mountElsewhere(ctx, *a, func(string) error { return nil }); err != nil {
 		return err
 	}
 	if err := k.unmountTop(ctx, a.Path); err != nil {
@@ -180,15 +200,18 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	return k.activate(ctx, a) // the wanted one may have been below
 }
 
-// checkPaths refuses paths that a user could redirect while mount(8) follows them.
-func (k mounts) checkPaths(a *collection.Mount) error {
-	if !path.IsAbs(a.Device) {
-		return k.checkPath(a.Path)
+// mountElsewhere mounts a file system where only root can change the path, while use runs.
+func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func(point string) error) error {
+	point := "/run/muster-mount-" + fileName(a.Path)
+	err := cmp.Or(k.unmount(ctx, point), k.mount(ctx, a, point))
+	if err == nil {
+		err = use(point)
 	}
-	return cmp.Or(k.checkPath(a.Path), k.checkPath(a.Device))
+	return cmp.Or(err, k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
 }
 
-// checkPath checks the directory of a path, and that of each link on the way to its target.
+// checkPath returns sys.ErrUnsafePath if a user could redirect mount(8). It checks the directory of a path, and that of each link on
+// the way to its target.
 func (k mounts) checkPath(name string) error {
 	const maxLinks = 40
 	for range maxLinks {
@@ -226,8 +249,12 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 	if err := k.createMountPoint(&a); err != nil {
 		return err
 	}
-	argv := []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point}
-	if _, err := k.Run(ctx, sys.Command{Argv: argv, StartsDaemons: true}); err != nil {
+	if err = k.checkPath(point); errors.Is(err, sys.ErrUnsafePath) {
+		err = k.mountElsewhere(ctx, a, func(source string) error { return k.Machine.Bind(source, point) })
+	} else if err == nil {
+		_, err = k.Run(ctx, sys.Command{Argv: []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point}, StartsDaemons: true})
+	}
+	if err != nil {
 		return err
 	}
 	if err := k.verifyMounted(ctx, &a); err != nil {
@@ -276,11 +303,22 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 			}
 		}
 	}
-	if live.HasOption("noatime") && !a.HasOption("noatime") { // the kernel keeps it unless another mode is named
-		options += "relatime,"
+	argv := []string{"mount", "-o", options + resets(a, live) + a.Options}
+	err := k.checkPath(a.Path)
+	if errors.Is(err, sys.ErrUnsafePath) { // a helper would resolve the name of the descriptor
+		err = k.Machine.WithMountPoint(a.Path, func(pinned string) error {
+			return k.run(ctx, append(argv, "--no-canonicalize", "--internal-only", "--", live.Device, pinned)...)
+		})
+	} else if err == nil {
+		err = k.run(ctx, append(argv, "--", live.Device, a.Path)...)
 	}
-	if err := k.run(ctx, "mount", "-o", options+a.Options, "--", live.Device, a.Path); err != nil {
+	if err != nil {
 		return err
+	}
+	if live, err := mountedAt(a.Path); err != nil {
+		return err
+	} else if live != nil && len(contradictedOptions(a, live)) > 0 {
+		return fmt.Errorf("%s is still mounted with %s; %w", a.Path, optionsInEffect(a, live), errKept)
 	}
 	return k.verifyMounted(ctx, a)
 }
@@ -310,10 +348,13 @@ func (k mounts) unmount(ctx context.Context, point string) error {
 }
 
 func (k mounts) unmountTop(ctx context.Context, point string) error {
-	if err := k.Machine.CheckProtected(path.Dir(point)); err != nil {
-		return err
+	err := k.checkPath(point)
+	if errors.Is(err, sys.ErrUnsafePath) {
+		err = k.Machine.Unmount(point)
+	} else if err == nil {
+		err = k.run(ctx, "umount", "--", point)
 	}
-	if err := k.run(ctx, "umount", "--", point); err != nil {
+	if err != nil {
 		return fmt.Errorf("%s stays mounted (fuser -vm shows what uses it): %w", point, err)
 	}
 	return nil

@@ -24,12 +24,18 @@ func escapeField(text string) string {
 	return strings.NewReplacer(" ", `\040`, "\t", `\011`, `\`, `\134`).Replace(text)
 }
 
+// octalEscape matches what mount(8) reads as one byte.
+var octalEscape = regexp.MustCompile(`\\[0-3][0-7]{2}`)
+
 // tableFields splits a line of fstab or mountinfo.
 func tableFields(line string) []string {
 	fields := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' })
 	for i, field := range fields {
 		if strings.Contains(field, `\`) {
-			fields[i] = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\043`, "#", `\134`, `\`).Replace(field)
+			fields[i] = octalEscape.ReplaceAllStringFunc(field, func(escape string) string {
+				code, _ := strconv.ParseUint(escape[1:], 8, 8) // the pattern has checked it
+				return string([]byte{byte(code)})
+			})
 		}
 	}
 	return fields
@@ -162,7 +168,7 @@ func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveM
 		source, sourceErr := os.Stat(device)
 		target, err := os.Stat(a.Path)
 		return sourceErr == nil && err == nil && os.SameFile(source, target), cmp.Or(ignoreMissing(sourceErr), err)
-	case a.FSType == "tmpfs" && live.FSType == "tmpfs": // its source means nothing, and mounting again would lose its files
+	case a.FSType == live.FSType && hasNoSource(a.FSType):
 		return true, nil
 	case slices.Contains([]string{"UUID", "LABEL", "PARTUUID", "PARTLABEL"}, tag):
 		out, err := k.Run(ctx, sys.Command{Argv: []string{"findfs", strings.ReplaceAll(device, `"`, "")}})
@@ -218,6 +224,10 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 	}
 	if wanted, found := sizeInPages(a.Options), sizeInPages(live.Options); live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
 		replace("size", "size="+sizeOption(live.Options))
+	}
+	other := contradictedOptions(a, live)
+	for _, name := range slices.Sorted(maps.Keys(other)) {
+		replace(name, name+"="+other[name])
 	}
 	return strings.Join(options, ",")
 }

@@ -3,6 +3,7 @@
 package system
 
 import (
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"path"
@@ -107,6 +108,14 @@ func testCertificates(t *testing.T, h host) {
 			fmt.Sprintf(`{"content":%q}`, sh(t, "cat /run/a.crt /run/a.key")): "private key",
 			fmt.Sprintf(`{"content":%q}`, sh(t, "cat /run/a.crt /run/b.crt")): "several",
 		},
+	})
+	negative := sh(t, `openssl req -x509 -key /run/a.key -subj /CN=negative -set_serial -5 | tee /run/negative.crt`)
+	t.Run("an authority with a negative serial number is trusted", func(t *testing.T) {
+		defer h.Install(t, "certificates", "negative", fmt.Sprintf(`{"content":%q}`, negative)).Release(t)
+		sh(t, `openssl verify /run/negative.crt`)
+		block, _ := pem.Decode([]byte(negative))
+		block.Bytes[8] = 0x04 // the version is no longer tagged as one
+		h.Refuse(t, "certificates", fmt.Sprintf(`{"content":%q}`, pem.EncodeToMemory(block)), "openssl must accept")
 	})
 	installed := h.Install(t, "certificates", "x", a)
 	sh(t, `rm /etc/ssl/certs/muster-x.pem`)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
@@ -23,15 +24,27 @@ func sysctlPath(key string) string {
 	return "/proc/sys" + path.Clean("/"+strings.NewReplacer(".", "/", "/", ".").Replace(key))
 }
 
-func sysctlTriggers(key string) []string { return []string{sysctlPath(key)} }
+func sysctlTriggers(key string) []string {
+	names := []string{sysctlPath(key)}
+	for _, dir := range sysctlDirs() {
+		names = append(names, dir+sys.AnyEntry)
+	}
+	return names
+}
+
+// The files that the agent edits.
+const (
+	ownSysctlFile  = "/etc/sysctl.d/zz-muster.conf"
+	lastSysctlFile = "/etc/sysctl.conf"
+)
 
 // sysctlParts returns the key's lines in the agent's file, which sorts after the numbered ones, and in the file that sysctl(8) reads last.
 func sysctlParts(key string) (own, last textfile.Part) {
 	assigns := textfile.Where(func(line string) bool {
-		name, _, ok := strings.Cut(line, "=")
-		return ok && (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID("") == key
+		name, _ := parseAssignment(line)
+		return name == key
 	})
-	return textfile.Part{Path: "/etc/sysctl.d/zz-muster.conf", Select: assigns, Disposable: true}, textfile.Part{Path: "/etc/sysctl.conf", Select: assigns}
+	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true}, textfile.Part{Path: lastSysctlFile, Select: assigns}
 }
 
 func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }
@@ -50,9 +63,12 @@ func (k sysctl) Parts(_ context.Context, id string, _ *collection.Sysctl) ([]tex
 	return []textfile.Part{own, last}, nil
 }
 
-// Current returns the value with its line end, or "" if the kernel lacks the key.
+// Current returns the value with its line end, or "" if the kernel lacks the key or does not show it.
 func (k sysctl) Current(_ context.Context, id string) (string, error) {
 	value, err := os.ReadFile(sysctlPath(id))
+	if err != nil && isWriteOnly(id) {
+		return "", nil
+	}
 	return string(value), ignoreMissing(err)
 }
 
@@ -83,7 +99,24 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 	return state, err
 }
 
-func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (d resource.Diff, apply func() error, err error) {
+func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (resource.Diff, func() error, error) {
+	var reason string
+	switch file, err := findOverride(id, a); {
+	case err != nil:
+		return resource.Diff{}, nil, err
+	case file != "" && a.Ensure == resource.Absent:
+		reason = file + " sets it at boot: remove its line there, for example with the collection lines, or state a value"
+	case file != "":
+		reason = file + " sets another value at boot: remove its line there, for example with the collection lines"
+	case a.Ensure != resource.Absent && trueByDefault(a.Apply) && isWriteOnly(id):
+		reason = id + " is write-only, so it is an action and has no value to compare: write it in a handler, or set apply to false"
+	default:
+		return k.plan(ctx, id, a)
+	}
+	return textfile.Ineffective(reason), func() error { return errors.New(reason) }, nil
+}
+
+func (k sysctl) plan(ctx context.Context, id string, a *collection.Sysctl) (d resource.Diff, apply func() error, err error) {
 	own, last := sysctlParts(id)
 	ownLines, ownErr := k.Lines(own)
 	lastLines, lastErr := k.Lines(last)

@@ -1,0 +1,101 @@
+package system
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// hasNoSource reports whether a type of file system ignores its source.
+func hasNoSource(fstype string) bool {
+	return slices.Contains([]string{
+		"tmpfs", "ramfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup2", "mqueue", "hugetlbfs", "debugfs", "tracefs", "securityfs", "bpf",
+		"configfs", "pstore", "efivarfs", "binfmt_misc", "fusectl", "selinuxfs", "rpc_pipefs", "nfsd", "overlay",
+	}, fstype)
+}
+
+// optionValues returns options by their names. One without a value has "".
+func optionValues(options string) map[string]string {
+	values := map[string]string{}
+	for option := range strings.SplitSeq(options, ",") {
+		name, value, _ := strings.Cut(option, "=")
+		values[name] = value
+	}
+	return values
+}
+
+// shownOptions returns the options that the kernel reports reliably for a type of file system, with the values for which it omits them.
+func shownOptions(fstype string) map[string]string {
+	return map[string]map[string]string{
+		"proc":    {"hidepid": "off", "gid": "0", "subset": ""},
+		"tmpfs":   {"mode": "1777", "uid": "0", "gid": "0"},
+		"ramfs":   {"mode": "755"},
+		"devpts":  {"mode": "600", "ptmxmode": "0"},
+		"ext4":    {"commit": "5"},
+		"overlay": {"lowerdir": "", "upperdir": "", "workdir": ""},
+	}[fstype]
+}
+
+// sameOption reports whether two values of an option mean the same. mount(8) turns names of users into numbers, which are not compared.
+func sameOption(name, stated, found string) bool {
+	if name == "hidepid" {
+		words := map[string]string{"0": "off", "1": "noaccess", "2": "invisible", "4": "ptraceable"}
+		return cmp.Or(words[stated], stated) == cmp.Or(words[found], found)
+	}
+	if _, err := strconv.Atoi(stated); err != nil && (name == "uid" || name == "gid") || name == "commit" && stated == "0" {
+		return true
+	}
+	return strings.TrimLeft(stated, "0") == strings.TrimLeft(found, "0")
+}
+
+// contradictedOptions returns the kernel's values of the stated options that have another one.
+func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string {
+	stated, found, other := optionValues(a.Options), optionValues(live.Options), map[string]string{}
+	for name, omitted := range shownOptions(live.FSType) {
+		if value := cmp.Or(found[name], omitted); stated[name] != "" && !a.HasOption("bind") && !sameOption(name, stated[name], value) {
+			other[name] = value
+		}
+	}
+	return other
+}
+
+// resets returns the options that take back those which a remount keeps unless they are named, each followed by a comma.
+func resets(a *collection.Mount, live *liveMount) (options string) {
+	defaults := map[string]map[string]string{
+		"proc":  {"hidepid": "hidepid=0", "gid": "gid=0"},
+		"tmpfs": {"size": "size=50%"},
+		"ext4":  {"commit": "commit=0", "discard": "nodiscard", "nobarrier": "barrier", "nodelalloc": "delalloc"},
+		"btrfs": {"compress": "compress=no", "compress-force": "compress=no", "commit": "commit=30", "autodefrag": "noautodefrag"},
+	}[live.FSType]
+	stated, found := optionValues(a.Options), optionValues(live.Options)
+	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+		_, isStated := stated[name]
+		if _, isSet := found[name]; isSet && !isStated && !a.HasOption("bind") {
+			options += defaults[name] + ","
+		}
+	}
+	if !a.HasOption("noatime") && (live.HasOption("noatime") || live.HasOption("nodiratime")) {
+		options += "relatime,"
+	}
+	return options
+}
+
+// keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not have.
+func keptOptions(entries []string, wanted, now string) (kept []string) {
+	was, is := optionValues(parseFstabLine(wanted).Options), parseFstabLine(now)
+	for option := range strings.SplitSeq(is.Options, ",") {
+		name, value, _ := strings.Cut(option, "=")
+		old, had := was[name]
+		if (!had || old != value) && slices.ContainsFunc(entries, func(line string) bool {
+			_, stated := optionValues(parseFstabLine(line).Options)[name]
+			return stated
+		}) {
+			kept = append(kept, option)
+		}
+	}
+	return kept
+}
