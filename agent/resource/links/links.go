@@ -171,13 +171,15 @@ func (c *Collection) create(ch change) error {
 		err = c.sys.Symlink(ch.Target, ch.Path, ch.owner.Attr(0))
 	}
 	if err != nil && aside != "" {
-		err = errors.Join(err, c.sys.RenameBase(aside, path.Base(ch.Path)))
+		err = errors.Join(err, c.moveBack(aside, ch.Path))
 	}
 	return err
 }
 
-// originalOf returns where the file or directory that a link has displaced is kept.
-func originalOf(id string) string { return posix.Beside(id, "original") }
+// originalOf returns where the file or directory that a link has displaced is kept. Programs that load all files of a directory,
+// such as logrotate, read hidden ones too, but do not descend. Those that search a tree look for an extension, and skip backups. The state
+// directory may be on another file system.
+func originalOf(id string) string { return posix.Beside(id, "original") + "/original~" }
 
 // moveAside renames what is in the way, and returns its new path, or "". If an original is kept already, a file is left to be replaced.
 func (c *Collection) moveAside(ch change) (string, error) {
@@ -190,9 +192,24 @@ func (c *Collection) moveAside(ch change) (string, error) {
 		return "", err
 	}
 	if kept.exists {
-		aside = posix.Beside(ch.Path, rand.Text()[:8])
+		aside = posix.Beside(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
 	}
-	return aside, c.sys.RenameBase(ch.Path, path.Base(aside))
+	if err := c.sys.Mkdir(path.Dir(aside), sys.Attr{Perm: 0o700, UID: -1, GID: -1}); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", err
+	}
+	if err := c.sys.Rename(ch.Path, aside); err != nil {
+		_ = c.sys.Remove(path.Dir(aside)) // it stays if the rename has happened
+		return "", err
+	}
+	return aside, nil
+}
+
+// moveBack undoes moveAside.
+func (c *Collection) moveBack(aside, name string) error {
+	if err := c.sys.Rename(aside, name); err != nil {
+		return err
+	}
+	return c.sys.Remove(path.Dir(aside))
 }
 
 // Watch uses inotify, also on the targets of hard links.

@@ -100,7 +100,9 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 		return resource.Unchanged(), nil
 	}
 	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo { // drift that was corrected by force
-		p.Do = func(ctx context.Context) error { return errors.Join(c.sys.Remove(originalOf(id)), restore(ctx)) }
+		p.Do = func(ctx context.Context) error {
+			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
+		}
 	}
 	return p, nil
 }
@@ -112,5 +114,5 @@ func (c *Collection) putBack(id string, removeLink bool) error {
 			return err
 		}
 	}
-	return c.sys.RenameBase(originalOf(id), path.Base(id))
+	return c.moveBack(originalOf(id), id)
 }
