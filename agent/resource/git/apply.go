@@ -148,8 +148,12 @@ func (ch *change) move(ctx context.Context) error {
 
 // switchTo checks out a commit that the repository has.
 func (co *checkout) switchTo(ctx context.Context, to position, force, submodules bool) error {
+	dropped, err := co.listDropped(ctx, to.Commit)
+	if err != nil {
+		return err
+	}
 	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted { // that leaves untracked files of the commit
-		if err := co.checkUntracked(ctx, to.Commit); err != nil {
+		if err := co.checkUntracked(ctx, to.Commit, dropped); err != nil {
 			return err
 		}
 	}
@@ -167,7 +171,7 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	}
 	if submodules {
 		update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
-		if force || len(co.edited) > 0 { // recover has kept the edits; --force also overwrites untracked files
+		if force || len(co.edited) > 0 || co.misreported { // recover has kept the edits; --force also overwrites untracked files
 			update = append(update, "--force")
 		}
 		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
@@ -178,7 +182,16 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	if err := co.unmark(cloning); err != nil {
 		return err
 	}
+	if err := co.drop(ctx, dropped); err != nil {
+		return err
+	}
 	if err := co.each(ctx, commands...); err != nil {
+		return err
+	}
+	if dropped, err = co.listDropped(ctx, ""); err != nil {
+		return err
+	}
+	if err := co.drop(ctx, dropped); err != nil {
 		return err
 	}
 	return co.unmark(removing, writing)
@@ -191,9 +204,10 @@ func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 }
 
 // checkUntracked returns an error if a commit would overwrite an untracked file. Git itself overwrites those that it ignores.
-func (co *checkout) checkUntracked(ctx context.Context, commit string) error {
+func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
 	untracked, err := co.listUntracked(ctx)
-	if err != nil || len(untracked) == 0 {
+	left, leftErr := co.listUntrackedIn(ctx, dropped)
+	if untracked, err = append(untracked, left...), cmp.Or(err, leftErr); err != nil || len(untracked) == 0 {
 		return err
 	}
 	out, err := co.git(ctx, "ls-tree", "-r", "-z", "--name-only", commit)

@@ -116,6 +116,39 @@ func TestSubmodules(t *testing.T) {
 	d.Sh("test ! -e app")
 }
 
+func TestFileAsItWasCheckedOutIsNoEdit(t *testing.T) {
+	d := start(t)
+	d.Sh(`cd origin; printf 'a\r\n' > a.bat; printf 'a\r\nb\n' > b.cmd; git add .; git commit -qm crlf
+		printf '*.bat text eol=lf\n*.cmd text eol=crlf\n' > .gitattributes; git add .gitattributes; git commit -qm attributes`)
+	d.Apply(at("main"))
+	d.Sh("cd app; touch -d 2001-01-01 a.bat b.cmd")
+	d.Observes(at("main"), "null")
+	d.Sh(`cd app; printf 'c\r\n' | tee -a a.bat >> b.cmd`)
+	d.Observes(at("main"), `{"edits":["a.bat","b.cmd"]}`)
+	d.Sh("cd app; git checkout -q .; touch -d 2001-01-01 a.bat b.cmd")
+	d.Apply(at("v1"))
+}
+
+func TestDroppedSubmoduleLeavesOnlyUntrackedFiles(t *testing.T) {
+	d := start(t)
+	d.Sh(`cp -r origin inner; cp -r origin lib; cd lib; git submodule -q add ../inner; git commit -qm inner
+		cd ../origin; git submodule -q add ../lib; git commit -qm nested; git tag nested
+		git -C lib rm -q inner; git -C lib commit -qm flat; git -C lib push -q origin HEAD:flat; git commit -qam flat; git tag flat
+		git rm -q lib; mkdir lib; echo own | tee lib/file > lib/data; git add lib; git commit -qm directory`)
+	const with = `"submodules":true`
+	d.Apply(at("nested", with))
+	d.Apply(at("flat", with))
+	d.Sh("test ! -e app/lib/inner; echo mine > app/lib/data")
+	d.Refuses(at("main", with), `untracked "lib/data"`)
+	d.Sh("mv app/lib/data app/lib/mine")
+	d.Apply(at("main", with))
+	d.Expect("ls -A app/lib; cat app/lib/file; rm app/lib/mine", "data file mine own")
+	d.Apply(at("nested", with))
+	d.Expect("cat app/lib/file app/lib/inner/file", "2 2")
+	d.Apply(at("v1", with))
+	d.Sh("test ! -e app/lib")
+}
+
 func TestEditsThatGitHidesAreKeptUnlessForced(t *testing.T) {
 	for _, flag := range []string{"assume-unchanged", "skip-worktree"} {
 		t.Run(flag, func(t *testing.T) {

@@ -52,13 +52,14 @@ type checkout struct {
 	internal  []string  // the entries of .git
 	present   bool
 
-	edits      []string     // tracked files that differ, also in submodules
-	edited     []repository // that have them
-	hidden     []hiddenFile // they count as edits
-	ahead      bool         // there are local commits
-	submodules []repository // that are checked out
-	outdated   bool         // a submodule is missing, or at another commit
-	files      []string     // to watch
+	edits       []string     // tracked files that differ, also in submodules
+	edited      []repository // that have them
+	hidden      []hiddenFile // they count as edits
+	ahead       bool         // there are local commits
+	submodules  []repository // that are checked out
+	outdated    bool         // a submodule is missing, or at another commit
+	misreported bool         // git takes unedited files of a submodule for edits
+	files       []string     // to watch
 }
 
 // hiddenFile is a file with the flag assume-unchanged or skip-worktree. Git shows none of its edits, but may overwrite them.
@@ -131,6 +132,12 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		return err
 	}
 	at, edits := parseStatus(out)
+	unedited, err := r.listUnedited(ctx, out)
+	if err != nil {
+		return err
+	}
+	edits = slices.DeleteFunc(edits, func(name string) bool { return unedited[name] })
+	co.misreported = co.misreported || pinned != "" && len(unedited) > 0
 	if pinned == "" {
 		co.position = at
 	} else if at.Commit != pinned {

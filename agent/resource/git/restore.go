@@ -173,11 +173,7 @@ func (co *checkout) remove(ctx context.Context, withDirectory bool) error {
 				return err
 			}
 		}
-		empty, err := co.git(ctx, "hash-object", "-t", "tree", "--stdin")
-		if err != nil {
-			return err
-		}
-		if _, err := co.git(ctx, "read-tree", "--reset", "-u", empty); err != nil {
+		if err := co.deleteTracked(ctx); err != nil {
 			return err
 		}
 	}
