@@ -75,7 +75,7 @@ func (c *checker) unique(what, value string) {
 // The names that agents accept.
 var (
 	serviceName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,239}$`)
-	accountName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}\$?$`)
+	accountName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 )
 
 const accountLetters = "a letter, then letters, digits and _ . - (32 at most)"

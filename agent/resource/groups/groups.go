@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/accounts"
@@ -22,7 +21,7 @@ type System interface {
 	Users() ([]sys.User, error)
 	Groups() ([]sys.Group, error)
 	LockAccounts(ctx context.Context) (func(), error)
-	Run(ctx context.Context, c sys.Command) (sys.Result, error)
+	accounts.Runner
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 }
 
@@ -50,7 +49,7 @@ type Want struct {
 
 const maxID = 1<<32 - 2
 
-var nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}\$?$`)
+var nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 
 func parse(id string, raw json.RawMessage) (Want, error) {
 	var w Want
@@ -197,15 +196,7 @@ func (c *Collection) change(ctx context.Context, id string, w Want, d resource.D
 	if err != nil {
 		return err
 	}
-	// A killed tool would leave its lock file behind.
-	r, err := c.sys.Run(ctx, sys.Command{Argv: argv, OutlivesAgent: true})
-	if err != nil {
-		return err
-	}
-	if r.ExitCode != 0 {
-		return fmt.Errorf("%s failed (status %d): %s", argv[0], r.ExitCode, strings.TrimSpace(r.Stderr))
-	}
-	return nil
+	return accounts.Run(ctx, c.sys, nil, argv...)
 }
 
 // Watch reports every id whenever /etc/group was replaced.

@@ -5,6 +5,7 @@ package users_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
@@ -90,7 +91,35 @@ func TestShadowTools(t *testing.T) {
 			t.Error("something changed")
 		}
 	})
+	t.Run("a name of 32 letters is accepted", func(t *testing.T) {
+		if _, err := c.Apply(t.Context(), strings.Repeat("u", 32), json.RawMessage(`{"createHome":false}`)); err != nil {
+			t.Error(err)
+		}
+		if _, err := g.Apply(t.Context(), strings.Repeat("g", 32), nil); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Run("a change waits for the lock of another program", waitsForLock)
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
+}
+
+func waitsForLock(t *testing.T) {
+	const lock = "/etc/passwd.lock"
+	attempts := 0
+	m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
+		if op == sys.OpExec && name == "useradd" {
+			if attempts++; attempts == 4 {
+				return os.Remove(lock)
+			}
+		}
+		return nil
+	}})
+	if err = errors.Join(err, os.WriteFile(lock, []byte("1"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := users.New(m, users.Options{}).Apply(t.Context(), "patient", json.RawMessage(`{"createHome":false}`)); err != nil || attempts != 4 {
+		t.Errorf("Apply = %v after %d attempts", err, attempts)
+	}
 }
 
 func changedHome(t *testing.T, c *users.Collection) {

@@ -3,12 +3,12 @@ package users
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
@@ -110,13 +110,5 @@ func (c *Collection) setHash(ctx context.Context, id, hash string) error {
 }
 
 func (c *Collection) tool(ctx context.Context, stdin []byte, argv ...string) error {
-	// A killed tool would leave its lock file behind.
-	r, err := c.sys.Run(ctx, sys.Command{Argv: argv, Stdin: stdin, OutlivesAgent: true})
-	if err != nil {
-		return err
-	}
-	if r.ExitCode != 0 {
-		return fmt.Errorf("%s failed (status %d): %s", argv[0], r.ExitCode, strings.TrimSpace(r.Stderr))
-	}
-	return nil
+	return accounts.Run(ctx, c.sys, stdin, argv...)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/accounts"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
@@ -26,7 +27,7 @@ type System interface {
 	CheckProtected(dir string) error
 	MkdirAll(name string) error
 	LockAccounts(ctx context.Context) (func(), error)
-	Run(ctx context.Context, c sys.Command) (sys.Result, error)
+	accounts.Runner
 	Watch(ctx context.Context, names []string, changed func(name string)) error
 }
 
@@ -82,7 +83,7 @@ const maxID = 1<<32 - 2
 
 // nameForm is what Debian's tools accept without --force, and capitals.
 var (
-	nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}\$?$`)
+	nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 	hashForm = regexp.MustCompile(`^([!*]+|!?\$[0-9a-z]+\$[./A-Za-z0-9$=,+-]+)$`)
 )
 
