@@ -189,8 +189,11 @@ is_installed() {
 	esac 2>/dev/null
 }
 
+is_current() { is_installed && matches /usr/bin/muster-agent "muster-agent-linux-$arch"; }
+
+# apt also fails for other packages that it tries to configure, so the result decides.
 install_package() {
-	if is_installed && matches /usr/bin/muster-agent "muster-agent-linux-$arch"; then return; fi
+	if is_current; then return; fi
 	echo "Installing $node/agent/$package"
 	download "$package"
 	matches "$work/$package" "$package" ||
@@ -199,7 +202,9 @@ install_package() {
 	'') install -m 755 "$work/$package" /usr/bin/.muster-agent.new && mv /usr/bin/.muster-agent.new /usr/bin/muster-agent ;;
 	deb) apt_get -o APT::Sandbox::User=root --reinstall --allow-downgrades --no-remove install "$work/$package" ;;
 	rpm) rpm -U --nosignature --oldpackage --replacepkgs "$work/$package" ;;
-	esac </dev/null >"$work/log" 2>&1 || fail "the package was not installed: $(cat "$work/log")"
+	esac </dev/null >"$work/log" 2>&1 && return
+	is_current || fail "the package was not installed: $(cat "$work/log")"
+	printf 'install.sh: the agent is installed, but the package manager reports other problems: %s\n' "$(cat "$work/log")" >&2
 }
 
 # Replaces one key of the configuration, with the lines of its list, and keeps the others.
@@ -313,7 +318,7 @@ remove_agent() {
 	[ ! -e "$init_script" ] || remove_init_script
 	case $format in
 	'') remove_binary ;;
-	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent; fi ;;
+	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent || ! dpkg -s muster-agent >/dev/null 2>&1; fi ;;
 	rpm) if is_installed; then rpm -e muster-agent; fi ;;
 	esac </dev/null
 	[ ! -e /usr/bin/muster-agent ] || fail "/usr/bin/muster-agent is not from a package: stop and remove it yourself"

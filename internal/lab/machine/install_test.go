@@ -96,7 +96,9 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 
 	r.pack("1.1.0", dist, r.compileAgent("1.1.0", runtime.GOARCH))
 	r.paste(line, 1, "install.sh has changed")
-	r.paste(piped, 0, "Installing", "enrolled as host web1")
+	// Another package is half-configured, so apt fails although it installs and removes the agent.
+	r.sh("echo false >> /var/lib/dpkg/info/tool.postinst; sed -i '/^Package: tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
+	r.paste(piped, 0, "Installing", "other problems", "enrolled as host web1")
 	r.expect("/proc/$(systemctl show -P MainPID muster-agent)/exe version", "muster-agent 1.1.0")
 	r.paste(piped+"--bus amqps://127.0.0.1:1 --wait 1", 1, "has not connected")
 	r.paste(piped+"--uninstall", 0, "removed")
