@@ -108,6 +108,12 @@ func (e *Entry) EditedFile() string {
 		return e.path()
 	case "hosts":
 		return cmp.Or(e.path(), "/etc/hosts")
+	case "mounts":
+		if e.attributes()["persist"] != false {
+			return "/etc/fstab"
+		}
+	case "hostname":
+		return "/etc/hostname"
 	}
 	return ""
 }
@@ -228,7 +234,7 @@ func (e *Entry) checkAttributes() error {
 	return d.Check(id, given, slices.Compact(templated))
 }
 
-// validateEntries checks the places of entries, and that none edits a file which the application writes. c has seen all paths.
+// validateEntries checks the places of entries, and that they do not overlap with other resources. c has seen all paths.
 func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
@@ -237,6 +243,12 @@ func (a *Application) validateEntries(c *checker) {
 		}
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {
 			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one", e.Label(), file)
+		}
+	}
+	if len(a.Entries) > 0 {
+		f := a.Footprint()
+		if overlap := f.Overlap(f); overlap != "" {
+			c.fail("%s", overlap)
 		}
 	}
 }

@@ -39,6 +39,18 @@ func (a *Archive) ID(name string) string { return a.Path + "#" + name }
 // Remote reports whether the source is a URL.
 func (a *Archive) Remote() bool { return strings.Contains(a.Source, "://") }
 
+// Excludes reports whether a pattern of Archive.Exclude matches a path below the destination, or a directory above it.
+func Excludes(patterns []string, relative string) bool {
+	parts := strings.Split(relative, "/")
+	for _, pattern := range patterns {
+		head := parts[:min(strings.Count(pattern, "/")+1, len(parts))]
+		if excluded, _ := path.Match(pattern, path.Join(head...)); excluded { // the pattern is valid
+			return true
+		}
+	}
+	return false
+}
+
 var archiveChecksum = regexp.MustCompile(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
 
 // Validate implements Attributes.

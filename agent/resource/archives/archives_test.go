@@ -2,6 +2,7 @@ package archives
 
 import (
 	"archive/tar"
+	"archive/zip"
 	"bytes"
 	"fmt"
 	"os"
@@ -120,6 +121,29 @@ func TestHostileArchiveChangesNothing(t *testing.T) {
 	d.Sh("truncate -s 1T v1/holes; tar cSf a v1; head -c 2000000 /dev/zero | gzip > zeros")
 	d.Refuses(want("$D/a"), "maxSize")
 	d.Refuses(want("$D/zeros", `"maxSize":1`), "maxSize")
+}
+
+func TestBackslashSeparatesOnlyInZipFromWindows(t *testing.T) {
+	d := start(t)
+	write := func(system uint16, names ...string) {
+		var b bytes.Buffer
+		w := zip.NewWriter(&b)
+		for _, name := range names {
+			_, err := w.CreateHeader(&zip.FileHeader{Name: name, CreatorVersion: system << 8})
+			d.Must(err)
+		}
+		d.Must(w.Close())
+		d.Must(os.WriteFile(d.Path+"/a", b.Bytes(), 0o644))
+	}
+	const fat, unix = 0, 3
+	write(fat, `v\..\..\x`)
+	d.Refuses(want("$D/a"), "leads out")
+	write(fat, `v\bin\`, `v\bin\run`)
+	d.Apply(want("$D/a"))
+	d.Expect("find opt -type f", "opt/app/bin/run")
+	write(unix, `v/a\x2db.mount`)
+	d.Apply(want("$D/a"))
+	d.Expect("find opt -type f", `opt/app/a\x2db.mount`)
 }
 
 func FuzzScan(f *testing.F) {

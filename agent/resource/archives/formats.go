@@ -14,6 +14,8 @@ import (
 	"io/fs"
 	"math"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -136,7 +138,14 @@ func walkZip(f *os.File, visit visitor) error {
 	return nil
 }
 
+// windowsSystems returns the numbers by which a zip archive names FAT, NTFS and VFAT. Their names cannot contain a backslash, so it is
+// a separator.
+func windowsSystems() []uint16 { return []uint16{0, 10, 11, 14} }
+
 func visitZip(entry *zip.File, visit visitor) error {
+	if slices.Contains(windowsSystems(), entry.CreatorVersion>>8) {
+		entry.Name = strings.ReplaceAll(entry.Name, `\`, "/")
+	}
 	content, err := entry.Open()
 	if err != nil {
 		return err

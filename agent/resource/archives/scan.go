@@ -116,22 +116,10 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 func (s *scanner) place(name string) string {
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
 	relative := path.Join(parts[min(s.Strip, len(parts)):]...)
-	if relative == "." || isExcluded(relative, s.Exclude) {
+	if relative == "." || collection.Excludes(s.Exclude, relative) {
 		return ""
 	}
 	return relative
-}
-
-// isExcluded reports whether a pattern matches a path below the destination, or a directory above it.
-func isExcluded(relative string, patterns []string) bool {
-	parts := strings.Split(relative, "/")
-	for _, pattern := range patterns {
-		head := parts[:min(strings.Count(pattern, "/")+1, len(parts))]
-		if excluded, _ := path.Match(pattern, path.Join(head...)); excluded { // the pattern is valid
-			return true
-		}
-	}
-	return false
 }
 
 // staysInside reports whether a link leads to a place in the destination. It may go up only at its beginning: after another link, the

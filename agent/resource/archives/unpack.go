@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // manyFiles is the number of members from which one sync of the file system is faster than one for each.
@@ -203,7 +204,7 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 		if next := ch.members[name]; next != nil && next.Type == m.Type {
 			continue
 		}
-		if isExcluded(strings.TrimPrefix(name, ch.want.Path+"/"), ch.want.Exclude) {
+		if collection.Excludes(ch.want.Exclude, strings.TrimPrefix(name, ch.want.Path+"/")) {
 			if how, err := ch.differs(ctx, name, m); err != nil {
 				return err
 			} else if how == "content" {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -22,6 +23,8 @@ const (
 type resourceIndex struct {
 	byKey  map[resourceKey]model.Resource
 	edited map[string]bool // paths of the files that its entries edit
+
+	footprint *model.Footprint
 }
 
 // indexKey is the cache key of resourceIndex.
@@ -32,7 +35,7 @@ type indexKey struct {
 
 func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 	return state.Cached(r, indexKey{app, app.Version}, func() resourceIndex {
-		x := resourceIndex{map[resourceKey]model.Resource{}, map[string]bool{}}
+		x := resourceIndex{map[resourceKey]model.Resource{}, map[string]bool{}, app.Document.Footprint()}
 		for _, res := range app.Document.Resources() {
 			ref := res.Ref()
 			x.byKey[sharedKey(ref.Type, ref.Key)] = res
@@ -57,7 +60,11 @@ func (p *planner) conflicts() (warnings []string) {
 		if ctx.ID == p.ctx.ID || other == nil {
 			continue
 		}
-		index := indexOf(r, other.app)
+		index, own := indexOf(r, other.app), indexOf(r, p.app).footprint
+		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" && len(warnings) < maxConflicts {
+			names := min(p.app.Name, other.app.Name) + " and " + max(p.app.Name, other.app.Name)
+			warnings = append(warnings, model.PlainText("in the applications "+names+", "+overlap))
+		}
 		for i := range p.draft.Tasks {
 			t := &p.draft.Tasks[i]
 			if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(warnings) == maxConflicts {
@@ -115,6 +122,9 @@ func statedBy(t *model.Task) map[string]any {
 	delete(want, "passwordHash")
 	if want["ensure"] == nil {
 		want["ensure"] = "present"
+	}
+	if groups, ok := want["groups"].([]any); ok && t.Collection == model.TypeUsers {
+		slices.SortFunc(groups, func(a, b any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	}
 	if mode, ok := want["mode"].(string); ok {
 		want["mode"] = strings.TrimLeft(mode, "0")
