@@ -103,6 +103,10 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 			return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
 				errAmbiguous, nameLines(a.Path, indexes))
 		}
+		if i := findUnintendedBlock(all, a); i >= 0 && len(indexes) == 0 && !s.absent {
+			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: state an anchor that matches with before or after",
+				errAmbiguous, nameLines(a.Path, []int{i}))
+		}
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
 			return err
 		}

@@ -59,3 +59,23 @@ func spansBlocks(lines []string, indexes []int) bool {
 	}
 	return false
 }
+
+// findUnintendedBlock returns the index of the last block's start if a new line would be appended to that block although it is hardly
+// meant for it, or -1: its anchor is missing, or it has none and the block is a condition of sshd.
+func findUnintendedBlock(lines []string, a *collection.Line) int {
+	if isComment(a.Line) || blockStart.MatchString(a.Line) || placeLine(lines, a) < len(lines) {
+		return -1
+	}
+	for i, line := range slices.Backward(lines) {
+		if !blockStart.MatchString(line) {
+			continue
+		}
+		words := strings.Fields(strings.ToLower(line))
+		condition := words[0] == "match" && !slices.Equal(words, []string{"match", "all"})
+		if a.After == "" && condition && indentation(a.Line) == "" || a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString) {
+			return i
+		}
+		break
+	}
+	return -1
+}

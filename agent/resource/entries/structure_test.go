@@ -56,6 +56,8 @@ func TestAmbiguousEditIsRefusedAndNamesTheLines(t *testing.T) {
 	const key = `{"path":"/f","section":"s","key":"a_b","value":"2"}`
 	for _, c := range []struct{ collection, want, content, message string }{
 		{"lines", `{"path":"/f","match":"^#?x","line":"x2"}`, "#x\nMatch User a\nx2\n", "lines 1, 3 of /f match"},
+		{"lines", `{"path":"/f","line":"x"}`, "a\nMatch User a\n b\n", "block that starts in line 2 of /f"},
+		{"lines", `{"path":"/f","line":"x","after":"^\\[b"}`, "[a]\n", "block that starts in line 1 of /f"},
 		{"ini", key, "[s]\na_b=1\n[t]\n[s]\na_b=2\n", "lines 2, 5 of /f give the key different values"},
 		{"ini", key, "[s]\na_b=1\n  c=1\n", "line 3 of /f is indented deeper"},
 		{"ini", key, "[s]\nenv=\n  a_b=1\n", "line 3 of /f is indented deeper"},

@@ -3,6 +3,7 @@
 package system
 
 import (
+	"bytes"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -42,6 +43,7 @@ func testSudoers(t *testing.T, h host) {
 
 func testSysctl(t *testing.T, h host) {
 	const key, ports = `{"key":"net.ipv4.ip_default_ttl",`, `{"key":"net/ipv4/ip_local_port_range",`
+	sh(t, `rm /usr/lib/sysctl.d/*`) // they have parameters that the guest shares with its host
 	resourcetest.Run(t, h.Get("sysctl"), resourcetest.Case{
 		ID: "net.ipv4.ip_default_ttl", Want: key + `"value":"70"}`, Other: key + `"value":"0x50"}`, Absent: key + `"ensure":"absent"}`,
 		Snapshot: contents("/etc/sysctl.d/zz-muster.conf", "/proc/sys/net/ipv4/ip_default_ttl"), Disturb: running("sysctl net.ipv4.ip_default_ttl=9"),
@@ -52,7 +54,6 @@ func testSysctl(t *testing.T, h host) {
 	h.Refuse(t, "sysctl", `{"key":"net.ipv4.ip_local_reserved_ports","value":"1,2,3"}`, `"1-3"`)
 	expect(t, `sysctl -n net.ipv4.ip_local_reserved_ports; find /etc/sysctl.d -name '*muster*'`, "")
 
-	sh(t, `rm /usr/lib/sysctl.d/*`) // they have parameters that the guest shares with its host
 	sh(t, `echo 'net.ipv4.ip_local_port_range=3000 4000' >/etc/sysctl.conf; sysctl -p; ip link add v.1 type veth peer name w`)
 	installed := h.Install(t, "sysctl", "x", ports+`"value":" 2000  5000"}`)
 	h.Install(t, "sysctl", "x", `{"key":"net.ipv4.conf.v.1.arp_ignore","value":"2"}`)
@@ -114,7 +115,7 @@ func testCertificates(t *testing.T, h host) {
 		defer h.Install(t, "certificates", "negative", fmt.Sprintf(`{"content":%q}`, negative)).Release(t)
 		sh(t, `openssl verify /run/negative.crt`)
 		block, _ := pem.Decode([]byte(negative))
-		block.Bytes[8] = 0x04 // the version is no longer tagged as one
+		block.Bytes[bytes.Index(block.Bytes, []byte{0xa0, 3, 2, 1})] = 4 // the tag of the version
 		h.Refuse(t, "certificates", fmt.Sprintf(`{"content":%q}`, pem.EncodeToMemory(block)), "openssl must accept")
 	})
 	installed := h.Install(t, "certificates", "x", a)

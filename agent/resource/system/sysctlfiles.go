@@ -24,8 +24,9 @@ func parseAssignment(line string) (key, value string) {
 	return (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
 }
 
-// listOtherSysctlFiles returns the files that the boot reads and the agent does not edit, in their order.
-func listOtherSysctlFiles() (names []string, err error) {
+// listOtherSysctlFiles returns the files that the boot reads and the agent does not edit, in their order, as far as their names
+// sort after a string.
+func listOtherSysctlFiles(after string) (names []string, err error) {
 	byBase := map[string]string{}
 	for _, dir := range slices.Backward(sysctlDirs()) {
 		files, err := os.ReadDir(dir)
@@ -33,7 +34,7 @@ func listOtherSysctlFiles() (names []string, err error) {
 			return nil, err
 		}
 		for _, f := range files {
-			if base := f.Name(); strings.HasSuffix(base, ".conf") && base[0] != '.' && !f.IsDir() {
+			if base := f.Name(); strings.HasSuffix(base, ".conf") && base[0] != '.' && base > after && !f.IsDir() {
 				byBase[base] = dir + base
 			}
 		}
@@ -53,7 +54,13 @@ func listOtherSysctlFiles() (names []string, err error) {
 // findOverride returns the file that defeats a description at boot, or "". For an absent key that is any file that sets it, also by a
 // pattern. For a value it is one that is read after the agent's.
 func findOverride(id string, a *collection.Sysctl) (file string, err error) {
-	names, err := listOtherSysctlFiles()
+	after := path.Base(ownSysctlFile)
+	if a.Ensure == "absent" {
+		after = ""
+	} else if !trueByDefault(a.Persist) {
+		return "", nil
+	}
+	names, err := listOtherSysctlFiles(after)
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		if ignoreMissing(err) != nil {
@@ -65,7 +72,7 @@ func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 				if matches, _ := path.Match(sysctlPath(key), sysctlPath(id)); matches { // the boot ignores an invalid pattern
 					file = name
 				}
-			} else if key == id && trueByDefault(a.Persist) && path.Base(name) > path.Base(ownSysctlFile) {
+			} else if key == id {
 				if file = name; sameValue(*a.Value, value) {
 					file = ""
 				}
