@@ -16,8 +16,9 @@ RACE ?= ./agent ./agent/inventory ./agent/journal ./agent/sys ./api ./api/auth .
 	./drivers/... ./fsm ./fsm/state ./internal/limits
 
 # Programs, tests and checks are compiled alike, so that each package is compiled once. nomsgpack drops a codec of Gin.
+# Debug information, which the linker drops anyway, is not generated.
 export CGO_ENABLED := 0
-export GOFLAGS := $(filter-out -trimpath -tags=%,$(shell go env GOFLAGS)) -tags=nomsgpack -trimpath
+export GOFLAGS := -gcflags=all=-dwarf=false $(filter-out -trimpath -tags=% -gcflags=all=-dwarf=false,$(shell go env GOFLAGS)) -tags=nomsgpack -trimpath
 
 # Tests use the programs of the target build.
 export MUSTER_TEST_BIN := $(CURDIR)/bin
@@ -57,7 +58,7 @@ test-faults: setup build ## make each distinct system call fail also in collecti
 race: build ## the short tests of the concurrent packages, under the race detector
 	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 20m $(RACE)
 
-check: ## format, vet, static analysis, shell scripts, types of the web interface, tidy module, generated files, other platforms
+check: ## format, vet, static analysis, shell scripts, types of the web interface, tidy module, generated files
 	@scripts/check
 
 fuzz: ## each fuzz target for FUZZTIME (10s)

@@ -23,7 +23,11 @@ const leftovers = `find /etc /usr /var /tmp -iname '*muster*'; systemctl list-un
 func (r *rig) compileAgent(version, arch string) string {
 	r.t.Helper()
 	path := filepath.Join(r.t.TempDir(), "muster-agent-linux-"+arch)
-	r.onHost("env", "CGO_ENABLED=0", "GOARCH="+arch, "go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w -X main.version="+version, "-o", path, "../../../cmd/muster-agent")
+	build := []string{"env", "CGO_ENABLED=0", "GOGC=300", "GOARCH=" + arch, "go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w -X main.version=" + version}
+	if arch != runtime.GOARCH { // it never runs, and compiles in half the time without optimization
+		build = append(build, "-gcflags=all=-N -l -dwarf=false")
+	}
+	r.onHost(append(build, "-o", path, "../../../cmd/muster-agent")...)
 	return path
 }
 
