@@ -57,8 +57,8 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 		return changing(needOf(action.Right), noSecrets, withBody(do))
 	}
 	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return do(c, tx, at, c.urlArguments(action.Name)) })
-	if action.Name == "provision" {
-		e.prepare = checkProvisioning
+	if action.Name == "provision" || action.Name == "destroy" {
+		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
 	}
 	return e
 }

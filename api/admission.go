@@ -116,8 +116,13 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 type admittedPlatforms struct{ platforms Platforms }
 
 // Test implements Platforms.
-func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error {
-	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc) })
+func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error {
+	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc, admin) })
+}
+
+// CheckWrite implements Platforms. It asks no platform.
+func (a admittedPlatforms) CheckWrite(tx *state.Tx, admin bool) ([]string, error) {
+	return a.platforms.CheckWrite(tx, admin)
 }
 
 // Check implements Platforms.

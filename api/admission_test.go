@@ -197,7 +197,7 @@ type countedTests struct {
 	asked *atomic.Int32
 }
 
-func (c countedTests) Test(context.Context, state.Reader, string, model.Platform) error {
+func (c countedTests) Test(context.Context, state.Reader, string, model.Platform, bool) error {
 	c.asked.Add(1)
 	return nil
 }

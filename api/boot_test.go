@@ -172,6 +172,19 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 	})
 }
 
+func TestAnswerFilesHaveAValidHostname(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, withMachines).seed()
+	const hosts = inAcme + "/environments/Dev/hosts/"
+	for _, f := range model.Flavors() {
+		s.play([]exchange{
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, ""},
+			{"POST", hosts, `{"name": "Web__1_` + f.Name + `", "distribution": "` + f.Name + `"}`, 201, ""},
+			{"GET", hosts + "Web__1_" + f.Name + "/distribution/files/mine", "", 200, "web-1-" + f.Name},
+		})
+	}
+}
+
 func TestTimelineNamesTheLinesThatInstallTheOldAgent(t *testing.T) {
 	t.Parallel()
 	newInstallation(t, "", "%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")

@@ -67,7 +67,7 @@ func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[st
 		map[string][]byte{"machine.fmt": []byte("${_host.name} in ${zone}")}
 }
 
-func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform) error {
+func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool) error {
 	for _, s := range doc.Settings {
 		if s.Key == "bad" {
 			return model.Errorf(model.Invalid, "the driver tried the settings: bad")
@@ -75,6 +75,8 @@ func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.
 	}
 	return nil
 }
+
+func (fakeMachines) CheckWrite(*state.Tx, bool) ([]string, error) { return nil, nil }
 
 func (fakeMachines) Check(context.Context, *state.Tx, string, func()) error { return nil }
 

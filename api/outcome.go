@@ -40,11 +40,12 @@ type outcome struct {
 	charged string            // id of the organization whose quota the request uses
 	rollout *model.RolloutRow // of the write; nil if it changes no host
 
-	committed    bool       // the request has changed something
-	deferChanges bool       // the write is repeated, and leaves its changes to a deferred plan
-	selection    model.Plan // what the dry run of an action found out about its hosts
-	warnings     []string   // of the changes that the write has queued
-	summary      string     // message of the audit record, if the path does not say what was done
+	committed       bool       // the request has changed something
+	deferChanges    bool       // the write is repeated, and leaves its changes to a deferred plan
+	selection       model.Plan // what the dry run of an action found out about its hosts
+	warnings        []string   // of the changes that the write has queued
+	summary         string     // message of the audit record, if the path does not say what was done
+	machineWarnings []string   // about settings that existing machines get later or never
 }
 
 // reply is an encoded response.

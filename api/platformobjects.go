@@ -14,10 +14,14 @@ import (
 
 // Platforms asks platforms what they have and can do.
 type Platforms interface {
-	// Test checks the settings of a new platform. Error: Invalid, with one message per problem.
-	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error
+	// Test checks the settings of a new platform. admin is set for an administrator of the site. Errors: Forbidden, Invalid (with one
+	// message per problem).
+	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error
+	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns warnings about
+	// those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
+	CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error)
 	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
-	// be created. It calls rendered before it waits for the platform.
+	// be created, or the one that it has begun to destroy must stay. It calls rendered before it waits for the platform.
 	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error
 	// Objects lists the machines, disks and images of a platform.
 	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
@@ -70,19 +74,27 @@ func testPlatform(c *call) error {
 		return err
 	}
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
-		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc)
+		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.admin())
 	})
 }
 
-// checkProvisioning asks the platform whether a host's machine can be created.
-func checkProvisioning(c *call) error {
+// checkPlatformWrites runs Platforms.CheckWrite, and keeps its warnings.
+func (c *call) checkPlatformWrites(tx *state.Tx) (err error) {
+	if c.srv.cfg.Platforms != nil {
+		c.machineWarnings, err = c.srv.cfg.Platforms.CheckWrite(tx, c.caller.admin())
+	}
+	return err
+}
+
+// checkMachineAction asks the platform whether a host's machine can be created or destroyed.
+func checkMachineAction(c *call, action string) error {
 	if c.srv.cfg.Platforms == nil {
 		return nil
 	}
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		defer c.endComputation()
 		err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
-			if err := orchestrate.Provision(tx, at.org.ID, at.host.ID, c.srv.cfg.Machines.Driver); err != nil {
+			if _, err := c.world().Do(tx, at.host, model.HostAction{Action: action}); err != nil {
 				return err
 			}
 			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.endComputation)

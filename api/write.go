@@ -127,7 +127,7 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if err := c.audit(tx, at, response); err != nil {
 		return reply{}, err
 	}
-	c.warnings = changeWarnings(tx, at)
+	c.warnings = append(changeWarnings(tx, at), c.machineWarnings...)
 	return response, key.keep(tx, response, c, at)
 }
 
@@ -171,6 +171,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 		return at, nil, c.namingHosts(tx, at, err)
 	}
 	if err := c.checkSecrecy(tx, at); err != nil {
+		return at, nil, err
+	}
+	if err := c.checkPlatformWrites(tx); err != nil {
 		return at, nil, err
 	}
 	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {

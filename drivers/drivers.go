@@ -9,6 +9,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Driver creates machines on platforms of one class. Its methods are called concurrently, but a leader makes only one changing call
@@ -25,7 +27,8 @@ type Driver interface {
 	Create(ctx context.Context, c Call, s Spec) (Machine, error)
 	// Status returns the current state of the machine. For a machine that does not exist it returns Gone and no error.
 	Status(ctx context.Context, c Call) (Machine, error)
-	// Destroy deletes the machine and its disks. It succeeds if the machine does not exist.
+	// Destroy deletes the machine and its disks. It succeeds if the machine does not exist. If something else depends on a
+	// disk, it deletes nothing and returns a final error.
 	Destroy(ctx context.Context, c Call) error
 }
 
@@ -39,6 +42,8 @@ type Description struct {
 	EnrolWithin, InstallWithin time.Duration
 	// StopWithin is the timeout of an orderly shutdown; 0 means no limit.
 	StopWithin time.Duration
+	// AtStart and AtCreate list the settings whose changes reach an existing machine at its next start, and never.
+	AtStart, AtCreate []string
 }
 
 // Call has the arguments that all methods share: the machine, its owner, and how to reach the platform.
@@ -51,6 +56,9 @@ type Call struct {
 	Epoch, Term uint64
 	// Settings are the effective settings of the host's platform context, or those of the platform if there is no context.
 	Settings map[string]json.RawMessage
+	// Connection is the address of the platform as its own settings and those of its organization give it, or "". Settings
+	// may have another, from a user who has rights on one host only.
+	Connection string
 	// Properties are those of the instance, for machines that the driver did not create.
 	Properties map[string]string
 	// Owner is written on every object that the call creates.
@@ -135,6 +143,9 @@ type Distribution struct {
 	Name     string
 	Settings map[string]json.RawMessage // effective for the host, and rendered
 	Files    []string                   // names, for Render
+	// Origins says who has chosen the image, kernel and initrd, by key. A driver accepts a path on the platform only from the
+	// distribution, and a path on the node only from an administrator of the site.
+	Origins map[string]model.PathOrigin
 }
 
 // State is the state of a machine.

@@ -2,6 +2,7 @@ package drivers
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -40,9 +41,22 @@ type Checker interface {
 	Check(ctx context.Context, c Call, s Spec) (handle string, findings []Finding)
 }
 
+// DestroyChecker is a driver that can tell beforehand whether Destroy would refuse.
+type DestroyChecker interface {
+	// CheckDestroy deletes nothing. It returns a final error if something else depends on the machine's disks.
+	CheckDestroy(ctx context.Context, c Call) error
+}
+
+// Local is a driver that can use the node itself as the platform.
+type Local interface {
+	// IsLocal reports whether calls with these settings need Reach.CheckLocal. It does not contact the platform.
+	IsLocal(settings map[string]json.RawMessage) bool
+}
+
 // Cleaner is a driver that leaves the token on the platform for the machine to read.
 type Cleaner interface {
-	// CleanUp removes token and seed after the agent has enrolled. The machine may be in any state.
+	// CleanUp removes token and seed after the agent has enrolled. The machine may be in any state. It is called again
+	// after each stop, for what a running machine still needed.
 	CleanUp(ctx context.Context, c Call) error
 }
 

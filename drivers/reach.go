@@ -16,16 +16,22 @@ import (
 type Reach struct {
 	// Local allows the node's own hypervisor and files. That equals root on the node, so it allows every address too.
 	Local bool
+	// Unapproved withholds the node's own hypervisor and files, since no administrator of the site has set the platform up for them.
+	Unapproved bool
 	// Networks are the private networks that are allowed.
 	Networks []netip.Prefix
 }
 
 // CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt socket".
 func (r Reach) CheckLocal(what string) error {
-	if r.Local {
-		return nil
+	switch {
+	case !r.Local:
+		return Final(fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server --platform-allow local", what))
+	case r.Unapproved:
+		return Final(fmt.Errorf("%s belongs to the server's own machine: an administrator of the site must set this address on the platform, "+
+			"and wherever it is overridden", what))
 	}
-	return Final(fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server --platform-allow local", what))
+	return nil
 }
 
 // DialContext connects to a TCP address. It returns a final error if the address is not allowed.

@@ -267,7 +267,9 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	}
 	answer, wanted := resultOf(m), orchestrate.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
-	case err != nil, answer.Final, answer.State == wanted:
+	case err != nil, answer.Final:
+	case answer.State == wanted:
+		a.cleanUpAfterStop(ctx, wanted)
 	case limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit:
 		answer.Error, answer.Final = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, answer.State, limit, wanted), true
 		if a.w.Do == model.ActionStop {
@@ -277,6 +279,15 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 		answer.Next = model.StepBoot
 	}
 	return answer, err
+}
+
+// cleanUpAfterStop deletes what a running machine still needed of its token. The volumes are empty, so an error only leaves them
+// for the next stop.
+func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState) {
+	i, exists := state.Get[model.InstanceRow](a.view, a.w.HostID)
+	if cleaner, ok := a.driver.(drivers.Cleaner); ok && now == model.InstanceStopped && exists && !i.Provisioning {
+		_ = cleaner.CleanUp(ctx, a.call)
+	}
 }
 
 // resultOf converts a driver's response. A machine that is gone or has failed is a final error.

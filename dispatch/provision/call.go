@@ -42,8 +42,8 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
 		c.Handle, c.Properties = i.Handle, propertyMap(i.Properties)
 	}
-	given := map[string]bool{}
-	for _, owner := range settingOwners(r, p, w.HostID) {
+	given, owners := map[string]bool{}, settingOwners(r, p, w.HostID)
+	for _, owner := range owners {
 		all, err := plan.ResolveAt(r, owner)
 		if err != nil {
 			return nil, c, fmt.Errorf("resolve the settings: %w", err)
@@ -57,6 +57,10 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "this server has no driver %s", class)
 	}
+	if key := driver.Describe().Connection; key != "" {
+		c.Connection = textOf(valueAt(r, platformOwners(p), key))
+		c.Reach.Unapproved = !p.Approved || !isApproved(r, driver, owners, key)
+	}
 	return driver, c, nil
 }
 
@@ -66,6 +70,7 @@ func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Ca
 	if d.Reach != nil {
 		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
 	}
+	c.Reach.Unapproved = true
 	return c
 }
 
@@ -89,6 +94,11 @@ func settingOwners(r state.Reader, p *model.PlatformRow, hostID string) []model.
 			return []model.Owner{lookup.OwnerOf(p), lookup.OwnerOf(env)}
 		}
 	}
+	return platformOwners(p)
+}
+
+// platformOwners returns whose settings apply to a platform without a host.
+func platformOwners(p *model.PlatformRow) []model.Owner {
 	return []model.Owner{lookup.OwnerOf(p), lookup.OwnerOfOrganizationID(p.OrgID)}
 }
 
@@ -131,6 +141,9 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 		p, _ := state.Get[model.PlatformRow](r, w.PlatformID)
 		dist, all := distributionOf(r, w)
 		parts = append(parts, p, dist, all)
+		if host, ok := state.Get[model.HostRow](r, w.HostID); ok {
+			parts = append(parts, plan.PathOrigins(r, host))
+		}
 	}
 	sum := sha256.New()
 	_ = json.NewEncoder(sum).Encode(parts) // rows and settings are stored as JSON

@@ -245,7 +245,8 @@ func TestStateFollowsThePlatformAlsoWhenEventsAreMissed(t *testing.T) {
 		h.set(func() { delete(h.machines, id) })
 		pass(4 * time.Second)
 		w.want(model.HostError, model.InstanceError, "deleted on the platform")
-		if w.ready() == id || h.count("destroy") != 1 {
+		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "agent-" + id}) })
+		if w.ready() == id || h.count("destroy") != 0 {
 			w.t.Errorf("the deleted machine was not replaced; %d were destroyed", h.count("destroy"))
 		}
 		w.want(model.HostReady, model.InstanceRunning, "")

@@ -87,8 +87,9 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 	return nil, nil, nil
 }
 
-// Test lets the driver check the settings of a new platform, if it can. Error: Invalid, with one message per problem.
-func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform) error {
+// Test lets the driver check the settings of a new platform, if it can. admin is set for an administrator of the site.
+// Errors: Forbidden, Invalid (with one message per problem).
+func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error {
 	inherited, err := settings(r, lookup.OwnerOfOrganizationID(orgID))
 	if err != nil {
 		return err
@@ -105,6 +106,9 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 	}
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
 	driver, _ := d.choose(doc.Driver.ClassName, given)
+	if call.Reach.Unapproved = !admin; !admin && call.Reach.Local && isLocal(driver, call.Settings) {
+		return errLocalPlatform(doc.Name)
+	}
 	if tester, ok := driver.(drivers.Tester); ok {
 		if findings := tester.Test(ctx, call); len(findings) > 0 {
 			return &model.Error{Code: model.Invalid, Messages: findingLines(findings)}
@@ -114,9 +118,13 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 }
 
 // Check returns Conflict, with one message per problem, if the machine that the dry run tx has begun to provision cannot
-// be created. Problems that may pass are left to the job. It calls rendered before it waits for the platform.
+// be created, or the one that it has begun to destroy must stay. Problems that may pass are left to the job. It calls rendered before it waits for the platform.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
-	i, _ := state.Get[model.InstanceRow](tx, hostID)
+	i, ok := state.Get[model.InstanceRow](tx, hostID)
+	if !ok {
+		rendered()
+		return d.checkDestruction(ctx, tx, hostID)
+	}
 	w, ok := state.Get[model.MachineWork](tx, i.ID)
 	if !ok || w.Step != model.StepCheck || awaitsPredecessor(tx, w) {
 		return nil
@@ -149,4 +157,19 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		return refused
 	}
 	return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx, hostID, findingLines(findings)...)}
+}
+
+// checkDestruction returns Conflict if the driver would refuse to destroy the machine that a host had before the dry run tx.
+func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostID string) error {
+	i, ok := state.Get[model.InstanceRow](tx.Before(), hostID)
+	if !ok || i.Handle == "" {
+		return nil
+	}
+	driver, call, _ := d.CallFor(tx.Before(), i) // without a driver there is nothing to check
+	if checker, ok := driver.(drivers.DestroyChecker); ok {
+		if err := checker.CheckDestroy(ctx, call); drivers.IsFinal(err) {
+			return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx.Before(), hostID, model.PlainText(err.Error()))}
+		}
+	}
+	return nil
 }

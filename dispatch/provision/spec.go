@@ -59,7 +59,7 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	if err != nil {
 		return s, nil //nolint:nilerr // a host may have no distribution
 	}
-	s.Distribution = &drivers.Distribution{Name: dist.Name}
+	s.Distribution = &drivers.Distribution{Name: dist.Name, Origins: plan.PathOrigins(r, host)}
 	for _, f := range *dist.FileList() {
 		s.Distribution.Files = append(s.Distribution.Files, f.Name)
 		s.URLs[f.Name] = boot.FileURL(f.Name)

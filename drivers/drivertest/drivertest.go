@@ -22,8 +22,8 @@ type Subject struct {
 	Spec func(host string) drivers.Spec
 	// Call completes a call, with the settings of a platform for example; nil leaves it as it is.
 	Call func(c drivers.Call) drivers.Call
-	// Patience bounds how long a machine takes into a state; 0 is a minute.
-	Patience time.Duration
+	// Timeout is how long a machine may take to reach a state; 0 means a minute.
+	Timeout time.Duration
 	// Keeps says that machines outlive Destroy: they belong to somebody else.
 	Keeps bool
 	// Cut makes the connection to the platform break once, after the n-th message from now. The function that it returns
@@ -45,8 +45,8 @@ func (s Subject) call(name, handle string) drivers.Call {
 
 // Run runs the suite.
 func Run(t *testing.T, s Subject) {
-	if s.Patience == 0 {
-		s.Patience = time.Minute
+	if s.Timeout == 0 {
+		s.Timeout = time.Minute
 	}
 	if d := s.Driver.Describe(); d.Name == "" || d.Text == "" || d.EnrolWithin < 0 || d.StopWithin < 0 {
 		t.Errorf("it describes itself as %+v", d)
@@ -84,7 +84,7 @@ func (s Subject) made(t *testing.T, key, host string) drivers.Machine {
 // becomes waits for a state of a machine.
 func (s Subject) becomes(t *testing.T, key, handle string, want drivers.State) {
 	t.Helper()
-	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want), s.Patience, func(ctx context.Context) (bool, error) {
+	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want), s.Timeout, func(ctx context.Context) (bool, error) {
 		m, err := s.Driver.Status(ctx, s.call(key, handle))
 		if err == nil && m.State != want {
 			err = fmt.Errorf("it is %s", m.State)

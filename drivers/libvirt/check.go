@@ -14,7 +14,7 @@ const reserve = 256 << 20
 // Test implements drivers.Tester. It checks pool and network only if the settings differ from the defaults, since
 // hosts may name their own.
 func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
-	_, optionsErr := parseOptions(c.Settings, "")
+	o, optionsErr := parseOptions(c.Settings, "")
 	s, err := connect(ctx, c)
 	if err != nil {
 		return findings(err, optionsErr)
@@ -24,10 +24,12 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	if s.handle.Pool != "default" {
 		_, poolErr = s.findPool()
 	}
-	if name := s.settings.text(keyNetwork); name != "" && s.settings.text(keyBridge) == "" {
+	if name := s.settings.text(keyBridge); name != "" {
+		networkErr = s.checkBridge(name)
+	} else if name := s.settings.text(keyNetwork); name != "" {
 		networkErr = s.checkNetwork(name, false)
 	}
-	return findings(optionsErr, poolErr, networkErr)
+	return findings(optionsErr, poolErr, networkErr, s.checkMemory(o.memory))
 }
 
 // Check implements drivers.Checker.
@@ -40,7 +42,7 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	defer s.close()
 	p.session = s
 	storageErr := p.checkStorage(ctx) // sets the pool
-	if all := findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMAC()); len(all) > 0 {
+	if all := findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
 		return "", all
 	}
 	return s.handle.String(), nil
@@ -55,7 +57,7 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	}
 	errs, needed := []error{poolErr}, uint64(reserve)
 	var base *volume
-	if p.image != "" && poolErr == nil {
+	if p.image != "" && poolErr == nil && !p.forbidden {
 		errs = append(errs, p.withBase(func(v *volume) error {
 			base = v
 			return nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/url"
 	"path"
@@ -75,7 +76,7 @@ func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	case dom.active():
 		return p.machine(dom), nil
 	default:
-		return p.launch(ctx, modeInstalled, dom.doc.Name)
+		return p.launch(ctx, modeInstalled, dom)
 	}
 	work, err := p.pendingCopy()
 	if err != nil {
@@ -91,7 +92,7 @@ func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	if created, err := p.ensureDisk(ctx); created || err != nil {
 		return preparing(drivers.StepSeed, "writing the agent's token"), err
 	}
-	return p.launch(ctx, p.firstMode(), "")
+	return p.launch(ctx, p.firstMode(), nil)
 }
 
 // pendingCopy returns what is left of the step "image", or nil.
@@ -153,7 +154,9 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 		return false, cmp.Or(err, errors.New("another call has defined the machine meanwhile"))
 	}
 	if err = p.pool.deleteAll(p.part(partCopied)); err == nil && exists {
-		err = p.pool.delete(name)
+		if err = p.checkDiskUnused(p.pool, nil); err == nil {
+			err = p.pool.delete(name)
+		}
 	}
 	if err != nil {
 		return false, err
@@ -180,18 +183,23 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	return true, p.pool.touch(marker)
 }
 
-// launch writes the token, defines the domain and starts it. name is the domain's name if it is defined already.
-func (p *plan) launch(ctx context.Context, mode, name string) (m drivers.Machine, err error) {
+// launch writes the token, defines the domain and starts it. earlier is its present definition, or nil.
+func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m drivers.Machine, err error) {
 	doc, err := p.renderDomain(ctx, mode)
 	if err != nil {
 		return m, err
 	}
+	meta, err := p.metadata(mode, earlier)
+	if err != nil {
+		return m, err
+	}
+	meta.writeTo(doc)
 	p.call.Report(drivers.StepSeed, "writing the agent's token")
 	if err := p.handOver(ctx, doc); err != nil {
 		return m, err
 	}
 	p.call.Report(drivers.StepDefine, "defining the domain")
-	if err := p.defineAs(doc, name); err != nil {
+	if err := p.defineAs(doc, earlier); err != nil {
 		return m, err
 	}
 	dom, err := p.ownDomain()
@@ -221,13 +229,15 @@ func busWarning(bus []string) string {
 	return "; its agent cannot reach a bus on the loopback: start the server with --advertise or --public-bus-url"
 }
 
-func (p *plan) defineAs(doc *libvirtxml.Domain, name string) error {
+func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 	if err := p.fitToHypervisor(doc); err != nil {
 		return err
 	}
-	doc.Name = cmp.Or(name, doc.Name)
+	if earlier != nil {
+		doc.Name = earlier.doc.Name
+	}
 	err := p.define(doc)
-	if name == "" && hasCode(err, virt.ErrOperationFailed) { // another domain has the name
+	if earlier == nil && hasCode(err, virt.ErrOperationFailed) { // another domain has the name
 		doc.Name += "-" + strings.ToLower(p.call.Key[:8])
 		err = p.define(doc)
 	}
@@ -253,7 +263,7 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 	case done && dom.active():
 		return p.installing(dom, "the installer is done; waiting for its reboot"), p.forceReboot(dom, d.now())
 	case done:
-		return p.launch(ctx, modeInstalled, dom.doc.Name)
+		return p.launch(ctx, modeInstalled, dom)
 	case dom.meta.Retries < p.spec.Retries: // libvirt remembers why a domain stopped until it is undefined
 		return preparing(drivers.StepImage, "starting the installation again"), p.deleteDomain(dom)
 	case p.spec.Installer == drivers.InstallerFailed:
@@ -261,11 +271,11 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 	case dom.active():
 		return p.installing(dom, "the installer is running"), nil
 	case reason == virt.DomainShutoffShutdown:
-		return p.launch(ctx, modeInstalled, dom.doc.Name)
+		return p.launch(ctx, modeInstalled, dom)
 	case reason == virt.DomainShutoffDestroyed || reason == virt.DomainShutoffCrashed:
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was turned off during its installation: provision it again"))
 	}
-	return p.launch(ctx, modeInstall, dom.doc.Name)
+	return p.launch(ctx, modeInstall, dom)
 }
 
 // forceReboot turns the domain off if it was first called for it more than rebootTimeout ago.
@@ -285,7 +295,12 @@ func (p *plan) forceReboot(dom *domain, now time.Time) error {
 }
 
 // olderThan reports whether a number of seconds since 1970 is before limit.
-func olderThan(seconds string, limit time.Time) bool {
-	n, err := strconv.ParseFloat(seconds, 64)
-	return err == nil && n < float64(limit.Unix())
+func olderThan(text string, limit time.Time) bool { return seconds(text) < float64(limit.Unix()) }
+
+// seconds parses a number of seconds. Every comparison with the result for another text is false.
+func seconds(text string) float64 {
+	if n, err := strconv.ParseFloat(text, 64); err == nil {
+		return n
+	}
+	return math.NaN()
 }

@@ -1,11 +1,14 @@
 package libvirt
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -42,8 +45,8 @@ func (s *session) destroy(now time.Time) error {
 	if drivers.IsFinal(err) { // the pool no longer exists
 		return s.deleteOwnDomain()
 	}
-	if err == nil && own == nil {
-		err = s.checkDiskUnused(p)
+	if err == nil {
+		err = s.checkDiskUnused(p, own)
 	}
 	if err != nil {
 		return err
@@ -58,20 +61,83 @@ func (s *session) destroy(now time.Time) error {
 	return nil
 }
 
-// checkDiskUnused returns an error if somebody has given the machine's disk to another domain.
-func (s *session) checkDiskUnused(p *pool) error {
+// CheckDestroy implements drivers.DestroyChecker. It leaves all other errors to Destroy.
+func (*Driver) CheckDestroy(ctx context.Context, c drivers.Call) error {
+	s, err := connect(ctx, c)
+	if err != nil {
+		return nil //nolint:nilerr // Destroy reports it
+	}
+	defer s.close()
+	own, err := s.ownDomain()
+	if p, poolErr := s.findPool(); poolErr == nil && (err == nil || errors.Is(err, errNoDomain)) {
+		return s.checkDiskUnused(p, own)
+	}
+	return nil
+}
+
+func errDiskInUse(by, remedy string) error {
+	return drivers.Final(fmt.Errorf("the machine's disk is in use by %s, so Muster leaves it alone: %s", by, remedy))
+}
+
+// checkDiskUnused returns an error if anything but the machine's own domain needs its disk. own is that domain, or nil.
+func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	disks, err := p.parts(partDisk)
 	if len(disks) == 0 {
 		return err
 	}
-	var inUse error
-	err = s.eachDomain(func(d *domain) {
-		paths := storagePaths(d.doc)
-		if d.meta.Instance != s.call.Key && (slices.Contains(paths, p.path(disks[0].Name)) || slices.Contains(paths, p.path(s.loopPart(partDisk)))) {
-			inUse = drivers.Final(fmt.Errorf("the machine's disk is in use by the domain %s, so Muster leaves it alone: detach it there first", d.doc.Name))
-		}
+	names := []string{disks[0].Name, s.loopPart(partDisk)}
+	if err := s.checkOtherDomains(names); err != nil {
+		return err
+	}
+	volumes, err := s.volumes(func(name string) bool { // Muster's own are based on images only
+		_, ours := parseVolumeName(name)
+		return !ours
 	})
-	return cmp.Or(err, inUse)
+	for _, v := range volumes {
+		if slices.Contains(names, path.Base(v.backing)) {
+			return errDiskInUse("the volume "+v.path+", which is based on it", "delete that volume, or make it independent with qemu-img rebase -b ''")
+		}
+	}
+	if err != nil || s.endpoint.driver != driverQEMU || own != nil && own.active() {
+		return err
+	}
+	return s.checkUnlocked(disks[0])
+}
+
+// checkOtherDomains returns an error if the XML of another domain mentions one of the volumes: as a disk, a base or anything else.
+func (s *session) checkOtherDomains(volumes []string) error {
+	id, _ := uuidOf(s.call.Key) // the names of the volumes have it
+	all, _, err := s.rpc.ConnectListAllDomains(1, 0)
+	for _, ref := range all {
+		text, err := s.rpc.DomainGetXMLDesc(ref, 0)
+		if err != nil && !virt.IsNotFound(err) {
+			return wrap("read a domain", err)
+		}
+		if ref.UUID != id && slices.ContainsFunc(volumes, func(name string) bool { return strings.Contains(text, name) }) {
+			return errDiskInUse("the domain "+ref.Name, "detach it there first")
+		}
+	}
+	return wrap("list the domains", err)
+}
+
+// checkUnlocked returns an error if a process has the disk open, also on another hypervisor that shares the pool. libvirt does not
+// show QEMU's lock, but growing the disk by 0 bytes needs it.
+func (s *session) checkUnlocked(disk virt.StorageVol) error {
+	var head bytes.Buffer
+	err := s.receive(writerFunc(func(data []byte) (int, error) {
+		return head.Write(data[:min(len(data), qcow2Header-head.Len())])
+	}), func(w io.Writer) error { return s.rpc.StorageVolDownload(disk, w, 0, qcow2Header, 0) })
+	// A guest can give a raw disk a header that names any file of the hypervisor, which qemu-img would then resize.
+	if err == nil && head.Len() == qcow2Header && bytes.HasPrefix(head.Bytes(), []byte("QFI\xfb")) && !hasDataFile(head.Bytes()) {
+		err = s.rpc.StorageVolResize(disk, 0, virt.StorageVolResizeDelta)
+	}
+	switch {
+	case !refused(err):
+		return wrap("test the lock of the disk", err)
+	case strings.Contains(err.Error(), "another process using the image"):
+		return errDiskInUse("another process", "if the machine was migrated, destroy it on its new hypervisor, or keep it with muster machine forget")
+	}
+	return nil
 }
 
 func (s *session) deleteOwnDomain() error {

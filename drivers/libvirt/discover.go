@@ -38,7 +38,7 @@ func (s *session) discover() (found []drivers.Found, err error) {
 	if err != nil {
 		return nil, err
 	}
-	volumes, err := s.allVolumes()
+	volumes, err := s.volumes(func(string) bool { return true })
 	overlays, labels := map[string]int{}, map[string]string{} // by path
 	sizes := map[string]int64{}                               // by name
 	for _, v := range volumes {
@@ -89,12 +89,12 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 	return f
 }
 
-// allVolumes returns the volumes of all active pools, since an overlay may be in any of them.
-func (s *session) allVolumes() (volumes []*volume, err error) {
+// volumes returns the volumes with wanted names from all active pools, since an overlay may be in any of them.
+func (s *session) volumes(wanted func(name string) bool) (volumes []*volume, err error) {
 	pools, _, err := s.rpc.ConnectListAllStoragePools(1, virt.ConnectListStoragePoolsActive)
 	for _, ref := range pools {
-		if id, ok := strings.CutPrefix(ref.Name, namePrefix); ok && len(id) == len(digest("")) && ref.Name != s.handle.Pool {
-			continue // temporary
+		if isTemporaryPool(ref.Name) {
+			continue
 		}
 		p := &pool{s: s, ref: ref}
 		if err := p.refresh(); err != nil {
@@ -105,7 +105,7 @@ func (s *session) allVolumes() (volumes []*volume, err error) {
 			return nil, err
 		}
 		for _, ref := range all {
-			if isGoneMarker(ref.Name) {
+			if isGoneMarker(ref.Name) || !wanted(ref.Name) {
 				continue
 			}
 			if v, err := s.getVolume(ref); err != nil {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"regexp"
 
 	virt "github.com/digitalocean/go-libvirt"
 	"libvirt.org/go/libvirtxml"
@@ -35,13 +36,25 @@ type metadata struct {
 	Volumes      string `xml:"volumes,attr"` // the owner in their names
 	Mode         string `xml:"mode,attr"`
 	Retries      int    `xml:"retries,attr"` // of the job, when the domain was defined
+	Memory       int    `xml:"memory,attr"`  // the settings that the definition has; MiB
+	CPUs         int    `xml:"cpus,attr"`
+	Image        string `xml:"image,attr"`     // path of the disk's base image, or ""
+	ImageSize    uint64 `xml:"imageSize,attr"` // bytes
+	ImageTime    string `xml:"imageTime,attr"` // of its last modification, in seconds since 1970
 }
 
 // element returns the XML. libvirt needs a namespace prefix, which encoding/xml does not write.
 func (m metadata) element() string {
 	escape := html.EscapeString
-	return fmt.Sprintf(`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"/>`,
-		m.Instance, escape(m.Cluster), escape(m.Organization), escape(m.Pool), escape(m.Volumes), m.Mode, m.Retries)
+	return fmt.Sprintf(`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"`+
+		` memory="%d" cpus="%d" image="%s" imageSize="%d" imageTime="%s"/>`,
+		m.Instance, escape(m.Cluster), escape(m.Organization), escape(m.Pool), escape(m.Volumes), escape(m.Mode), m.Retries,
+		m.Memory, m.CPUs, escape(m.Image), m.ImageSize, escape(m.ImageTime))
+}
+
+// writeTo adds the element to a domain's XML, in place of an earlier one.
+func (m metadata) writeTo(doc *libvirtxml.Domain) {
+	doc.Metadata.XML = m.element() + regexp.MustCompile(`<muster:machine [^>]*/>`).ReplaceAllString(doc.Metadata.XML, "")
 }
 
 // domain is a domain as it was when it was read.
@@ -54,6 +67,15 @@ type domain struct {
 }
 
 func (d *domain) active() bool { return d.state != virt.DomainShutoff }
+
+// isSaved reports whether the domain is off and will resume from saved memory.
+func (s *session) isSaved(d *domain) (bool, error) {
+	if d.active() || s.endpoint.driver == driverLXC {
+		return false, nil
+	}
+	saved, err := s.rpc.DomainHasManagedSaveImage(d.ref, 0)
+	return saved != 0, wrap("look for saved memory", err)
+}
 
 // parseDomain parses domain XML. Devices and Metadata of the result are not nil.
 func parseDomain(text string) (*libvirtxml.Domain, error) {

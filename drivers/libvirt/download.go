@@ -173,10 +173,10 @@ func (p *plan) fetchInstaller(ctx context.Context) error {
 // fetchImage downloads the image and marks it as complete once it is verified.
 func (p *plan) fetchImage(ctx context.Context) error {
 	name, label := p.imageName(p.checksum), path.Base(publicURL(p.image))
-	if v, err := p.pool.completeImage(name); v != nil || err != nil {
+	if v, err := p.pool.verifiedImage(name); v != nil || err != nil {
 		return err // another call has just finished
 	}
-	if err := p.pool.deleteAll(name + okInfix); err != nil { // of an image that was deleted by hand
+	if err := p.pool.deleteAll(name + okInfix); err != nil { // of an image that was deleted or changed by hand
 		return err
 	}
 	resumed, err := p.fetch(ctx, download{setting: keyImage, url: p.image}, name, "copying image "+label)
@@ -229,7 +229,6 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 
 // checkFormat refuses a downloaded image that cannot boot, or that would show the guest other files of the hypervisor.
 func checkFormat(v *volume, head []byte) error {
-	const version, features, externalData = 7, 79, 1 << 2 // offsets and a flag in the header of qcow2
 	for _, magic := range []string{"\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
 			return invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
@@ -238,10 +237,19 @@ func checkFormat(v *volume, head []byte) error {
 	switch {
 	case v.format == formatRaw:
 		return nil
-	case v.format != formatQCOW2 || len(head) <= features:
+	case v.format != formatQCOW2 || len(head) < qcow2Header:
 		return invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw", strings.ToUpper(v.format))
-	case v.backing != "" || head[version] >= 3 && head[features]&externalData != 0:
+	case v.backing != "" || hasDataFile(head):
 		return invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
 	}
 	return nil
+}
+
+// qcow2Header is how many bytes hasDataFile needs.
+const qcow2Header = 80
+
+// hasDataFile reports whether the header of a qcow2 file says that its data is in another file.
+func hasDataFile(head []byte) bool {
+	const version, features, externalData = 7, 79, 1 << 2 // two offsets and a flag
+	return head[version] >= 3 && head[features]&externalData != 0
 }

@@ -28,6 +28,7 @@ const (
 	procFindVolume         = 95
 	procVolumeXML          = 99
 	procCloneVolume        = 125
+	procFindInterface      = 128
 	procOpenConsole        = 201
 	procUpload             = 208
 	procDownload           = 209
@@ -213,6 +214,9 @@ func (x *xdrScanner) reply(procedure uint32) {
 		x.text()
 	case procCreateVolume, procFindVolume, procCloneVolume:
 		volume()
+	case procFindInterface:
+		x.text()
+		x.text()
 	case procAuthList:
 		x.skip(number * x.word())
 	case procListDomains:

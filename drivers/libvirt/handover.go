@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"libvirt.org/go/libvirtxml"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // dirSuffix ends the names of volumes that are directories.
@@ -78,7 +80,7 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 
 // seed returns a disk for the data source NoCloud of cloud-init.
 func (p *plan) seed(ctx context.Context) ([]byte, error) {
-	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": hostname(p.spec.Host)}) // strings always encode
+	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": model.Hostname(p.spec.Host)}) // strings always encode
 	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
 	// the user's configuration, so no key of that replaces it.
 	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\nmkdir -p /etc/muster-agent\n" +
@@ -109,13 +111,6 @@ func isoImage(label string, files map[string][]byte) ([]byte, error) {
 	var image bytes.Buffer
 	err = cmp.Or(err, writer.WriteTo(&image, label), writer.Cleanup())
 	return image.Bytes(), wrap("create the seed", err)
-}
-
-// hostname turns the name of a host into one that a machine accepts.
-func hostname(name string) string {
-	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' })
-	name = strings.Join(words, "-")
-	return cmp.Or(strings.Trim(name[:min(len(name), 63)], ".-"), "host")
 }
 
 // CleanUp implements drivers.Cleaner.
@@ -149,7 +144,45 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 			return err
 		}
 	}
-	return p.deleteParts(partEnrol+"-", partSeed, partKernel, partInitrd, partMarker)
+	if err := p.deleteParts(partKernel, partInitrd, partMarker); err != nil {
+		return err
+	}
+	return s.deleteToken(p, d)
+}
+
+// deleteToken deletes the volumes of the token. It only empties them while the machine runs or its memory is saved: libvirt needs
+// the files to restore or migrate it. d may be nil.
+func (s *session) deleteToken(p *pool, d *domain) error {
+	if d == nil {
+		return p.deleteParts(partEnrol+"-", partSeed)
+	}
+	saved, err := s.isSaved(d)
+	if err != nil {
+		return err
+	}
+	if !saved && !d.active() {
+		return p.deleteParts(partEnrol+"-", partSeed)
+	}
+	volumes, err := p.parts(partEnrol+"-", partSeed)
+	names := map[string]bool{}
+	for _, v := range volumes {
+		names[v.Name] = true
+	}
+	files := storagePaths(d.doc) // an earlier call may have ended after it deleted a volume
+	for _, info := range d.doc.SysInfo {
+		for _, entry := range cmp.Or(info.FWCfg, &libvirtxml.DomainSysInfoFWCfg{}).Entry {
+			files = append(files, entry.File)
+		}
+	}
+	for _, file := range files {
+		if name := path.Base(file); name == s.part(partSeed) || strings.HasPrefix(name, s.part(partEnrol+"-")) {
+			names[name] = true
+		}
+	}
+	for name := range names {
+		err = cmp.Or(err, p.write(name, nil))
+	}
+	return err
 }
 
 // detachToken removes what handOver has added from the definition of a domain.

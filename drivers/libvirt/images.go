@@ -102,6 +102,9 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 			return drivers.Final(errors.New("only a disk in the format qcow2 can become an image"))
 		}
 	}
+	if err := s.checkImage(d.meta); err != nil {
+		return err
+	}
 	if d.active() {
 		if err := p.touch(s.part(partHalted)); err != nil {
 			return err

@@ -3,6 +3,8 @@
 package libvirt
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -39,7 +41,15 @@ func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
 		Name: "libvirt", Text: "virtual machines (KVM, QEMU) and containers (LXC) on a hypervisor with libvirt",
 		Connection: keyURL, EnrolWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: 5 * time.Minute,
+		AtStart:  []string{keyMemory, keyCPUs, keyAutostart},
+		AtCreate: []string{keyURL, keyPool, keyNetwork, keyBridge, keyType, keyHandover, keyCapacity, keyArch, keyFirmware, keyMAC},
 	}
+}
+
+// IsLocal implements drivers.Local.
+func (*Driver) IsLocal(all map[string]json.RawMessage) bool {
+	e, err := parseEndpoint(cmp.Or(settings(all).text(keyURL), defaultURL))
+	return err == nil && e.transport == viaUnix
 }
 
 // beginCopy reports whether an organization may start a download. It gets one at a time, so that no image is written

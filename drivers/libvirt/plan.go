@@ -22,6 +22,8 @@ type plan struct {
 	spec drivers.Spec
 	id   virt.UUID
 	pool *pool
+	// forbidden is set if the source names a file that must not even be looked at.
+	forbidden bool
 }
 
 // newPlan returns a plan without session and pool, also if settings are wrong.
@@ -29,7 +31,20 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	id, keyErr := uuidOf(c.Key)
 	o, optionsErr := parseOptions(c.Settings, c.Key)
 	src, sourceErr := parseSource(spec.Distribution)
-	return &plan{options: o, source: src, spec: spec, id: id}, errors.Join(keyErr, optionsErr, sourceErr, src.checkBoot())
+	p := &plan{options: o, source: src, spec: spec, id: id}
+	err := errors.Join(keyErr, optionsErr, sourceErr, src.checkBoot())
+	target := &session{call: c, settings: c.Settings}
+	if target.locate() != nil { // connect reports that
+		return p, err
+	}
+	if pathErr := src.checkPaths(target.endpoint.transport == viaUnix); pathErr != nil {
+		p.forbidden, err = true, errors.Join(err, pathErr)
+	}
+	// Root in a container is root on the hypervisor.
+	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && target.endpoint.driver == driverLXC && own.driver != driverLXC {
+		err = errors.Join(err, invalid(keyURL, "only a platform or an organization may ask for containers: create a platform with this URL"))
+	}
+	return p, err
 }
 
 // firstMode returns the mode in which the machine first starts.
@@ -58,7 +73,7 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		keyMemory:  p.memory, keyCPUs: p.cpus, keyCapacity: cmp.Or(p.capacity, defaultCapacity),
 		keyArch: p.arch, keyMAC: p.mac, keyFirmware: p.firmware,
 	}
-	if p.forcedType() != "" {
+	if vars["_type"] = nil; p.forcedType() != "" { // nil replaces the value of previews
 		vars["_type"] = p.forcedType()
 	}
 	if p.endpoint.path == "/system" { // SELinux lets libvirt write logs only there
@@ -66,6 +81,11 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 	}
 	paths := map[string]string{}
 	maps.Copy(paths, p.boot) // as they were checked: rendering them again may give other values
+	for _, key := range []string{keyKernel, keyInitrd} {
+		if isVolume(paths[key]) {
+			paths[key] = p.pool.path(paths[key])
+		}
+	}
 	for _, d := range p.installerDownloads() {
 		paths[d.setting] = p.pool.path(p.part(d.part))
 	}
@@ -91,10 +111,6 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 		return nil, invalid(domainFile, "the element <os> with <type> is missing")
 	}
 	doc.Type, doc.Name, doc.UUID = cmp.Or(p.forcedType(), doc.Type), cmp.Or(doc.Name, p.spec.Host), formatUUID(p.id)
-	doc.Metadata.XML = metadata{
-		Instance: p.call.Key, Cluster: p.call.Owner.Cluster, Organization: p.call.Owner.Organization,
-		Pool: p.handle.Pool, Volumes: p.handle.Owner, Mode: mode, Retries: p.spec.Retries,
-	}.element() + doc.Metadata.XML
 	if len(doc.Devices.Interfaces) > 0 {
 		doc.Devices.Interfaces[0].MAC = &libvirtxml.DomainInterfaceMAC{Address: p.mac}
 	}
@@ -102,6 +118,28 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 		doc.OnReboot = "destroy" // or the installer would start again
 	}
 	return doc, nil
+}
+
+// metadata returns the metadata of the domain. earlier is its present definition, or nil.
+func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
+	m := metadata{
+		Instance: p.call.Key, Cluster: p.call.Owner.Cluster, Organization: p.call.Owner.Organization,
+		Pool: p.handle.Pool, Volumes: p.handle.Owner, Mode: mode, Retries: p.spec.Retries, Memory: p.memory, CPUs: p.cpus,
+	}
+	if earlier != nil {
+		m.Image, m.ImageSize, m.ImageTime = earlier.meta.Image, earlier.meta.ImageSize, earlier.meta.ImageTime
+		return m, nil
+	}
+	if p.endpoint.driver != driverQEMU || p.image == "" { // a container has a copy
+		return m, nil
+	}
+	disk, err := p.pool.get(p.disk())
+	if disk == nil || disk.backing == "" {
+		return m, err
+	}
+	m.Image = disk.backing
+	m.ImageSize, m.ImageTime, err = p.pool.stat(m.Image)
+	return m, err
 }
 
 // fitToHypervisor leaves the choice of the emulator to libvirt if the template's does not exist, as with the
@@ -113,8 +151,10 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 	if p.endpoint.driver != driverQEMU {
 		return nil
 	}
-	_, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch), optional(doc.OS.Type.Machine), optional(doc.Type), 0)
+	text, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch), optional(doc.OS.Type.Machine), optional(doc.Type), 0)
 	switch {
+	case err == nil:
+		return fitToCapabilities(doc, text)
 	case !refused(err):
 		return wrap("read the hypervisor's capabilities", err)
 	case doc.Devices.Emulator != "":
@@ -122,6 +162,38 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 		return p.fitToHypervisor(doc)
 	}
 	return invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s", doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
+}
+
+// fitToCapabilities checks the number of processors. An emulated machine gets the best processor, since current systems do not
+// start on QEMU's default one.
+func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
+	caps := &libvirtxml.DomainCaps{VCPU: &libvirtxml.DomainCapsVCPU{}, CPU: &libvirtxml.DomainCapsCPU{}}
+	if err := parseXML(text, caps); err != nil {
+		return wrap("read the hypervisor's capabilities", err)
+	}
+	const best = "maximum" // since libvirt 7.1
+	if cpu := cmp.Or(doc.CPU, &libvirtxml.DomainCPU{}); doc.Type == driverQEMU && cpu.Model == nil && slices.Contains([]string{"", "host-passthrough", best}, cpu.Mode) {
+		doc.CPU, cpu.Mode = cpu, ""
+		if slices.ContainsFunc(caps.CPU.Modes, func(m libvirtxml.DomainCapsCPUMode) bool { return m.Name == best && m.Supported == "yes" }) {
+			cpu.Mode = best
+		}
+	}
+	if doc.VCPU != nil && caps.VCPU.Max > 0 && doc.VCPU.Value > caps.VCPU.Max {
+		return invalid(keyCPUs, "the hypervisor gives such a machine at most %d processors", caps.VCPU.Max)
+	}
+	return nil
+}
+
+// checkMemory returns an error if a virtual machine would have more MiB of memory than its hypervisor.
+func (s *session) checkMemory(memory int) error {
+	if s.endpoint.driver != driverQEMU { // for a container it is only a limit
+		return nil
+	}
+	_, kibibytes, _, _, _, _, _, _, err := s.rpc.NodeGetInfo()
+	if err == nil && uint64(memory) > kibibytes>>10 {
+		return invalid(keyMemory, "the hypervisor has only %d MiB of memory: give less than that", kibibytes>>10)
+	}
+	return wrap("read the hypervisor's memory", err)
 }
 
 func optional(text string) virt.OptString {

@@ -38,7 +38,7 @@ type volume struct {
 // findPool returns the pool of the handle without starting it.
 func (s *session) findPool() (*pool, error) {
 	ref, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
-	if hasCode(err, virt.ErrNoStoragePool) {
+	if hasCode(err, virt.ErrNoStoragePool) || isTemporaryPool(s.handle.Pool) { // that would open another call's directory
 		return nil, invalid(keyPool, "the pool %q does not exist: name another, or create it with: "+
 			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; virsh pool-autostart %[1]s", s.handle.Pool)
 	}
@@ -95,6 +95,11 @@ func (s *session) inDir(dir string, use func(*pool) error) (err error) {
 	return err
 }
 
+func isTemporaryPool(name string) bool {
+	id, ok := strings.CutPrefix(name, namePrefix)
+	return ok && len(id) == len(digest("")) && strings.Trim(id, "0123456789abcdef") == ""
+}
+
 func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	name := namePrefix + digest(dir)
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
@@ -141,6 +146,17 @@ func (p *pool) ofName(name string) virt.StorageVol {
 
 // get returns nil if the volume does not exist.
 func (p *pool) get(name string) (*volume, error) { return p.s.getVolume(p.ofName(name)) }
+
+// find is get for a file that a person may have copied into the directory, which libvirt does not notice by itself.
+func (p *pool) find(name string) (*volume, error) {
+	if v, err := p.get(name); v != nil || err != nil {
+		return v, err
+	}
+	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil {
+		return nil, wrap("look for "+name, err)
+	}
+	return p.get(name)
+}
 
 func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 	text, err := s.rpc.StorageVolGetXMLDesc(ref, 0)
@@ -215,7 +231,7 @@ func (p *pool) write(name string, content []byte) error {
 	if err := p.delete(name); err != nil {
 		return err
 	}
-	if err := p.touch(name); err != nil || p.s.endpoint.driver == driverTest { // which stores no content
+	if err := p.touch(name); err != nil || len(content) == 0 || p.s.endpoint.driver == driverTest { // which stores no content
 		return err
 	}
 	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.ofName(name), bytes.NewReader(content), 0, 0, 0))

@@ -1,6 +1,7 @@
 package libvirt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +66,9 @@ func (s *session) address(d *domain, mac string) string {
 func (d *domain) status() (state drivers.State, reason string) {
 	switch d.state {
 	case virt.DomainShutoff:
+		if virt.DomainShutoffReason(d.reason) == virt.DomainShutoffMigrated { // only its definition has stayed behind
+			return drivers.Gone, ""
+		}
 		return drivers.Stopped, map[virt.DomainShutoffReason]string{
 			virt.DomainShutoffCrashed: "it crashed",
 			virt.DomainShutoffFailed:  "it failed to start",
@@ -101,16 +105,22 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	case drivers.Start, drivers.Resume:
 		if a == drivers.Resume || d.active() {
 			err = s.resume(d)
-		} else if err = s.checkNetworks(d.doc, true); err == nil {
+		} else if err = s.prepareStart(d); err == nil {
 			_, err = s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
 		}
 	case drivers.Pause:
 		want, err = drivers.Paused, s.rpc.DomainSuspend(d.ref)
 	case drivers.Stop:
+		if err := s.setAutostart(d, false); err != nil {
+			return err
+		}
 		if want, err = drivers.Stopped, s.resume(d); err == nil {
 			err = s.rpc.DomainShutdown(d.ref)
 		}
 	case drivers.Off:
+		if err := cmp.Or(s.setAutostart(d, false), s.deleteSavedMemory(d)); err != nil {
+			return err
+		}
 		want, err = drivers.Stopped, s.turnOff(d)
 	case drivers.Reboot:
 		want, err = "", s.rpc.DomainReboot(d.ref, 0)
@@ -134,6 +144,25 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	return drivers.Final(fmt.Errorf("libvirt refuses the action %q: %s", a, explain(err)))
 }
 
+// setAutostart does nothing for a domain without a definition, which cannot start by itself.
+func (s *session) setAutostart(d *domain, on bool) error {
+	var flag int32
+	if on {
+		flag = 1
+	}
+	if err := s.rpc.DomainSetAutostart(d.ref, flag); !hasCode(err, virt.ErrOperationInvalid) {
+		return wrap("set autostart", err)
+	}
+	return nil
+}
+
+func (s *session) deleteSavedMemory(d *domain) error {
+	if saved, err := s.isSaved(d); !saved {
+		return err
+	}
+	return wrap("delete the saved memory", s.rpc.DomainManagedSaveRemove(d.ref, 0))
+}
+
 func (s *session) resume(d *domain) error {
 	switch d.state {
 	case virt.DomainRunning, virt.DomainShutdown:
@@ -151,14 +180,28 @@ func (s *session) turnOff(d *domain) error {
 	return s.rpc.DomainDestroy(d.ref)
 }
 
-// checkNetworks calls checkNetwork for the networks of a domain.
+// checkNetworks checks the networks and bridges of a domain. With start it starts the network that the settings name.
 func (s *session) checkNetworks(doc *libvirtxml.Domain, start bool) (err error) {
 	for _, card := range doc.Devices.Interfaces {
 		if card.Source != nil && card.Source.Network != nil {
 			err = errors.Join(err, s.checkNetwork(card.Source.Network.Network, start))
+		} else if card.Source != nil && card.Source.Bridge != nil {
+			err = errors.Join(err, s.checkBridge(card.Source.Bridge.Bridge))
 		}
 	}
 	return err
+}
+
+// checkBridge returns an error if libvirt knows that the hypervisor lacks an interface. Its driver for interfaces is optional.
+func (s *session) checkBridge(name string) error {
+	_, err := s.rpc.InterfaceLookupByName(name)
+	switch {
+	case hasCode(err, virt.ErrNoInterface):
+		return invalid(keyBridge, "the hypervisor has no bridge %q: create it, or name another", name)
+	case refused(err):
+		return nil
+	}
+	return wrap("find the bridge", err)
 }
 
 // checkNetwork returns an error unless a network is active or the settings name it. With start it starts that one.
@@ -169,6 +212,11 @@ func (s *session) checkNetwork(name string, start bool) error {
 	}
 	if err != nil {
 		return wrap("find the network", err)
+	}
+	if start && name == s.settings.text(keyNetwork) { // or the machine could not start with the hypervisor
+		if err := s.rpc.NetworkSetAutostart(network, 1); err != nil && !refused(err) {
+			return wrap("set autostart of the network", err)
+		}
 	}
 	if active, err := s.rpc.NetworkIsActive(network); active != 0 || err != nil {
 		return wrap("read the network", err)

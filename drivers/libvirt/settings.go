@@ -34,6 +34,7 @@ const (
 	keyFirmware   = "vm_firmware"
 	keyMAC        = "vm_mac"
 	keyBridge     = "vm_bridge"
+	keyAutostart  = "vm_autostart"
 
 	keyImage    = "image"
 	keyChecksum = "image.checksum"
@@ -77,6 +78,7 @@ func (*Driver) Defaults() drivers.Defaults {
 		{keyHandover, "Token handover", `"auto"`, oneOf(`"auto","seed","firmware"`), "auto: a cloud-init seed if the distribution has a file user-data, else firmware"},
 		{keyMemory, "Memory", `1024`, number, "in MiB"},
 		{keyCPUs, "Processors", `1`, number, "number of virtual processors"},
+		{keyAutostart, "Autostart", `true`, `{"type":"boolean"}`, "start with the hypervisor, unless the machine was stopped"},
 		{keyCapacity, "Disk size", `null`, number, "in MiB; default: the size of the image, or 10240"},
 		{keyArch, "Architecture", `"x86_64"`, text, "as libvirt names it"},
 		{keyFirmware, "Firmware", `"bios"`, oneOf(`"bios","uefi"`), "uefi needs OVMF on the hypervisor"},
@@ -109,6 +111,7 @@ func (s settings) text(key string) string {
 type options struct {
 	memory, cpus, capacity                    int // capacity is 0 unless it is set
 	arch, mac, domainType, handover, firmware string
+	autostart                                 bool
 }
 
 // parseOptions returns all errors at once, and defaults in place of wrong values.
@@ -138,6 +141,7 @@ func parseOptions(s settings, key string) (options, error) {
 		domainType: oneOf(keyType, "template", "kvm", "qemu"),
 		handover:   oneOf(keyHandover, "auto", "seed", "firmware"),
 		firmware:   oneOf(keyFirmware, "bios", "uefi"),
+		autostart:  oneOf(keyAutostart, "true", "false") == "true",
 	}
 	// Exported templates do not escape these values, and the operator of a single host can set them.
 	for _, key := range []string{keyArch, keyBridge} {

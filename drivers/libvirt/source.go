@@ -6,6 +6,7 @@ import (
 	"crypto/sha512"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"hash"
 	"maps"
 	"path"
@@ -13,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // source says where a machine's operating system comes from: an image, an installer, or neither.
@@ -21,16 +23,25 @@ type source struct {
 	kernel, initrd             string
 	files                      []string
 	boot                       map[string]string // the settings for kernel, initrd and parameters, by key
+	origins                    map[string]model.PathOrigin
 }
 
-func isURL(text string) bool { return strings.Contains(text, "://") }
+// isVolume reports whether a value is the name of a volume of the pool.
+func isVolume(text string) bool {
+	return text != "" && text != "." && text != ".." && !strings.Contains(text, "/")
+}
+
+func isURL(text string) bool {
+	scheme, _, ok := strings.Cut(text, "://")
+	return ok && scheme != "" && !strings.Contains(scheme, "/")
+}
 
 func parseSource(d *drivers.Distribution) (source, error) {
 	if d == nil {
 		return source{}, nil
 	}
 	s := settings(d.Settings)
-	src := source{image: strings.TrimPrefix(s.text(keyImage), "file://"), files: d.Files, boot: map[string]string{}}
+	src := source{image: strings.TrimPrefix(s.text(keyImage), "file://"), files: d.Files, boot: map[string]string{}, origins: d.Origins}
 	for _, key := range []string{keyKernel, keyInitrd, keyArgs} {
 		if s[key] != nil {
 			src.boot[key] = s.text(key)
@@ -69,6 +80,29 @@ func (s source) checkBoot() (err error) {
 	return err
 }
 
+// checkPaths refuses files of the hypervisor that their author may not name. libvirt would show such a file to the guest, and
+// give it to QEMU's user. local is set if the hypervisor is the node.
+func (s source) checkPaths(local bool) (err error) {
+	places := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
+	for _, d := range s.installerDownloads() {
+		delete(places, d.setting)
+	}
+	for _, key := range slices.Sorted(maps.Keys(places)) {
+		switch place := places[key]; {
+		case place == "", isVolume(place), key == keyImage && isURL(place):
+		case slices.Contains(strings.Split(place, "/"), ".."):
+			err = errors.Join(err, invalid(key, "give a path without .."))
+		case s.origins[key] < model.PathFromDistribution:
+			err = errors.Join(err, invalid(key, "only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
+				"elsewhere give a URL, or the name of a volume of the pool"))
+		case local && s.origins[key] < model.PathFromAdministrator:
+			err = errors.Join(err, invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
+				"ask one, or give a URL, or the name of a volume of the pool"))
+		}
+	}
+	return err
+}
+
 func belowMirror(s settings, key string) string {
 	place, mirror := s.text(key), s.text(keyMirror)
 	if place == "" || mirror == "" || isURL(place) {
@@ -101,6 +135,57 @@ func (p *pool) completeImage(name string) (*volume, error) {
 	return p.get(name)
 }
 
+// verifiedImage is completeImage, but also returns nil if the image was modified after it was verified.
+func (p *pool) verifiedImage(name string) (*volume, error) {
+	markers, err := p.list(name + okInfix)
+	if len(markers) == 0 {
+		return nil, err
+	}
+	marker, markerErr := p.s.getVolume(markers[0])
+	v, err := p.get(name)
+	if marker == nil || v == nil || seconds(v.modified) > seconds(marker.modified) {
+		return nil, cmp.Or(markerErr, err)
+	}
+	return v, nil
+}
+
+// stat returns the size and the modification time of a file of the hypervisor, in any directory.
+func (p *pool) stat(file string) (size uint64, modified string, err error) {
+	in := func(dir *pool) error {
+		v, err := dir.find(path.Base(file))
+		if v == nil {
+			return cmp.Or(err, drivers.Final(fmt.Errorf("the machine's base image %s does not exist: restore it", file)))
+		}
+		modified = v.modified
+		size, err = p.s.fileSize(v.ref)
+		return err
+	}
+	if path.Dir(file) == p.dir {
+		err = in(p)
+	} else {
+		err = p.s.inDir(path.Dir(file), in)
+	}
+	return size, modified, err
+}
+
+// checkImage returns an error if the base image of a machine's disk has changed. The disk holds only the blocks that differ from
+// the image, so the guest would read a mixture of two file systems, and damage its own.
+func (s *session) checkImage(m metadata) error {
+	if m.Image == "" {
+		return nil
+	}
+	p, err := s.openPool()
+	if err != nil {
+		return err
+	}
+	size, modified, err := p.stat(m.Image)
+	if err != nil || size == m.ImageSize && modified == m.ImageTime {
+		return err
+	}
+	return drivers.Final(fmt.Errorf("the machine's base image %s has changed, and would corrupt its disk: restore the original file of %d bytes, "+
+		"then run: touch -d @%s %[1]s", m.Image, m.ImageSize, m.ImageTime))
+}
+
 // withBase calls use with the volume of the image, or with nil if it has yet to be downloaded.
 func (p *plan) withBase(use func(*volume) error) error {
 	in := func(pool *pool) error {
@@ -126,9 +211,9 @@ func (p *plan) withBase(use func(*volume) error) error {
 
 func (p *plan) findBase(pool *pool) (*volume, error) {
 	if isURL(p.image) {
-		return pool.completeImage(p.imageName(p.checksum))
+		return pool.verifiedImage(p.imageName(p.checksum))
 	}
-	name, get := path.Base(p.image), pool.get
+	name, get := path.Base(p.image), pool.find
 	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
 		if n.key != imageKey || !p.owns(n) {
 			return nil, invalid(keyImage, "%s is not an image of this organization", name)
@@ -136,11 +221,6 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 		get = pool.completeImage
 	}
 	v, err := get(name)
-	if v == nil && err == nil { // libvirt does not notice a file that was copied into the directory
-		refreshErr := p.rpc.StoragePoolRefresh(pool.ref, 0)
-		v, err = get(name)
-		err = cmp.Or(err, wrap("look for the image", refreshErr))
-	}
 	switch {
 	case err != nil:
 		return nil, err

@@ -1,11 +1,16 @@
 package libvirt
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
 	virt "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
 )
 
 const (
@@ -14,6 +19,56 @@ const (
 )
 
 var errInitUnknown = errors.New("libvirt has lost contact with the container while starting it")
+
+// prepareStart checks that a domain which is off can start, and applies the settings that may change.
+func (s *session) prepareStart(d *domain) error {
+	o, err := parseOptions(s.settings, s.call.Key)
+	if err != nil {
+		return err
+	}
+	if err := s.checkImage(d.meta); err != nil {
+		return err
+	}
+	if err := s.checkNetworks(d.doc, true); err != nil {
+		return err
+	}
+	if err := s.resize(d, o); err != nil {
+		return err
+	}
+	return s.setAutostart(d, o.autostart && d.meta.Mode != modeInstall)
+}
+
+// resize gives a domain the memory and processors of its settings, if these have changed. So what a template or a person has
+// written stays until then.
+func (s *session) resize(d *domain, o options) error {
+	if d.meta.Memory == o.memory && d.meta.CPUs == o.cpus {
+		return nil
+	}
+	if saved, err := s.isSaved(d); saved || err != nil { // it resumes as it was
+		return err
+	}
+	doc, err := s.domainXML(d.ref, virt.DomainXMLInactive|virt.DomainXMLSecure)
+	if err != nil {
+		return wrap("read the domain", err)
+	}
+	if d.meta.Memory != o.memory {
+		if err := s.checkMemory(o.memory); err != nil {
+			return err
+		}
+		doc.Memory, doc.CurrentMemory = &libvirtxml.DomainMemory{Value: uint(o.memory), Unit: "MiB"}, nil
+	}
+	if d.meta.CPUs != o.cpus {
+		doc.VCPU = cmp.Or(doc.VCPU, &libvirtxml.DomainVCPU{})
+		doc.VCPU.Value, doc.VCPU.Current = uint(o.cpus), 0
+	}
+	d.meta.Memory, d.meta.CPUs = o.memory, o.cpus
+	d.meta.writeTo(doc)
+	s.call.Report(drivers.StepStart, fmt.Sprintf("applying %s = %d and %s = %d", keyMemory, o.memory, keyCPUs, o.cpus))
+	if err = s.define(doc); refused(err) {
+		return invalid(keyMemory+", "+keyCPUs, "libvirt refuses the change: %s", explain(err))
+	}
+	return wrap("define the domain", err)
+}
 
 // startDomain calls create to start a domain. It repeats that if a container loses one of two races on a busy hypervisor: another one
 // takes its loop device, or libvirt misses its first message. libvirt could then neither shut it down nor notice its end.

@@ -27,6 +27,19 @@ const (
 // FlavorImage is the setting that names a disk image. A distribution that has it needs no installer.
 const FlavorImage = "image"
 
+// PathKeys returns the settings of a distribution that may name a file on a platform.
+func PathKeys() []string { return []string{FlavorImage, FlavorKernel, FlavorInitrd} }
+
+// PathOrigin says who has chosen the value of one of PathKeys. A greater origin is trusted more.
+type PathOrigin int
+
+// The origins of a path.
+const (
+	PathFromElsewhere     PathOrigin = iota // from another level, also through a link or a variable
+	PathFromDistribution                    // from the distribution itself
+	PathFromAdministrator                   // from the distribution, where an administrator of the site has set it
+)
+
 // Spellings returns all keys that mean the same setting of a distribution as key, the current one first.
 func Spellings(key string) []string {
 	for _, keys := range [][]string{

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"strings"
 	"time"
 )
@@ -167,4 +168,16 @@ func (b *LooseBool) UnmarshalJSON(data []byte) error {
 		return nil
 	}
 	return Errorf(Invalid, "createDistribution: give true or false, not %s", data)
+}
+
+// Hostname turns the name of a host into one that a machine accepts: at most 63 lower-case letters, digits, dashes and dots (RFC 1123).
+func Hostname(name string) string {
+	var labels []string
+	for label := range strings.SplitSeq(strings.ToLower(name), ".") {
+		if words := strings.FieldsFunc(label, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }); len(words) > 0 {
+			labels = append(labels, strings.Join(words, "-"))
+		}
+	}
+	name = strings.Join(labels, ".")
+	return cmp.Or(strings.TrimRight(name[:min(len(name), 63)], ".-"), "host")
 }

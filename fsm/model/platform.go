@@ -60,6 +60,8 @@ func (p *Platform) Validate() error {
 type PlatformRow struct {
 	Templated
 	Document Platform `json:"document"`
+	// Approved marks a platform on the node itself. An administrator of the site has set it up, and nobody else may change it.
+	Approved bool `json:"approved,omitempty"`
 }
 
 // Table names the table of platforms.

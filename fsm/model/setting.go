@@ -207,6 +207,8 @@ type SettingRow struct {
 	Link     string          `json:"link,omitempty"`
 	Property string          `json:"property,omitempty"`
 	Schema   json.RawMessage `json:"schema,omitempty"`
+	// Approved marks an address or path that an administrator of the site has written, and that may therefore lead to the node itself.
+	Approved bool `json:"approved,omitempty"`
 }
 
 // Table names the table of settings.

@@ -45,7 +45,7 @@ const (
 )
 
 // DeletedOnPlatform is the error of an instance whose machine no longer exists.
-const DeletedOnPlatform = "the machine was deleted on the platform: provision the host for a new one"
+const DeletedOnPlatform = "the machine was deleted on the platform, or migrated: provision the host for a new one, or keep it with muster machine forget"
 
 // currentWork returns the work with a mark for a change, unless it has failed or was replaced.
 func currentWork(tx *state.Tx, instanceID, mark string) (*model.MachineWork, bool) {

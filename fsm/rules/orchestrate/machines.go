@@ -25,9 +25,9 @@ type DriverInfo struct {
 }
 
 // Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then on. It
-// also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform.
+// also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform, whose disks stay.
 // driver returns a driver by the class that the platform names. Errors:
-// NotFound (the host), Conflict (no platform, no driver, there is a machine).
+// NotFound (the host), Conflict (no platform, no driver, there is a machine, its agent is connected).
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -37,11 +37,32 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 		if !i.Gone {
 			return provisionAgain(tx, h, i)
 		}
-		if err := Destroy(tx, orgID, hostID); err != nil { // its disks may be left
+		if err := checkNotMigrated(tx, h, i); err != nil {
+			return err
+		}
+		if err := DeleteInstance(tx, orgID, hostID); err != nil {
+			return err
+		}
+		// Muster has not deleted the machine, so it does not know who needs its disks.
+		if err := notify.MachineNote(tx, i, "platform", "what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
 		}
 	}
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
+}
+
+// checkNotMigrated returns Conflict if a machine has left its platform, but its agent is connected.
+func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) error {
+	if !i.Gone {
+		return nil
+	}
+	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
+		if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
+			return model.Errorf(model.Conflict, "the machine of host %q is no longer on its platform, but its agent is connected, so it probably runs elsewhere "+
+				"on the same disk: keep it with muster machine forget, or turn it off and wait until its agent is disconnected", h.Name)
+		}
+	}
+	return nil
 }
 
 // Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's agent has
@@ -311,7 +332,7 @@ func checkHasAgent(r state.Reader, h *model.HostRow) error {
 }
 
 // Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the driver. A
-// machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked).
+// machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked, or was migrated).
 func Destroy(tx *state.Tx, orgID, hostID string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
@@ -319,6 +340,9 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	}
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
+		return err
+	}
+	if err := checkNotMigrated(tx, h, i); err != nil {
 		return err
 	}
 	if err := DeleteInstance(tx, orgID, hostID); err != nil {

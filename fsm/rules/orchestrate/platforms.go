@@ -33,7 +33,7 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 	return p, updateTemplated(tx, p, func() (name string, err error) {
 		class := p.Document.Driver.ClassName
 		p.Document, err = model.Merge(p.Document, patch)
-		if err == nil && p.Document.Driver.ClassName != class && hasMachines(tx.Untracked(), p) {
+		if err == nil && p.Document.Driver.ClassName != class && HasMachines(tx.Untracked(), p) {
 			err = model.Errorf(model.Conflict, "platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
 		}
 		p.Document.ClearServerFields()
@@ -42,8 +42,8 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 	})
 }
 
-// hasMachines reports whether a host has a machine that the platform's driver has created.
-func hasMachines(r state.Reader, p *model.PlatformRow) bool {
+// HasMachines reports whether a host has a machine that the platform's driver has created.
+func HasMachines(r state.Reader, p *model.PlatformRow) bool {
 	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
 		if i.PlatformID == p.ID && i.Handle != "" {
 			return true

@@ -166,7 +166,24 @@ func (m *machineData) with(settings variables, token string) variables {
 	} {
 		out[name] = model.ToJSON(value)
 	}
+	out["_network"] = model.ToJSON(cmp.Or(textOf(settings["libvirt.network"]), "default"))
+	if kind := domainType(settings); kind != "" {
+		out["_type"] = model.ToJSON(kind)
+	}
 	return out
+}
+
+// domainType returns the type that the libvirt driver gives a domain whatever its template says, or "".
+func domainType(settings variables) string {
+	for _, kind := range []string{"lxc", "test"} {
+		if strings.HasPrefix(textOf(settings["libvirt.connectUrl"]), kind) {
+			return kind
+		}
+	}
+	if kind := textOf(settings["libvirt.type"]); kind == "kvm" || kind == "qemu" {
+		return kind
+	}
+	return ""
 }
 
 // isTemplate reports whether the value of a key of the distribution is rendered. Secrets are not, nor are settings that the host has for
@@ -281,6 +298,11 @@ func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow
 	vars := m.with(own.vars, boot.Token)
 	for name, value := range boot.Vars {
 		vars[name] = model.ToJSON(value)
+	}
+	for _, key := range model.PathKeys() {
+		if m.distribution.vars[key] == nil { // another spelling is then an application's setting, which no driver has checked
+			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool { return model.Spellings(name)[0] == key })
+		}
 	}
 	var replaced variables
 	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // what is no object replaces nothing

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -33,6 +34,7 @@ func (o *HostPlan) Machine() []model.PlanTask {
 				t.Note = o.unknownProperties()
 			} else {
 				t.Diff, t.Note = o.differ(f.Name, nil, is, false, true)
+				t.Note = cmp.Or(t.Note, o.replacedType(owner, is))
 			}
 			out = append(out, t)
 		}
@@ -44,6 +46,19 @@ func (o *HostPlan) Machine() []model.PlanTask {
 		add(d, lookup.OwnerOf(ctx))
 	}
 	return out
+}
+
+// replacedType returns a note if a rendered file is domain XML whose type the driver will replace, or "".
+func (o *HostPlan) replacedType(owner model.Owner, content []byte) string {
+	written := regexp.MustCompile(`<domain\s[^>]*?\btype=['"](\w+)`).FindSubmatch(content)
+	if written == nil {
+		return ""
+	}
+	_, settings := resolveVariables(o.After, owner, o.masked)
+	if kind := domainType(settings); kind != "" && kind != string(written[1]) {
+		return "the driver replaces the domain's type by " + kind
+	}
+	return ""
 }
 
 // unknownProperties returns a note if a file may fail because the properties of its machine are unknown, or "".

@@ -109,6 +109,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
 		about.Set("environment", freemarker.Text(env.Name))
 	}
+	about.Set("hostname", freemarker.Text(model.Hostname(host.Name)))
 	about.Set("name", freemarker.Text(host.Name))
 	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
 	about.Set("uuid", freemarker.Text(host.ID))

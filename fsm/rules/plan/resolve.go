@@ -118,6 +118,11 @@ func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	return resolveOwner(r, o), nil
 }
 
+// ResolveKey returns the effective value of one key at an owner, and whether it has one.
+func ResolveKey(r state.Reader, o model.Owner, key string) (Effective, bool) {
+	return resolveKey(r, ChainOf(r, o), key, nil)
+}
+
 func resolveOwner(r state.Reader, o model.Owner) []Effective { return listedChain(r, o).resolve(r) }
 
 // resolve returns the effective settings, by key.

@@ -27,7 +27,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
-	r.enrol("web1")
+	agent := r.enrol("web1")
 	r.run("machine reboot web1 --wait")
 	r.virsh("test", "suspend "+uuid(old))
 	r.waitInstance("web1", "PAUSED")
@@ -38,8 +38,15 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r.waitInstance("web1", "deleted on the platform")
 	t.Logf("reported after %s", time.Since(deleted))
 	r.waitState("web1", model.HostError)
+	if err := agent.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	r.waitInstance("web1", "agent Down")
 	r.run("machine provision web1")
 	second := r.waitInstance("web1", awaitsAgent).UUID
+	if out := r.run("platform clean lab --yes"); !strings.Contains(out, ".disk") {
+		t.Errorf("the disk of the deleted machine was no orphan:\n%s", out)
+	}
 	if r.wantOnly("test", second); second == old {
 		t.Error("the new machine has the id of the deleted one")
 	}

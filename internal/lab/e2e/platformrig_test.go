@@ -35,7 +35,8 @@ import (
 // platformRig is a site that runs on a hypervisor.
 type platformRig struct {
 	*rig
-	hv *hypervisor.Hypervisor
+	hv    *hypervisor.Hypervisor
+	login []string // environment of commands for another user than the administrator
 }
 
 // startHypervisor starts libvirtd, and holds a connection: test:///default forgets everything without one.
@@ -65,6 +66,7 @@ func (r *platformRig) try(line string, more ...string) (string, error) {
 	cmd := r.hv.Command(r.ctx, slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
+	cmd.Env = append(cmd.Env, r.login...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -136,7 +138,7 @@ func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
 	err := poll.Wait(r.ctx, host+" to show "+part, limit, func(context.Context) (bool, error) {
 		i = model.Instance{}
 		r.call(client.Op{Name: "host.instance.show", Params: r.params("host", host)}, &i)
-		return strings.Contains(string(i.State)+i.Waiting+i.Error, part), nil
+		return strings.Contains(string(i.State)+i.Waiting+i.Error+" agent "+i.SynapseState, part), nil
 	})
 	if err != nil {
 		r.t.Fatalf("%v: %+v\n%s", err, i, r.run("host timeline "+host))
@@ -156,19 +158,20 @@ func (r *platformRig) provision(host string) string {
 }
 
 // enrol starts an agent with the token of a host's machine, since the machines of the test driver run nothing.
-func (r *platformRig) enrol(host string) {
+func (r *platformRig) enrol(host string) (agent *site.Agent) {
 	r.t.Helper()
 	file := filepath.Join(r.dir, host+".token")
 	var token spec.EnrolToken
 	r.call(client.Op{Name: "host.machine.token", Params: r.params("host", host)}, &token)
 	err := os.WriteFile(file, []byte(token.Token), 0o600)
 	if err == nil {
-		_, err = r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: file, Root: r.t.TempDir(), Prefix: r.hv.Prefix()})
+		agent, err = r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: file, Root: r.t.TempDir(), Prefix: r.hv.Prefix()})
 	}
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.waitState(host, model.HostReady)
+	return agent
 }
 
 // waitForWork waits until the organization's work on machines satisfies done.

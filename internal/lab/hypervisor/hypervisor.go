@@ -44,6 +44,7 @@ type Hypervisor struct {
 	Pool string
 
 	dir    string
+	config []string
 	groups []string // directories of the daemon's control group
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -72,24 +73,42 @@ func Start(ctx context.Context, config ...string) (*Hypervisor, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Hypervisor{dir: dir, Socket: dir + "/run/libvirt/libvirt-sock", Pool: dir + PoolPath, exited: make(chan struct{})}
-	if err = h.launch(config); err == nil {
-		err = h.waitUntilReady(ctx)
-	}
-	if err != nil {
-		log, _ := os.ReadFile(dir + "/log")
+	h := &Hypervisor{dir: dir, config: config, Socket: dir + "/run/libvirt/libvirt-sock", Pool: dir + PoolPath}
+	if err := h.boot(ctx); err != nil {
 		h.Close()
-		return nil, fmt.Errorf("start libvirtd: %w\n%s", err, log)
+		return nil, err
 	}
 	return h, nil
 }
 
-func (h *Hypervisor) launch(config []string) error {
+// Reboot kills the daemon with its machines, and starts it with the files that a reboot keeps. It gets a new network namespace.
+func (h *Hypervisor) Reboot(ctx context.Context) error {
+	h.kill()
+	if err := os.RemoveAll(h.dir + "/run"); err != nil {
+		return err
+	}
+	return h.boot(ctx)
+}
+
+func (h *Hypervisor) boot(ctx context.Context) error {
+	err := h.launch()
+	if err == nil {
+		err = h.waitUntilReady(ctx)
+	}
+	if err != nil {
+		log, _ := os.ReadFile(h.dir + "/log")
+		return fmt.Errorf("start libvirtd: %w\n%s", err, log)
+	}
+	return nil
+}
+
+func (h *Hypervisor) launch() error {
+	h.exited = make(chan struct{})
 	cache, err := cacheDir()
 	if err != nil {
 		return err
 	}
-	if err := writeFile(h.dir+"/etc/libvirt/libvirtd.conf", strings.Join(config, "\n")+"\n"); err != nil {
+	if err := writeFile(h.dir+"/etc/libvirt/libvirtd.conf", strings.Join(h.config, "\n")+"\n"); err != nil {
 		return err
 	}
 	if err := h.createGroups(); err != nil {
@@ -226,6 +245,11 @@ func (h *Hypervisor) Run(ctx context.Context, script string, args ...string) (st
 
 // Close kills the daemon with its machines and deletes its files.
 func (h *Hypervisor) Close() {
+	h.kill()
+	_ = os.RemoveAll(h.dir)
+}
+
+func (h *Hypervisor) kill() {
 	if h.cmd != nil && h.cmd.Process != nil {
 		_ = h.cmd.Process.Kill()
 		h.walkGroups(func(dir string) { // a paused container cannot be killed
@@ -234,7 +258,7 @@ func (h *Hypervisor) Close() {
 		<-h.exited
 	}
 	h.walkGroups(func(dir string) { _ = os.Remove(dir) })
-	_ = os.RemoveAll(h.dir)
+	h.cmd, h.groups = nil, nil
 }
 
 // walkGroups visits the daemon's control groups, children first.

@@ -56,8 +56,11 @@ cat >qemu/networks/default.xml <<END
 </network>
 END
 echo "<pool type='dir'><name>default</name><target><path>/var/lib/libvirt/images</path></target></pool>" >storage/default.xml
-ln -s ../default.xml qemu/networks/autostart
-ln -s ../default.xml storage/autostart
+if [ ! -e booted ]; then
+	ln -s ../default.xml qemu/networks/autostart
+	ln -s ../default.xml storage/autostart
+	touch booted
+fi
 
 listen=
 if grep -q '^listen_tls = 1' libvirtd.conf; then listen=--listen; fi

@@ -176,7 +176,10 @@ func TestMachineWithAFullDiskIsPausedWithTheReason(t *testing.T) {
 	image := make([]byte, 2<<20) // its boot sector writes to the disk through the BIOS
 	copy(image, "\xb8\x01\x03\xb9\x01\x00\xba\x80\x00\xcd\x13\xf4\xeb\xfd")
 	copy(image[510:], "\x55\xaa")
+	blank, err := os.Stat(r.Pool + "/blank.img")
+	r.must(err)
 	r.must(os.WriteFile(r.Pool+"/blank.img", image, 0o644))
+	r.must(os.Chtimes(r.Pool+"/blank.img", blank.ModTime(), blank.ModTime())) // or the machine would not start
 	r.must(r.driver.Power(t.Context(), c, drivers.Start))
 	r.wait(func() error {
 		m, err := r.driver.Status(t.Context(), c)

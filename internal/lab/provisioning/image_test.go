@@ -126,6 +126,7 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 	r := newRig(t, "qemu")
 	r.useInstaller()
 	ctx, c, spec := t.Context(), r.create("web1"), r.spec("web1")
+	r.must(lacks(r.virsh("list --no-autostart --name"), "web1"))
 	r.virsh("destroy web1")
 	_, err := r.driver.Create(ctx, c, spec)
 	r.final(err, "turned off during its installation")
@@ -136,6 +137,7 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 		r.must(err)
 		return lacks(string(m.State), "running")
 	})
+	r.must(lacks(r.virsh("list --autostart --name"), "web1"))
 	console, w := io.Pipe()
 	defer console.Close()
 	go func() { w.CloseWithError(r.driver.Output(ctx, c, w)) }()
@@ -143,7 +145,7 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 	_, err = bufio.NewReader(console).ReadString('!')
 	r.must(err)
 	r.must(r.driver.CleanUp(ctx, c))
-	if left := r.inPool("muster-*"); len(left) != 1 || strings.Contains(r.virsh("dumpxml web1"), "<kernel>") {
+	if left := r.inPool("muster-*"); len(left) != 1+len(r.tokenVolumes()) || strings.Contains(r.virsh("dumpxml web1"), "<kernel>") {
 		t.Errorf("the installer is still there: %v", left)
 	}
 

@@ -89,20 +89,23 @@ func encode(v values) map[string]json.RawMessage {
 // newCall returns the call for a new machine.
 func (r *rig) newCall() drivers.Call {
 	return drivers.Call{
-		Key: model.NewID(), Settings: encode(r.settings), Reach: drivers.Reach{Local: true},
+		Key: model.NewID(), Settings: encode(r.settings), Reach: drivers.Reach{Local: true}, Connection: r.URL(r.kind),
 		Owner: drivers.Owner{Cluster: "cluster", Organization: "ours"},
 	}
 }
 
 func (r *rig) spec(host string) drivers.Spec {
 	return drivers.Spec{
-		Host: host, Token: "the-token", Bus: []string{"amqps://192.0.2.1"}, Distribution: &drivers.Distribution{Settings: encode(r.distribution)},
+		Host: host, Token: "the-token", Bus: []string{"amqps://192.0.2.1"},
+		Distribution: &drivers.Distribution{Settings: encode(r.distribution), Origins: map[string]model.PathOrigin{
+			"image": model.PathFromAdministrator, "vmlinuzPath": model.PathFromAdministrator,
+		}},
 		Render: func(ctx context.Context, _ drivers.FileOf, name string, vars values) ([]byte, error) {
 			distribution := maps.Clone(r.distribution)
 			for key, path := range vars["_distribution"].(map[string]string) {
 				distribution[key] = path
 			}
-			vars["_host"], vars["_distribution"] = values{"name": host}, distribution
+			vars["_host"], vars["_distribution"], vars["vm_bridge"] = values{"name": host}, distribution, r.settings["vm_bridge"]
 			text, _ := json.Marshal(vars)
 			data, err := freemarker.DecodeJSON(text)
 			r.must(err)

@@ -136,7 +136,11 @@ func (s *siteRig) provisionAndHideToken() {
 func (s *siteRig) waitForCleanUp() {
 	s.t.Helper()
 	s.wait(func() error {
-		if left := slices.Concat(s.inPool("*.token"), s.inPool("*/*.token"), s.inPool("*.seed"), s.inPool("*.is-*")); len(left) > 0 {
+		tokens := slices.DeleteFunc(s.tokenVolumes(), func(path string) bool {
+			info, err := os.Stat(path)
+			return err == nil && info.Size() == 0
+		})
+		if left := slices.Concat(tokens, s.inPool("*/*.token"), s.inPool("*.is-*")); len(left) > 0 {
 			return fmt.Errorf("left: %v", left)
 		}
 		return nil

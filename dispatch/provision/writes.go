@@ -1,0 +1,189 @@
+package provision
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// CheckWrite judges the platforms and settings that a transaction has written. admin is set for an administrator of the site, whose
+// platforms, addresses and paths it marks as approved. It returns warnings about settings that do not reach existing machines at
+// once. Error: Forbidden.
+//
+// Its refusals only come early. What protects the node is that a driver gets it for approved rows alone.
+func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error) {
+	platforms := map[string]bool{}
+	for _, e := range state.Changed[model.PlatformRow](tx) {
+		if e.New != nil {
+			platforms[e.New.ID] = true
+		}
+	}
+	for _, e := range state.Changed[model.SettingRow](tx) {
+		row := cmp.Or(e.New, e.Old)
+		if row.Owner.Level == model.LevelPlatform && !isMovedLink(e) {
+			platforms[row.Owner.ID] = true
+		}
+		if e.New != nil {
+			if err := d.checkSetting(tx, e, admin); err != nil {
+				return nil, err
+			}
+		}
+		if text := d.lateEffect(tx.Untracked(), e); text != "" && !slices.Contains(warnings, text) {
+			warnings = append(warnings, text)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(platforms)) {
+		if err := d.checkPlatform(tx, id, admin); err != nil {
+			return nil, err
+		}
+	}
+	return warnings, nil
+}
+
+// isMovedLink reports whether a link has only followed the renaming of its target.
+func isMovedLink(e state.RowChange[model.SettingRow]) bool {
+	return e.Old != nil && e.New != nil && e.Old.Link != e.New.Link && path.Base(e.Old.Link) == path.Base(e.New.Link) && string(e.Old.Value) == string(e.New.Value)
+}
+
+func isUnchanged(e state.RowChange[model.SettingRow]) bool {
+	return e.Old != nil && e.New != nil && string(e.Old.Value) == string(e.New.Value) && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property
+}
+
+func isLocal(driver drivers.Driver, settings map[string]json.RawMessage) bool {
+	local, ok := driver.(drivers.Local)
+	return ok && local.IsLocal(settings)
+}
+
+func errLocalPlatform(name string) error {
+	return model.Errorf(model.Forbidden, "platform %q uses the server's own hypervisor, which equals root on that machine: only an administrator of "+
+		"the site may create or change it; for another hypervisor give its address", name)
+}
+
+// checkPlatform approves a platform on the node itself, or refuses its change by somebody who is no administrator of the site.
+func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error {
+	p, ok := state.Edit[model.PlatformRow](tx, id)
+	if !ok {
+		return nil
+	}
+	driver, call, _ := d.platformCall(tx.Untracked(), p, "") // without a driver it is not local
+	local := isLocal(driver, call.Settings)
+	if !admin {
+		if p.Approved || local && call.Reach.Local {
+			return errLocalPlatform(p.Name)
+		}
+		return nil
+	}
+	if local == p.Approved || !local && orchestrate.HasMachines(tx.Untracked(), p) { // machines keep their address
+		return nil
+	}
+	p.Approved = local
+	return state.Put(tx, p)
+}
+
+// checkSetting approves or refuses a new value that is an address of the node or may be a path on a hypervisor.
+func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
+	row := *e.New
+	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup { // drivers do not get these
+		return nil
+	}
+	local := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {
+		return row.Name == driver.Describe().Connection && len(row.Value) > 0 && isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
+	})
+	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
+	switch {
+	case isUnchanged(e):
+	case local && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
+		return model.Errorf(model.Forbidden, "setting %q names the server's own hypervisor, which equals root on that machine: "+
+			"only an administrator of the site may set that", row.Name)
+	case isPath && namesFile(tx.Untracked(), &row):
+		return model.Errorf(model.Forbidden, "setting %q: only a distribution may name a path on the hypervisor: set it there, "+
+			"or give a URL or the name of a volume of the pool", row.Name)
+	}
+	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || isUnchanged(e) && e.Old.Approved)
+	if row.Approved == e.New.Approved {
+		return nil
+	}
+	return state.Put(tx, &row)
+}
+
+// namesFile reports whether a setting would give the machine of a single host a file of the hypervisor. Higher levels may mean
+// the key for an application, so their values are refused when a machine gets them.
+func namesFile(r state.Reader, row *model.SettingRow) bool {
+	key, hostID := model.Spellings(row.Name)[0], row.Owner.ID
+	switch {
+	case !path.IsAbs(strings.TrimPrefix(strings.TrimSpace(textOf(row.Value)), "file://")):
+		return false
+	case row.Owner.Level == model.LevelDistributionContext:
+		hostID, _ = lookup.AttachedHost(r, row.Owner)
+	case row.Owner.Level != model.LevelHost || row.Name != key:
+		return false
+	}
+	attachment, _, err := lookup.DistributionOf(r, row.Owner.OrgID, hostID)
+	return err == nil && (key == model.FlavorImage || textOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
+}
+
+// valueAt returns the effective value of a key. Later owners take precedence.
+func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
+	for _, owner := range slices.Backward(owners) {
+		if e, ok := plan.ResolveKey(r, owner, key); ok {
+			return e.Value
+		}
+	}
+	return nil
+}
+
+// isApproved reports false if the setting that gives a call its address leads to the node, and is neither approved nor the platform's own.
+func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key string) bool {
+	for _, owner := range slices.Backward(owners) {
+		if row := plan.ActiveSetting(r, plan.ChainOf(r, owner), key); row != nil {
+			e, _ := plan.ResolveKey(r, owner, key) // without a value the driver's default applies
+			return row.Approved || row.Owner.Level == model.LevelPlatform && row.Kind() == model.SettingSimple ||
+				!isLocal(driver, map[string]json.RawMessage{key: e.Value})
+		}
+	}
+	return true
+}
+
+// lateEffect returns a warning if a setting has changed that an existing machine gets later or never, and else "".
+func (d DriverQueries) lateEffect(r state.Reader, e state.RowChange[model.SettingRow]) string {
+	row := cmp.Or(e.New, e.Old)
+	for _, driver := range d.Drivers.ByClass {
+		about := driver.Describe()
+		atStart := slices.Contains(about.AtStart, row.Name)
+		switch {
+		case !atStart && !slices.Contains(about.AtCreate, row.Name), isUnchanged(e), !reachesMachine(r, row.Owner):
+		case atStart:
+			return fmt.Sprintf("%s: existing machines get the new value at their next start: run muster machine stop, then muster machine start", row.Name)
+		default:
+			return fmt.Sprintf("%s: existing machines keep the value with which they were created", row.Name)
+		}
+	}
+	return ""
+}
+
+// reachesMachine reports whether the settings of an owner apply to a machine that a driver has finished.
+func reachesMachine(r state.Reader, o model.Owner) bool {
+	hostID, attached := lookup.AttachedHost(r, o)
+	hosts := []string{cmp.Or(hostID, o.ID)}
+	if !attached && o.Level != model.LevelHost {
+		hosts = state.Keys[model.InstanceRow](r, model.InstancesOf(o.OrgID))
+	}
+	return lookup.OwnerExists(r, o) == nil && slices.ContainsFunc(hosts, func(id string) bool {
+		if i, ok := state.Get[model.InstanceRow](r, id); !ok || i.Handle == "" || i.Provisioning {
+			return false
+		}
+		attachment, _, err := lookup.PlatformOf(r, o.OrgID, id)
+		return err == nil && slices.Contains(plan.ChainOf(r, lookup.OwnerOf(attachment)).Owners, o)
+	})
+}

@@ -1,0 +1,46 @@
+package plan
+
+import (
+	"regexp"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// PathOrigins returns who has chosen the values of model.PathKeys for a host, by key. Of several spellings the least trusted counts.
+func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigin {
+	attachment, _, err := lookup.DistributionOf(r, host.OrgID, host.ID)
+	if err != nil {
+		return nil
+	}
+	chain := listedChain(r, lookup.OwnerOf(attachment))
+	m := machineData{distribution: level{Renderer: &Renderer{chain: chain}}}
+	origins := map[string]model.PathOrigin{}
+	for _, key := range model.PathKeys() {
+		for _, name := range model.Spellings(key) {
+			e, ok := resolveKey(r, chain, name, nil)
+			if !ok || name != key && m.rank(name) == 0 { // as in fillSpellings
+				continue
+			}
+			origin := pathOrigin(ActiveSetting(r, chain, name), textOf(e.Value))
+			if other, ok := origins[key]; !ok || origin < other {
+				origins[key] = origin
+			}
+		}
+	}
+	return origins
+}
+
+// pathOrigin returns the origin of a value before it is rendered. row is nil for the default of a parameter.
+func pathOrigin(row *model.SettingRow, value string) model.PathOrigin {
+	// Variables come from any level. Behind a fixed directory they only choose among its files, since drivers refuse "..".
+	fixed := regexp.MustCompile(`^(file://)?/+\w[\w.-]*/|^[^$#<]*$`).MatchString(value)
+	switch {
+	case !fixed, row != nil && (row.Owner.Level != model.LevelDistribution || row.Kind() != model.SettingSimple):
+		return model.PathFromElsewhere
+	case row != nil && row.Approved:
+		return model.PathFromAdministrator
+	}
+	return model.PathFromDistribution
+}
