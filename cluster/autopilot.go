@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -73,7 +74,7 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range h.n.servers() {
-		srv := &autopilot.Server{ID: s.ID, Name: string(s.ID), Address: s.Address, NodeStatus: autopilot.NodeAlive, IsLeader: string(s.ID) == h.n.cfg.Name}
+		srv := &autopilot.Server{ID: s.ID, Name: nameOf(s.ID), Address: s.Address, NodeStatus: autopilot.NodeAlive, IsLeader: s.ID == h.n.serverID()}
 		if s.Suffrage == raft.Voter { // nonvoters do not count for the quorum
 			srv.NodeType = autopilot.NodeVoter
 		}
@@ -96,21 +97,24 @@ func (h *health) FetchServerStats(ctx context.Context, servers map[raft.ServerID
 		out[id] = &autopilot.ServerStats{LastContact: -1}
 	}
 	h.n.fetchInfos(ctx, h.n.Members(), func(m *Member, in info, err error) {
-		if err == nil && out[raft.ServerID(m.Name)] != nil {
-			h.markSeen(m.Name)
-			out[raft.ServerID(m.Name)] = &autopilot.ServerStats{LastContact: time.Duration(in.ContactMs) * time.Millisecond, LastTerm: in.LastTerm, LastIndex: in.LastIndex}
+		if err == nil && out[m.serverID()] != nil {
+			h.markSeen(m.serverID())
+			out[m.serverID()] = &autopilot.ServerStats{LastContact: time.Duration(in.ContactMs) * time.Millisecond, LastTerm: in.LastTerm, LastIndex: in.LastIndex}
 		}
 	})
-	for _, name := range h.n.AliveNodes() {
-		h.markSeen(name)
+	alive := h.n.AliveNodes()
+	for id := range servers {
+		if slices.Contains(alive, nameOf(id)) {
+			h.markSeen(id)
+		}
 	}
 	return out
 }
 
-func (h *health) markSeen(name string) {
+func (h *health) markSeen(id raft.ServerID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.seen[raft.ServerID(name)] = time.Now()
+	h.seen[id] = time.Now()
 }
 
 // RemoveFailedServer removes a dead member. Raft-autopilot calls it again until the member has left raft's
@@ -119,7 +123,12 @@ func (h *health) RemoveFailedServer(s *autopilot.Server) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.n.cfg.Timing.Deadline)
 	defer cancel()
 	h.n.log.Warn("removing a dead member", "member", s.Name, "unseen", h.n.cfg.Autopilot.DeadAfter)
-	if err := h.n.removeMember(ctx, s.Name, false); err != nil && ctx.Err() == nil {
+	h.n.votersMu.Lock()
+	defer h.n.votersMu.Unlock()
+	if now := h.n.server(s.Name); now == nil || now.ID != s.ID { // it was replaced meanwhile
+		return
+	}
+	if err := h.n.removeLocked(ctx, s.Name, false); err != nil && ctx.Err() == nil {
 		h.n.log.Warn("a dead member could not be removed yet", "member", s.Name, "error", err)
 	}
 }
@@ -136,13 +145,13 @@ type raftVoters struct {
 func (v raftVoters) AddVoter(id raft.ServerID, addr raft.ServerAddress, prev uint64, timeout time.Duration) raft.IndexFuture {
 	v.n.votersMu.Lock()
 	defer v.n.votersMu.Unlock()
-	if s := v.n.server(string(id)); s == nil || s.Suffrage == raft.Voter {
+	if s := v.n.server(nameOf(id)); s == nil || s.ID != id || s.Suffrage == raft.Voter {
 		return completedFuture{}
 	}
 	f := v.Raft.AddVoter(id, addr, prev, timeout)
 	err := v.n.waitForRaft(f.Error)
 	if err == nil {
-		v.n.log.Info("a node got its vote", "member", string(id))
+		v.n.log.Info("a node got its vote", "member", nameOf(id))
 	}
 	return completedFuture{f, err}
 }

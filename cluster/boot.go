@@ -246,12 +246,12 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 			return fmt.Errorf("the raft log in %s is gone, and with it what this node had stored: %s", n.cfg.DataDir, storage.RepairAdvice)
 		}
 		if boot.Mode == modeAlone {
-			if err := n.bootstrap([]peerAddr{n.self}); err != nil {
+			if err := n.bootstrap(); err != nil {
 				return err
 			}
 		}
 	}
-	if servers := n.servers(); len(servers) == 1 && string(servers[0].ID) == n.cfg.Name {
+	if servers := n.servers(); len(servers) == 1 && servers[0].ID == n.serverID() {
 		n.electAtOnce()
 	}
 	noteLog := func() error { return n.updateRecord(func(r *record) { r.HasLog = true }) }
@@ -268,11 +268,9 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 	return nil
 }
 
-func (n *Node) bootstrap(peers []peerAddr) error {
-	var rc raft.Configuration
-	for _, p := range peers {
-		rc.Servers = append(rc.Servers, raft.Server{ID: raft.ServerID(p.Name), Address: raft.ServerAddress(p.Cluster)})
-	}
+// bootstrap creates a cluster whose only voter is this node.
+func (n *Node) bootstrap() error {
+	rc := raft.Configuration{Servers: []raft.Server{{ID: n.serverID(), Address: raft.ServerAddress(n.self.Cluster)}}}
 	if err := n.raft.BootstrapCluster(rc).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return fmt.Errorf("beginning the cluster: %w", err)
 	}

@@ -58,7 +58,7 @@ func (n *Node) renewCertificate(ctx context.Context) error {
 func (n *Node) medianClock(ctx context.Context) (now time.Time, majority bool) {
 	var others []Member
 	for _, s := range n.otherVoters() {
-		others = append(others, Member{Name: string(s.ID), ClusterAddr: string(s.Address)})
+		others = append(others, memberOf(s))
 	}
 	clocks := []time.Time{n.cfg.Now()}
 	n.fetchInfos(ctx, others, func(_ *Member, in info, err error) {

@@ -218,7 +218,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	}
 	leader := c.Leader()
 	member := newTestClient(t, load(removed))
-	for _, op := range []byte{'i', 'h', 't'} {
+	for _, op := range []byte{'i', 'h'} {
 		if op != 'h' && !member.call(leader, op) {
 			t.Fatalf("a member gets no response to %q", op)
 		}

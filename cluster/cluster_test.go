@@ -376,15 +376,6 @@ func TestStatusShowsDeadMembers(t *testing.T) {
 // The other nodes have election timeouts of an hour, so only a transfer makes one of them lead.
 func TestShutdownHandsOver(t *testing.T) {
 	t.Parallel()
-	for try := 1; !shutDownLeader(t); try++ { // a split vote is rare, but final without election timeouts
-		if try == 3 {
-			t.Fatal("three leaders were shut down, and none had a successor")
-		}
-	}
-}
-
-// shutDownLeader shuts down the leader of a new cluster whose followers never time out, and reports whether one of them leads then.
-func shutDownLeader(t *testing.T) bool {
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		if i > 0 {
 			cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = time.Hour, time.Hour
@@ -397,14 +388,10 @@ func shutDownLeader(t *testing.T) bool {
 	if err := old.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	leads := func(context.Context) (bool, error) { return c.Node(1).IsLeader() || c.Node(2).IsLeader(), nil }
-	if poll.Wait(t.Context(), "the next leader", 20*time.Second, leads) != nil {
-		return false
-	}
+	poll.Until(t, "the next leader", func() bool { return c.Node(1).IsLeader() || c.Node(2).IsLeader() })
 	if err := c.Leader().Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}
-	return true
 }
 
 // The next leader needs longer to store its vote than an election takes. The transfer must neither fail nor be

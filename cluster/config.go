@@ -24,7 +24,7 @@ import (
 
 // Config configures a node. Zero values of the fields below Version mean the defaults.
 type Config struct {
-	Name             string // up to 63 lower-case letters, digits, - and . ; the node's id in raft, which cannot be changed
+	Name             string // up to 63 lower-case letters, digits, - and . ; it cannot be changed
 	DataDir          string // created with mode 0700 if it does not exist
 	ClusterAddr      string // host:port to bind
 	ClusterAdvertise string // host:port that other nodes dial; "": the bound address
@@ -182,11 +182,11 @@ func setDefault[T comparable](v *T, d T) {
 	}
 }
 
-// RaftConfig returns raft's configuration for the node with that name.
-func (t Timing) RaftConfig(name string) *raft.Config {
+// RaftConfig returns raft's configuration for the node with that id.
+func (t Timing) RaftConfig(id raft.ServerID) *raft.Config {
 	t = t.withDefaults()
 	rc := raft.DefaultConfig()
-	rc.LocalID = raft.ServerID(name)
+	rc.LocalID = id
 	rc.HeartbeatTimeout = t.Heartbeat
 	rc.ElectionTimeout = t.Heartbeat
 	rc.LeaderLeaseTimeout = t.LeaderLease

@@ -16,7 +16,7 @@ func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	if k != transport.Raft || !n.authorizing.Load() {
 		return
 	}
-	if _, leader := n.raft.LeaderWithID(); string(leader) == p.Name {
+	if _, leader := n.raft.LeaderWithID(); leader == p.ServerID() {
 		select {
 		case n.leaderClosed <- struct{}{}:
 		default:
@@ -35,13 +35,13 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 		case <-n.leaderClosed:
 		}
 		addr, id := n.raft.LeaderWithID()
-		if id == "" || string(id) == n.cfg.Name {
+		if id == "" || id == n.serverID() {
 			continue
 		}
 		// A process that ends may close its connections before its port.
 		for wait := 10 * time.Millisecond; wait < 200*time.Millisecond; wait *= 2 {
 			if n.refused(ctx, string(addr)) {
-				n.electEarly(ctx, string(id))
+				n.electEarly(ctx, nameOf(id))
 				break
 			}
 			if !pause(ctx, wait) {
@@ -78,7 +78,7 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 		}
 		if agreed {
 			n.log.Info("the leader's process has ended: beginning an election", "leader", gone)
-			if err := n.transport.StartElection(raft.ServerID(n.cfg.Name), raft.ServerAddress(n.self.Cluster)); err != nil {
+			if err := n.transport.StartElection(n.serverID(), raft.ServerAddress(n.self.Cluster)); err != nil {
 				n.log.Warn("the election could not begin early", "error", err)
 			}
 			return
@@ -99,6 +99,9 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 	agree, best := 1, true
 	others, _ := n.askVoters(ctx, func(name string) bool { return name != gone })
 	for _, o := range others {
+		if o.Term > self.Term { // it has begun an election
+			return false
+		}
 		if o.GoneLeader == gone {
 			agree++
 			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex), cmp.Compare(self.Name, o.Name)) > 0

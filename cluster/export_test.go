@@ -6,6 +6,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -79,7 +81,11 @@ func (n *Node) HandleReadIndex(ctx context.Context, term uint64, from string, fr
 		n.leading.Store(&Lead{Term: term, node: n})
 		defer n.leading.Store(lead)
 	}
-	_, err := n.handleReadIndex(ctx, from, fromTerm)
+	var id raft.ServerID
+	if s := n.server(from); s != nil {
+		id = s.ID
+	}
+	_, err := n.handleReadIndex(ctx, id, fromTerm)
 	return err
 }
 

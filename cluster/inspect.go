@@ -137,7 +137,7 @@ func (f *DataDir) line(i uint64) LogLine {
 			if n > 0 {
 				l.Detail += ", "
 			}
-			l.Detail += fmt.Sprintf("%s %s at %s", s.Suffrage, s.ID, s.Address)
+			l.Detail += fmt.Sprintf("%s %s at %s", s.Suffrage, nameOf(s.ID), s.Address)
 		}
 		return l
 	case raft.LogCommand:

@@ -176,14 +176,20 @@ func (n *Node) admitNodes(ctx context.Context) {
 }
 
 // acceptNode checks a joining node's token or proof, writes its row and returns the cluster's keys. The leader
-// gives it a vote later.
+// gives it a vote later. An earlier member with its name is removed first, unless that one runs.
 func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, error) {
 	m := req.Member
 	if err := validName(m.Name); err != nil {
 		return nil, model.Errorf(model.Invalid, "%v", err)
 	}
+	if m.Instance == "" {
+		return nil, model.Errorf(model.Invalid, "the node did not name its data directory")
+	}
 	if err := CheckAddress(m.ClusterAddr); err != nil {
 		return nil, model.Errorf(model.Invalid, "the cluster address %v", err)
+	}
+	if !n.awaitLeader(ctx) { // the node logs the reason, and asks again
+		return nil, model.Errorf(model.Unavailable, "it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
 	}
 	ans := &joinAnswer{}
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
@@ -196,9 +202,6 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 		if ans.GossipKey, err = currentGossipKey(tx); err != nil {
 			return err
 		}
-		if _, ok := state.Get[Member](tx, m.Name); ok && n.isVoter(m.Name) {
-			return model.Errorf(model.Conflict, "a member called %s exists: choose another name, or remove that one first (muster cluster remove %s)", m.Name, m.Name)
-		}
 		ans.Peers = nil
 		for _, p := range state.List[Member](tx, allMembers) {
 			if p.Name != m.Name && p.ClusterAddr == m.ClusterAddr {
@@ -206,14 +209,20 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 			}
 			ans.Peers = append(ans.Peers, peerAddr{Name: p.Name, Cluster: p.ClusterAddr, Gossip: p.GossipAddr})
 		}
-		if old, ok := state.Get[Member](tx, m.Name); ok && old.Instance != m.Instance { // a node that never got a vote is replaced
-			if err := state.Put(tx, newFormerMember(old, tx.Now())); err != nil {
-				return err
-			}
+		if old, ok := state.Get[Member](tx, m.Name); ok && old.Instance != m.Instance {
+			return &nameTakenError{old.serverID()}
 		}
 		m.Joined = tx.Now()
 		return state.Put(tx, &m)
 	})
+	if taken := (*nameTakenError)(nil); errors.As(err, &taken) {
+		if _, err := n.callLeaderWithRetry(ctx, opReplace, []byte(taken.by)); model.CodeOf(err) == model.Unknown {
+			return nil, model.Errorf(model.Unavailable, "the earlier member called %s may not be removed yet", m.Name)
+		} else if err != nil {
+			return nil, err
+		}
+		return n.acceptNode(ctx, req)
+	}
 	if err != nil {
 		return nil, err
 	}

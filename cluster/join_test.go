@@ -82,7 +82,7 @@ func TestWrongTokensAreRefused(t *testing.T) {
 	if m := c.Node(0).Members(); len(m) != 1 {
 		t.Errorf("members %+v", m)
 	}
-	// The name of a voter is refused. The same directory can then be used with another name.
+	// The name of a running member is refused. The same directory can then be used with another name.
 	dir := t.TempDir()
 	_, err := open(t, cluster.Config{Name: "node-0", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: good}})
 	if err == nil || !strings.Contains(err.Error(), "choose another name") {

@@ -339,7 +339,7 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 		if sent == nil && next.LastIndex >= n.raft.LastIndex() {
 			sent = make(chan error, 1)
 			go func() {
-				sent <- n.transport.StartElection(raft.ServerID(next.Name), raft.ServerAddress(next.ClusterAddr))
+				sent <- n.transport.StartElection(next.serverID(), raft.ServerAddress(next.ClusterAddr))
 			}()
 		} else if sent == nil {
 			if next, err = n.fetchInfo(ctx, next.ClusterAddr); err != nil {
@@ -355,6 +355,10 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 			return fmt.Errorf("%s did not take over in time", next.Name)
 		case <-time.After(5 * time.Millisecond):
 		}
+	}
+	// The successor may need this node's vote. If this node stopped now, the others could also take that for the end of
+	// their leader, and begin a second election.
+	for sent != nil && !n.HasLeader() && pause(ctx, 5*time.Millisecond) {
 	}
 	return nil
 }

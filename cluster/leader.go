@@ -47,7 +47,7 @@ func (n *Node) currentLeader() (string, context.Context, error) {
 		l.addr = string(addr)
 		l.leads, l.cancel = context.WithCancel(context.Background())
 	}
-	if addr == "" || string(id) == n.cfg.Name {
+	if addr == "" || id == n.serverID() {
 		return "", nil, fmt.Errorf("%w: no leader is known", errNotDone)
 	}
 	return l.addr, l.leads, nil
@@ -82,6 +82,15 @@ func (n *Node) leaderLost() bool {
 	return !n.HasLeader() && time.Since(n.leader.seen) > leaderGrace
 }
 
+// awaitLeader waits for as long as an election takes, and reports whether this node knows a leader then.
+func (n *Node) awaitLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, leaderGrace)
+	defer cancel()
+	for !n.HasLeader() && pause(ctx, 10*time.Millisecond) {
+	}
+	return n.HasLeader()
+}
+
 // callLeader sends a request to the leader, which must be another node. It fails as soon as yet another node
 // leads: if the connection was cut silently, all writers of the same key would otherwise wait until the
 // deadline.
@@ -105,6 +114,9 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	defer cancel()
 	switch op {
 	case opTerm:
+		if raft.ServerID(body) != n.serverID() {
+			return nil, fmt.Errorf("%w: %w", errNotDone, errOtherNode)
+		}
 		return encodeTerm(n.raft.CurrentTerm()), nil
 	case opInfo:
 		return json.Marshal(n.info())
@@ -126,7 +138,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		if err != nil {
 			return nil, err
 		}
-		cur, err := n.handleReadIndex(ctx, peer.Name, term)
+		cur, err := n.handleReadIndex(ctx, peer.ServerID(), term)
 		return cur.encode(), err
 	case opQuery:
 		if n.cfg.HandleQuery != nil {
@@ -134,6 +146,8 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		}
 	case opTransfer:
 		return nil, n.handOver(ctx, string(body))
+	case opReplace:
+		return nil, n.removeEarlier(ctx, raft.ServerID(body))
 	case opRemove, opForceRemove:
 		return nil, n.removeMember(ctx, string(body), op == opForceRemove)
 	}

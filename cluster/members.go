@@ -35,10 +35,35 @@ func (n *Node) servers() []raft.Server {
 	return slices.Clone(n.raft.GetConfiguration().Configuration().Servers)
 }
 
-// server returns a node's entry in raft's configuration, or nil.
+// serverID returns the member's id in raft's configuration.
+func (m *Member) serverID() raft.ServerID {
+	return transport.Peer{Name: m.Name, Instance: m.Instance}.ServerID()
+}
+
+// serverID returns this node's id in raft's configuration.
+func (n *Node) serverID() raft.ServerID {
+	return transport.Peer{Name: n.cfg.Name, Instance: n.instance}.ServerID()
+}
+
+// nameOf returns the name of the node with an id in raft's configuration.
+func nameOf(id raft.ServerID) string { return transport.PeerWithID(id).Name }
+
+// memberOf returns what raft's configuration says about a member.
+func memberOf(s raft.Server) Member {
+	p := transport.PeerWithID(s.ID)
+	return Member{Name: p.Name, Instance: p.Instance, ClusterAddr: string(s.Address)}
+}
+
+// leaderName returns the name of the leader that this node knows, or "".
+func (n *Node) leaderName() string {
+	_, id := n.raft.LeaderWithID()
+	return nameOf(id)
+}
+
+// server returns the entry with a name in raft's configuration, or nil. There is at most one.
 func (n *Node) server(name string) *raft.Server {
 	for _, s := range n.servers() {
-		if string(s.ID) == name {
+		if nameOf(s.ID) == name {
 			return &s
 		}
 	}
@@ -52,7 +77,7 @@ func (n *Node) isVoter(name string) bool {
 
 // otherVoters returns all voters except this node.
 func (n *Node) otherVoters() []raft.Server {
-	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || string(s.ID) == n.cfg.Name })
+	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || s.ID == n.serverID() })
 }
 
 // Remove removes a member from the cluster: it loses its vote and its row. It works on any node, also for a
@@ -86,12 +111,44 @@ var errHandingOver = fmt.Errorf("%w: the leader transfers its leadership before 
 // deleted, and the others might then be no majority. If this node fails in between, the next leader adds the
 // member again.
 func (n *Node) removeMember(ctx context.Context, name string, force bool) error {
+	n.votersMu.Lock()
+	defer n.votersMu.Unlock()
+	return n.removeLocked(ctx, name, force)
+}
+
+// nameTakenError means that a joining node has the name of a member.
+type nameTakenError struct{ by raft.ServerID }
+
+func (e *nameTakenError) Error() string { return "the name belongs to " + string(e.by) }
+
+// removeEarlier removes the member with that id if this node leads, since a new data directory wants its name. It
+// returns Conflict if the member runs, and Unavailable while no majority would remain.
+func (n *Node) removeEarlier(ctx context.Context, id raft.ServerID) error {
+	n.votersMu.Lock()
+	defer n.votersMu.Unlock()
+	m, ok := state.Get[Member](n.Local(), nameOf(id))
+	if !ok || m.serverID() != id {
+		return nil
+	}
+	if in, err := n.fetchInfo(ctx, m.ClusterAddr); err == nil && in.isMember(m) {
+		return model.Errorf(model.Conflict, "a member called %s is running: choose another name, or stop that one first", m.Name)
+	}
+	err := n.removeLocked(ctx, m.Name, false)
+	if model.CodeOf(err) == model.Conflict {
+		return model.Errorf(model.Unavailable, "the earlier member called %s cannot be replaced yet: %v", m.Name, err)
+	}
+	if err == nil {
+		n.log.Warn("a node with a new data directory replaces the member of its name", "member", m.Name)
+	}
+	return err
+}
+
+// removeLocked is removeMember for a caller that holds votersMu.
+func (n *Node) removeLocked(ctx context.Context, name string, force bool) error {
 	lead := n.leading.Load()
 	if lead == nil {
 		return errNotLeading
 	}
-	n.votersMu.Lock()
-	defer n.votersMu.Unlock()
 	server := n.server(name)
 	_, row := state.Get[Member](n.Local(), name)
 	switch {
@@ -144,8 +201,8 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (able []info, problems []string) {
 	var voters []Member
 	for _, s := range n.otherVoters() {
-		if match(string(s.ID)) {
-			voters = append(voters, Member{Name: string(s.ID), ClusterAddr: string(s.Address)})
+		if match(nameOf(s.ID)) {
+			voters = append(voters, memberOf(s))
 		}
 	}
 	last := n.raft.LastIndex()
@@ -189,19 +246,15 @@ func (n *Node) deleteMember(tx *state.Tx, name string) error {
 type membership struct {
 	members map[string]string        // instances by name
 	former  map[string]*formerMember // by instance
-	removed map[string]bool          // names of former members that no current member has
 }
 
 func membershipOf(r state.Reader) *membership {
-	s := &membership{members: map[string]string{}, former: map[string]*formerMember{}, removed: map[string]bool{}}
+	s := &membership{members: map[string]string{}, former: map[string]*formerMember{}}
 	for _, m := range state.List[Member](r, allMembers) {
 		s.members[m.Name] = m.Instance
 	}
 	for _, f := range state.List[formerMember](r, allFormerMembers) {
 		s.former[f.Instance] = f
-		if _, ok := s.members[f.Name]; !ok {
-			s.removed[f.Name] = true
-		}
 	}
 	return s
 }
@@ -237,12 +290,11 @@ func (n *Node) authorize(p transport.Peer) error {
 	if f := s.former[p.Instance]; f != nil {
 		return &removedError{f}
 	}
-	instance, known := s.members[p.Name]
-	if known && p.Instance == instance || len(s.members) == 0 {
+	if instance, known := s.members[p.Name]; known && p.Instance == instance || len(s.members) == 0 {
 		return nil
 	}
 	_, leader := n.raft.LeaderWithID()
-	if leader == "" || string(leader) == p.Name && p.Name != n.cfg.Name || !known && n.server(p.Name) != nil {
+	if leader == "" || leader == p.ServerID() || slices.ContainsFunc(n.servers(), func(s raft.Server) bool { return s.ID == p.ServerID() }) {
 		return nil
 	}
 	return errNoMember

@@ -17,11 +17,12 @@ import (
 const (
 	opCommit      = 'c' // a commit -> its result; leader only
 	opReadIndex   = 'q' // the sender's term -> readIndex; leader only
-	opTerm        = 't' // nothing -> the node's term
+	opTerm        = 't' // the node's id in raft -> its term
 	opInfo        = 'i' // nothing -> JSON of info
 	opPeers       = 'h' // JSON list of peers -> the same; while there is no leader
 	opRemove      = 'x' // a name -> nothing; leader only
 	opForceRemove = 'X' // likewise, even if no majority remains
+	opReplace     = 'e' // a member's id in raft -> nothing: removes it unless it runs; leader only
 	opTransfer    = 'm' // a name or nothing -> nothing: transfers the leadership; leader only
 	opQuery       = 'a' // a query for Config.HandleQuery -> its response; leader only
 	opKeys        = 'k' // JSON ids of cluster keys -> those that the node has

@@ -277,7 +277,7 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return err
 	}
-	rc := n.cfg.Timing.RaftConfig(n.cfg.Name)
+	rc := n.cfg.Timing.RaftConfig(n.serverID())
 	rc.Logger = hlog
 	rc.NotifyCh = n.leaderCh
 	n.transport = transport.NewRaft(n.mux, transport.RaftOptions{

@@ -63,7 +63,7 @@ func (n *Node) requestReadIndex(ctx context.Context) (readIndex, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
 	if n.leading.Load() != nil {
-		return n.handleReadIndex(ctx, n.cfg.Name, 0)
+		return n.handleReadIndex(ctx, n.serverID(), 0)
 	}
 	term := n.raft.CurrentTerm() // read before the request: it shows that this node has not voted in a later term
 	b, err := n.callLeader(ctx, opReadIndex, encodeTerm(term))
@@ -78,7 +78,7 @@ func (n *Node) requestReadIndex(ctx context.Context) (readIndex, error) {
 // request arrived. The requesting node counts as one of them, the leader as another. The index is that of the
 // last committed entry, not of the last applied one, since a follower may have applied and shown an entry
 // before the leader does. The leader has opened its term, so this covers earlier terms.
-func (n *Node) handleReadIndex(ctx context.Context, from string, fromTerm uint64) (readIndex, error) {
+func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm uint64) (readIndex, error) {
 	lead := n.leading.Load()
 	if lead == nil || n.raft.CurrentTerm() != lead.Term {
 		return readIndex{}, errNotLeading
@@ -98,8 +98,8 @@ func (n *Node) handleReadIndex(ctx context.Context, from string, fromTerm uint64
 			continue
 		}
 		voters++
-		switch string(s.ID) {
-		case n.cfg.Name, from:
+		switch s.ID {
+		case n.serverID(), from:
 			sure++
 		default:
 			others = append(others, s)
@@ -138,7 +138,7 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 	answers := make(chan error, len(voters))
 	for _, s := range voters {
 		go func() {
-			b, err := n.rpc.call(ctx, string(s.Address), opTerm, nil)
+			b, err := n.rpc.call(ctx, string(s.Address), opTerm, []byte(s.ID))
 			if err == nil {
 				var t uint64
 				if t, err = decodeTerm(b); err == nil && t > term {

@@ -49,13 +49,13 @@ func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, er
 	defer n.votersMu.Unlock()
 	finished = true
 	rows := n.Members()
-	known := map[string]bool{}
+	known := map[raft.ServerID]bool{}
 	for _, m := range rows {
-		known[m.Name] = true
+		known[m.serverID()] = true
 	}
 	for _, s := range n.servers() {
-		if name := string(s.ID); !known[name] {
-			ok, err := n.addRow(ctx, lead, name, s)
+		if !known[s.ID] {
+			ok, err := n.addRow(ctx, lead, s)
 			if err != nil {
 				return false, err
 			}
@@ -67,8 +67,8 @@ func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, er
 			return false, err
 		}
 		s := n.server(m.Name)
-		if s != nil && string(s.Address) == m.ClusterAddr {
-			continue // the autopilot gives it a vote
+		if s != nil && (s.ID != m.serverID() || string(s.Address) == m.ClusterAddr) {
+			continue // an earlier member of the name is removed first; the autopilot gives it a vote
 		}
 		ok, err := n.addServer(ctx, m, s)
 		if err != nil {
@@ -80,15 +80,16 @@ func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, er
 }
 
 // addRow writes the row of a node in raft's configuration, or finishes its removal.
-func (n *Node) addRow(ctx context.Context, lead *Lead, name string, s raft.Server) (finished bool, err error) {
-	if n.membership.Load().removed[name] {
+func (n *Node) addRow(ctx context.Context, lead *Lead, s raft.Server) (finished bool, err error) {
+	m := memberOf(s)
+	if _, removed := state.Get[formerMember](n.Local(), m.Instance); removed {
 		if err := n.waitForRaft(n.raft.RemoveServer(s.ID, 0, n.cfg.Timing.Deadline).Error); err != nil {
-			return false, fmt.Errorf("removing %s: %w", name, err)
+			return false, fmt.Errorf("removing %s: %w", m.Name, err)
 		}
 		return true, nil
 	}
 	in, err := n.fetchInfo(ctx, string(s.Address))
-	if err != nil || in.Name != name {
+	if err != nil || !in.isMember(&m) {
 		return false, nil //nolint:nilerr // tried again
 	}
 	return true, lead.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, in.member(tx.Now())) })
@@ -134,7 +135,7 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 	if err != nil || !in.isMember(&m) {
 		return false, nil //nolint:nilerr // not reachable yet, or another node has this address
 	}
-	id, addr := raft.ServerID(m.Name), raft.ServerAddress(m.ClusterAddr)
+	id, addr := m.serverID(), raft.ServerAddress(m.ClusterAddr)
 	if s != nil && s.Suffrage == raft.Voter {
 		n.log.Info("a node has moved", "member", m.Name, "addr", m.ClusterAddr)
 		return true, n.waitForRaft(n.raft.AddVoter(id, addr, 0, n.cfg.Timing.Deadline).Error)
@@ -211,19 +212,19 @@ func (n *Node) announceAddress(ctx context.Context) {
 	}
 }
 
-// locate returns the name of the server that has an address in raft's configuration, and where it may be now: until
+// locate returns the server that has an address in raft's configuration, and where it may be now: until
 // there is a leader, the configuration has the old addresses of members that have moved.
-func (n *Node) locate(addr string) (name string, addrs []string) {
+func (n *Node) locate(addr string) (id raft.ServerID, addrs []string) {
 	if !n.authorizing.Load() { // raft is still starting
 		return "", nil
 	}
 	for _, s := range n.servers() {
-		now := n.peers.get(string(s.ID)).Cluster
+		now := n.peers.get(nameOf(s.ID)).Cluster
 		if string(s.Address) == addr && now != "" && now != addr {
-			return string(s.ID), []string{now, addr}
+			return s.ID, []string{now, addr}
 		}
 		if string(s.Address) == addr || now == addr {
-			return string(s.ID), []string{addr}
+			return s.ID, []string{addr}
 		}
 	}
 	return "", nil

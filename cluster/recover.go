@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -77,8 +78,9 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	if err != nil {
 		return nil, err
 	}
-	conf := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(cfg.Name), Address: raft.ServerAddress(addr)}}}
-	rc := cfg.Timing.RaftConfig(cfg.Name)
+	id := transport.Peer{Name: cfg.Name, Instance: boot.Instance}.ServerID()
+	conf := raft.Configuration{Servers: []raft.Server{{ID: id, Address: raft.ServerAddress(addr)}}}
+	rc := cfg.Timing.RaftConfig(id)
 	rc.Logger = quiet
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(addr))
 	err = raft.RecoverCluster(rc, r, disk.Cached, disk, disk.Snapshots, trans, conf)
@@ -119,7 +121,7 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 	}
 	for _, m := range metas {
 		for _, s := range m.Configuration.Servers {
-			if string(s.ID) == r.name {
+			if nameOf(s.ID) == r.name {
 				return string(s.Address), nil
 			}
 		}
@@ -148,7 +150,7 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 			continue
 		}
 		for _, s := range raft.DecodeConfiguration(e.Data).Servers {
-			if string(s.ID) == name {
+			if nameOf(s.ID) == name {
 				return string(s.Address), nil
 			}
 		}

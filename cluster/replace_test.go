@@ -138,7 +138,7 @@ func newestSnapshot(t *testing.T, data string) (index uint64) {
 	return index
 }
 
-// A dead member is removed and another node joins with its name. When the old node starts again, it must
+// A node joins with the name of a dead member, and replaces it. When the old node starts again, it must
 // neither replace its successor nor disturb the others.
 func TestMemberReplacedUnderSameName(t *testing.T) {
 	t.Parallel()
@@ -172,13 +172,6 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 		Name: name, DataDir: dir, GossipAddr: "127.0.0.1:0", Bootstrap: cluster.Bootstrap{Token: token},
 		Timing: patient,
 	}
-	if _, err := open(t, cfg); model.CodeOf(err) != model.Conflict {
-		t.Fatalf("joining by the name of a member that was not removed: %v", err)
-	}
-	if err := leader.Remove(t.Context(), name, false); err != nil {
-		t.Fatal(err)
-	}
-	c.WaitVoters(2)
 	next, err := open(t, cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func (n *Node) commonSchema(r state.Reader) uint32 {
 		lowest = min(lowest, uint32(m.Schema))
 	}
 	for _, s := range n.servers() {
-		if !rows[string(s.ID)] {
+		if !rows[nameOf(s.ID)] {
 			return state.SchemaOf(r)
 		}
 	}

@@ -44,13 +44,12 @@ type info struct {
 }
 
 func (n *Node) info() info {
-	_, leader := n.raft.LeaderWithID()
 	in := info{
 		Member: Member{
 			Name: n.cfg.Name, Instance: n.instance, ClusterAddr: n.self.Cluster, APIAddr: n.cfg.APIAddr, GossipAddr: n.self.Gossip,
 			Version: n.cfg.Version, Schema: n.cfg.Schema,
 		},
-		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: string(leader), ContactMs: -1, LastIndex: n.raft.LastIndex(),
+		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: n.leaderName(), ContactMs: -1, LastIndex: n.raft.LastIndex(),
 		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), ClusterKeys: n.keys.ring.IDs(), Disk: n.disk.Disk.Problem(),
 		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(),
 	}
@@ -132,14 +131,14 @@ func decodeInfo(b []byte) (info, error) {
 var errOtherNode = errors.New("another node has its address")
 
 // fetchInfos asks members concurrently and calls got for each, one after the other. An error means that the
-// member did not answer. A member without an instance is identified by its name only.
+// member did not answer.
 func (n *Node) fetchInfos(ctx context.Context, members []Member, got func(m *Member, in info, err error)) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, m := range members {
 		wg.Go(func() {
 			in, err := n.fetchInfo(ctx, m.ClusterAddr)
-			if err == nil && (in.Name != m.Name || m.Instance != "" && in.Instance != m.Instance) {
+			if err == nil && !in.isMember(&m) {
 				err = errOtherNode
 			}
 			mu.Lock()
@@ -194,15 +193,15 @@ type MemberStatus struct {
 
 // Status asks every member and returns the result. It works without a leader.
 func (n *Node) Status(ctx context.Context) (*Status, error) {
-	_, leader := n.raft.LeaderWithID()
+	leader := n.leaderName()
 	s := &Status{
-		Name: n.cfg.Name, ClusterID: n.ClusterID(), Leader: string(leader), Term: n.raft.CurrentTerm(), Epoch: n.store.Epoch(),
+		Name: n.cfg.Name, ClusterID: n.ClusterID(), Leader: leader, Term: n.raft.CurrentTerm(), Epoch: n.store.Epoch(),
 		Schema: int(state.SchemaOf(n.Local())), Key: keyStatusOf(n.Local()), Healthy: leader != "",
 	}
 	members, servers := n.Members(), n.servers()
 	for _, srv := range servers {
-		if !slices.ContainsFunc(members, func(m Member) bool { return m.Name == string(srv.ID) }) { // it has no row yet
-			members = append(members, Member{Name: string(srv.ID), ClusterAddr: string(srv.Address)})
+		if !slices.ContainsFunc(members, func(m Member) bool { return m.Name == nameOf(srv.ID) }) { // it has no row yet
+			members = append(members, memberOf(srv))
 		}
 	}
 	byName, infos := map[string]*MemberStatus{}, map[string]info{}
@@ -224,7 +223,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	})
 	voters := 0 // alive voters
 	for _, srv := range servers {
-		m := byName[string(srv.ID)]
+		m := byName[nameOf(srv.ID)]
 		if m.Voter = srv.Suffrage == raft.Voter; m.Voter {
 			s.Voters++
 			if m.Alive {

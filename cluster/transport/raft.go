@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,15 +14,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// ServerID returns the node's id in raft's configuration. The instance is part of it, so that a new data directory is
+// another server to raft, whatever its name and address.
+func (p Peer) ServerID() raft.ServerID { return raft.ServerID(p.Name + "/" + p.Instance) }
+
+// PeerWithID returns the node that has an id in raft's configuration.
+func PeerWithID(id raft.ServerID) Peer {
+	name, instance, _ := strings.Cut(string(id), "/")
+	return Peer{Name: name, Instance: instance}
+}
+
 // RaftOptions configure a RaftTransport.
 type RaftOptions struct {
 	Advertise string          // the address that other nodes dial, host:port
 	Done      <-chan struct{} // closed when the node stops
 	Log       hclog.Logger
 
-	// Locate returns the name of the server that has an address in raft's configuration, and the addresses at which
-	// it may be now.
-	Locate func(addr string) (name string, addrs []string)
+	// Locate returns the server that has an address in raft's configuration, and the addresses at which it may be
+	// now.
+	Locate func(addr string) (id raft.ServerID, addrs []string)
 	// Stalled reports whether this node must not act as a leader, because its log is stuck.
 	Stalled func() bool
 	// WaitForEntry waits until the log has an entry after index, and reports whether that happened within the
@@ -209,20 +220,20 @@ type streamLayer struct {
 	net.Listener
 	mux       *Mux
 	advertise address
-	locate    func(addr string) (name string, addrs []string)
+	locate    func(addr string) (id raft.ServerID, addrs []string)
 }
 
 // Addr returns the advertised address, which raft sends to other nodes.
 func (s *streamLayer) Addr() net.Addr { return s.advertise }
 
 // Dial opens a raft connection to the server that has this address in raft's configuration, wherever it is now. It
-// refuses other nodes, since raft would count their votes as that server's.
+// refuses other nodes, also one with the same name: raft would count their votes and acknowledgements as that server's.
 func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	name, addrs := s.locate(string(addr))
+	id, addrs := s.locate(string(addr))
 	var c net.Conn
 	err := fmt.Errorf("no member has the address %s", addr)
 	for i := 0; i < len(addrs) && err != nil; i++ {
-		c, err = s.dialNode(addrs[i], name, timeout/time.Duration(len(addrs)))
+		c, err = s.dialNode(addrs[i], id, timeout/time.Duration(len(addrs)))
 	}
 	if err != nil {
 		return nil, err
@@ -232,16 +243,16 @@ func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	return &raftConn{Conn: c, unhook: context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) })}, nil
 }
 
-func (s *streamLayer) dialNode(addr, name string, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := s.mux.Dial(ctx, addr, Raft)
 	if err != nil {
 		return nil, err
 	}
-	if p := peerOf(c.(*tls.Conn)); p.Name != name {
+	if p := peerOf(c.(*tls.Conn)); p.ServerID() != id {
 		_ = closePlain(c)
-		return nil, fmt.Errorf("%s is the address of %s, not of %s", addr, p.Name, name)
+		return nil, fmt.Errorf("%s is the address of %s, not of %s", addr, p.ServerID(), id)
 	}
 	return c, nil
 }

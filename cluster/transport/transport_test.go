@@ -236,7 +236,7 @@ func authority(t testing.TB) *pki.Authority {
 
 func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *transport.Mux {
 	t.Helper()
-	id, err := ca.Issue(pki.Subject{Name: name}, pki.Never())
+	id, err := ca.Issue(pki.Subject{Name: name, Instance: "1"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,12 +250,13 @@ func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *
 }
 
 // The address of a member may belong to another one later. Its vote must not count as that member's.
-func TestRaftTransportFindsMembersByName(t *testing.T) {
+func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	ca := authority(t)
 	a, b, c := node(t, ca, "alfa", transport.Options{}), node(t, ca, "bravo", transport.Options{}), node(t, ca, "charlie", transport.Options{})
-	at := map[string][]string{"moved": {c.Addr().String(), b.Addr().String()}, "taken": {c.Addr().String()}}
+	at := map[string][]string{"moved": {c.Addr().String(), b.Addr().String()}, "taken": {c.Addr().String()}, "emptied": {b.Addr().String()}}
+	ids := map[string]raft.ServerID{"moved": "bravo/1", "taken": "bravo/1", "emptied": "bravo/0"}
 	tr := transport.NewRaft(a, transport.RaftOptions{
-		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(addr string) (string, []string) { return "bravo", at[addr] },
+		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(addr string) (raft.ServerID, []string) { return ids[addr], at[addr] },
 	})
 	t.Cleanup(func() { _ = tr.Close() })
 	peer := transport.NewRaft(b, transport.RaftOptions{Advertise: "bravo.example:8001", Log: hclog.NewNullLogger()})
@@ -265,7 +266,9 @@ func TestRaftTransportFindsMembersByName(t *testing.T) {
 			q.Respond(&raft.RequestVoteResponse{Granted: true}, nil)
 		}
 	}()
-	for addr, want := range map[string]string{"moved": "", "taken": "is the address of charlie, not of bravo", "unknown": "no member has the address"} {
+	for addr, want := range map[string]string{
+		"moved": "", "taken": "is the address of charlie/1, not of bravo/1", "emptied": "of bravo/1, not of bravo/0", "unknown": "no member has the address",
+	} {
 		var vote raft.RequestVoteResponse
 		err := tr.RequestVote("bravo", raft.ServerAddress(addr), &raft.RequestVoteRequest{}, &vote)
 		if vote.Granted != (want == "") || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {

@@ -59,7 +59,7 @@ func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 	if err != nil {
 		return nil, err
 	}
-	rc := timing().RaftConfig(a.Name)
+	rc := timing().RaftConfig(raft.ServerID(a.Name))
 	rc.Logger = silent
 	rc.CommitTimeout = raft.DefaultConfig().CommitTimeout // otherwise its idle leader would take processor time from Muster
 	r, err := raft.NewRaft(rc, machine, cache, store, raft.NewInmemSnapshotStore(), trans)
