@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
-	"strings"
+
+	"golang.org/x/text/collate"
+	"golang.org/x/text/language"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/api/views"
@@ -26,16 +28,16 @@ func parseKey(text string) (key any) {
 }
 
 // selectRows returns the rows between the keys of a job, in its order.
-func selectRows(rows []row, job views.Job) []row {
+func (o keyOrder) selectRows(rows []row, job views.Job) []row {
 	direction := 1
 	if job.Descending {
 		direction = -1
 	}
 	start, end := parseKey(job.StartKey), parseKey(job.EndKey)
 	rows = slices.DeleteFunc(rows, func(r row) bool {
-		return job.StartKey != "" && direction*collate(r.key, start) < 0 || job.EndKey != "" && direction*collate(r.key, end) > 0
+		return job.StartKey != "" && direction*o.compare(r.key, start) < 0 || job.EndKey != "" && direction*o.compare(r.key, end) > 0
 	})
-	slices.SortStableFunc(rows, func(a, b row) int { return direction * cmp.Or(collate(a.key, b.key), cmp.Compare(a.ID, b.ID)) })
+	slices.SortStableFunc(rows, func(a, b row) int { return direction * cmp.Or(o.compare(a.key, b.key), cmp.Compare(a.ID, b.ID)) })
 	return rows
 }
 
@@ -50,8 +52,14 @@ func groupKey(key any, level int) any {
 	return key
 }
 
-// collate orders keys as CouchDB does: null, false, true, numbers, strings (a, A, b), lists, objects.
-func collate(a, b any) int {
+// keyOrder compares keys. It is not safe for concurrent use.
+type keyOrder struct{ strings *collate.Collator }
+
+func newKeyOrder() keyOrder { return keyOrder{collate.New(language.Und)} }
+
+// compare orders keys as CouchDB does: null, false, true, numbers, strings, lists, objects. Strings follow the Unicode Collation
+// Algorithm: _, 1, a, A, e, é, z.
+func (o keyOrder) compare(a, b any) int {
 	if c := cmp.Compare(typeRank(a), typeRank(b)); c != 0 {
 		return c
 	}
@@ -59,11 +67,11 @@ func collate(a, b any) int {
 	case float64:
 		return cmp.Compare(a, b.(float64))
 	case string:
-		return cmp.Or(strings.Compare(strings.ToLower(a), strings.ToLower(b.(string))), strings.Compare(b.(string), a))
+		return o.strings.CompareString(a, b.(string))
 	case []any:
-		return slices.CompareFunc(a, b.([]any), collate)
+		return slices.CompareFunc(a, b.([]any), o.compare)
 	case map[string]any:
-		return collate(members(a), members(b.(map[string]any)))
+		return o.compare(members(a), members(b.(map[string]any)))
 	}
 	return 0
 }

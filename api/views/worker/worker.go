@@ -78,11 +78,12 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 		return result, err
 	}
 	result.TotalRows, result.Rows = len(e.rows), []spec.ViewRow{}
-	for rest := selectRows(e.rows, job); len(rest) > 0 && len(result.Rows) < job.Limit; {
+	order := newKeyOrder()
+	for rest := order.selectRows(e.rows, job); len(rest) > 0 && len(result.Rows) < job.Limit; {
 		next, n := rest[0].ViewRow, 1
 		if e.reducer != nil {
 			key := groupKey(rest[0].key, job.GroupLevel)
-			for n < len(rest) && collate(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
+			for n < len(rest) && order.compare(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
 				n++
 			}
 			if next, err = e.reduce(key, rest[:n]); err != nil {

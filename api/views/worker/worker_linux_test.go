@@ -46,9 +46,11 @@ func TestViewsFollowCouchDB(t *testing.T) {
 		job             views.Job
 		want            string
 	}{
-		"order":          {byOS, "", views.Job{}, `h2["debian",2]=2 h0["debian",10]=10 h1["Rocky",4]=4.`},
-		"range":          {byOS, "", views.Job{StartKey: `["debian",{}]`, EndKey: `["debian",3]`, Descending: true}, `h0["debian",10]=10.`},
-		"group":          {byOS, "function(k, v, again) { return [k[0][1], sum(v), again]; }", views.Job{GroupLevel: 1}, `["debian"]=["h2",12,false] ["Rocky"]=["h1",4,false].`},
+		"order": {byOS, "", views.Job{}, `h2["debian",2]=2 h0["debian",10]=10 h1["Rocky",4]=4.`},
+		"range": {byOS, "", views.Job{StartKey: `["debian",{}]`, EndKey: `["debian",3]`, Descending: true}, `h0["debian",10]=10.`},
+		"group": {byOS, "function(k, v, again) { return [k[0][1], sum(v), again]; }", views.Job{GroupLevel: 1}, `["debian"]=["h2",12,false] ["Rocky"]=["h1",4,false].`},
+		"accents": {`doc => doc.facts.cpus == 2 && ["zoo", "é", "f", "E", "e", "ž", "~", "1", "_"].forEach(k => emit(k, 0))`, "", views.Job{StartKey: "~", EndKey: "z"},
+			`h2"~"=0 h2"1"=0 h2"e"=0 h2"E"=0 h2"é"=0 h2"f"=0.`},
 		"stats":          {byOS, "_stats", views.Job{}, `null={"sum":16,"count":3,"min":2,"max":10,"sumsqr":120}.`},
 		"sum":            {"doc => emit(null, [1, doc.facts.cpus])", "_sum", views.Job{}, `null=[3,16].`},
 		"whole document": {"function(doc) { emit(doc.facts.os, doc) }", "", views.Job{StartKey: "Rocky"}, `h1"Rocky"={"facts":{"os":"Rocky","cpus":4}}.`},
