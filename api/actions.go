@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/drift"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -125,16 +126,18 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		}
 	}
 	view := tx.Before()
-	hosts, bare, err := c.actionHosts(view, at, req)
+	hosts, selected, err := c.actionHosts(view, at, req)
 	if err != nil {
 		return nil, err
 	}
 	if err := at.mayActOnAll(view, hosts, &req.HostAction); err != nil {
 		return nil, err
 	}
+	bare := selected.BareWords && req.Hosts == nil
 	if bare && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Invalid,
-			`q has bare words, which match parts of names, or an exclusion that may miss its hosts: send "yes": true if these %d hosts are meant`, len(hosts))}
+			`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss its hosts%s: send "yes": true if these %d hosts are meant`,
+			inParentheses(selected.Warnings), len(hosts))}
 	}
 	waves, err := c.waves(view, at)
 	if err != nil {
@@ -148,22 +151,22 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
-// actionHosts returns the hosts of a request, and whether they were selected by bare words. Error: Invalid, also if there are none.
-func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) (hosts []*model.HostRow, bare bool, err error) {
+// actionHosts returns the hosts of a request, and the selection of its q. Error: Invalid, also if there are none.
+func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) (hosts []*model.HostRow, selected *fleet.Selection, err error) {
 	if strings.TrimSpace(req.Q) == "" && len(req.Hosts) == 0 {
-		return nil, false, model.Errorf(model.Invalid, `which hosts? give a selector in q, or their names in hosts; "*" selects all`)
+		return nil, nil, model.Errorf(model.Invalid, `which hosts? give a selector in q, or their names in hosts; "*" selects all`)
 	}
 	named := map[string]bool{}
 	for _, name := range req.Hosts {
 		h, err := at.findHost(view, "hosts", name)
 		if err != nil {
-			return nil, false, err
+			return nil, nil, err
 		}
 		named[h.ID] = true
 	}
-	selected, err := c.selectHosts(view, at, req.Q)
+	selected, err = c.selectHosts(view, at, req.Q)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	for _, h := range selected.Hosts {
 		if req.Hosts == nil || named[h.Row.ID] {
@@ -171,9 +174,9 @@ func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) 
 		}
 	}
 	if len(hosts) == 0 {
-		return nil, false, model.Errorf(model.Invalid, "no host matches %.200q: nothing was done", req.Q)
+		return nil, nil, model.Errorf(model.Invalid, "no host matches %.200q: nothing was done", req.Q)
 	}
-	return hosts, selected.BareWords && req.Hosts == nil, nil
+	return hosts, selected, nil
 }
 
 // mayActOnAll checks the caller's right to do an action on each host. Errors: Forbidden, Invalid.

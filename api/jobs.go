@@ -63,9 +63,9 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 	if err != nil {
 		return out, err
 	}
-	if selected.BareWords {
-		return out, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts. "+
-			"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist")
+	if selected.Unsafe {
+		return out, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
+			"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
 	}
 	selected.SortByName()
 	for _, h := range selected.Hosts {

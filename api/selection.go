@@ -1,6 +1,8 @@
 package api
 
 import (
+	"strings"
+
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
@@ -16,6 +18,14 @@ func (c *call) selectHosts(r state.Reader, at scope, text string) (*fleet.Select
 		selection.SortByName()
 	}
 	return selection, err
+}
+
+// inParentheses returns the warnings about a selector as a part of an error, or "" without any.
+func inParentheses(warnings []string) string {
+	if len(warnings) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(warnings, "; ") + ")"
 }
 
 func (c *call) fleet(r state.Reader, at scope) *fleet.Fleet { return c.srv.cfg.Fleet.Get(r, at.org.ID) }

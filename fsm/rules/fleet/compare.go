@@ -110,29 +110,34 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 		}, nil
 	}
 	return func(h *Host, value string) bool {
-		return q.spend(len(value)+len(v.Text)) && f.holds(h, value, operator, v.Text)
+		return q.spend(len(value)+len(v.Text)) && q.holds(f, h, value, operator, v.Text)
 	}, nil
 }
 
-// holds compares a value of the field with another. A word is neither less nor more than a number or a version.
-func (f *field) holds(h *Host, value string, operator selector.Operator, other string) bool {
+// holds compares a value of a field with another. A word is neither less nor more than a number or a version.
+func (q *query) holds(f *field, h *Host, value string, operator selector.Operator, other string) bool {
 	if f.compare != nil {
 		return operator.Holds(f.compare(h, value, other))
 	}
-	if f.versions {
+	versions := f.versions || hasVersionPrefix(value) || hasVersionPrefix(other)
+	if versions {
 		value, other = strings.TrimPrefix(value, "v"), strings.TrimPrefix(other, "v")
 	}
-	return beginsWithDigit(value) == beginsWithDigit(other) && operator.Holds(f.order(value, other))
+	x, isNumber := number(value)
+	y, otherIsNumber := number(other)
+	if versions || !isNumber || !otherIsNumber {
+		return beginsWithDigit(value) == beginsWithDigit(other) && operator.Holds(version.Debian(value, other))
+	}
+	result := operator.Holds(cmp.Compare(x, y))
+	if !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0 && result != operator.Holds(version.Debian(value, other)) {
+		q.doubt(unsafe, fmt.Sprintf("%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
+			"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
+	}
+	return result
 }
 
-// order compares numbers by their value, and other strings like versions.
-func (f *field) order(a, b string) int {
-	if x, ok := number(a); ok && !f.versions {
-		if y, ok := number(b); ok {
-			return cmp.Compare(x, y)
-		}
-	}
-	return version.Debian(a, b)
+func hasVersionPrefix(text string) bool {
+	return len(text) > 1 && text[0] == 'v' && beginsWithDigit(text[1:])
 }
 
 func number(text string) (float64, bool) {

@@ -72,9 +72,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	}
 	all := make([]placed[[]finding], 0, len(groups))
 	for group, findings := range groups {
-		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, findings})
+		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, group, findings})
 	}
-	shown, next := page(all, req)
+	shown, next, exact := page(all, req)
+	if !exact && order != "name" {
+		list.Warnings = append(list.Warnings, movedWarning)
+	}
 	for _, findings := range shown {
 		list.Items = append(list.Items, s.describeDrift(by, findings))
 	}

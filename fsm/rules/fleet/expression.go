@@ -50,7 +50,7 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 	switch n := node.(type) {
 	case *ast.UnaryNode:
 		if n.Operator == "not" || n.Operator == "!" {
-			part, err := e.condition(n.Node)
+			part, err := e.negated(func() (predicate, error) { return e.condition(n.Node) })
 			return not(part), err
 		}
 	case *ast.BinaryNode:
@@ -59,12 +59,13 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
 			return allOf(parts...), err
 		case "or", "||":
+			defer e.amongAlternatives()()
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
 			return anyOf(parts...), err
 		case "==", "in":
 			return e.comparison(n.Left, selector.Equal, n.Right)
 		case "!=":
-			equal, err := e.comparison(n.Left, selector.Equal, n.Right)
+			equal, err := e.negated(func() (predicate, error) { return e.comparison(n.Left, selector.Equal, n.Right) })
 			return not(equal), err
 		case "<", "<=", ">", ">=":
 			return e.comparison(n.Left, selector.Operator(n.Operator), n.Right)
@@ -86,7 +87,7 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 			return not(present), err
 		}
 		if values := e.literals(right); values != nil {
-			return e.term(selector.Term{Key: key, Operator: operator, Values: values})
+			return e.checkedTerm(selector.Term{Key: key, Operator: operator, Values: values})
 		}
 	}
 	sides, err := compileEach(e.query, []ast.Node{left, right}, e.operand)
@@ -94,12 +95,21 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 		return nil, err
 	}
 	var others []string
-	return e.anyValue(sides[0], func(h *Host, value string) bool {
+	return e.checked(left, e.anyValue(sides[0], func(h *Host, value string) bool {
 		others = sides[1].values(h, others[:0])
 		return slices.ContainsFunc(others, func(other string) bool {
-			return e.spend(len(value)+len(other)) && sides[0].holds(h, value, operator, other)
+			return e.spend(len(value)+len(other)) && e.holds(sides[0], h, value, operator, other)
 		})
-	}), nil
+	})), nil
+}
+
+// checked does for a condition that begins at node what checkedTerm does for a term.
+func (e expression) checked(node ast.Node, matches predicate) predicate {
+	if e.excluding && e.hosts != nil {
+		e.excludesLabel = e.excludesLabel || strings.HasPrefix(keyOf(node), keyLabel)
+		e.checkSpares(matches, fmt.Sprintf("the negated condition at %.40q", e.from(node)))
+	}
+	return e.sparing(matches)
 }
 
 // search compiles the operators that look for a string or a regular expression.
@@ -114,9 +124,12 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 		return nil, fmt.Errorf("in %.80q: %w", text.Value, err)
 	}
 	f, err := e.operand(n.Left)
-	return e.anyValue(f, func(_ *Host, value string) bool {
+	if err != nil {
+		return nil, err
+	}
+	return e.checked(n.Left, e.anyValue(f, func(_ *Host, value string) bool {
 		return e.spend(len(value)*(cost+2)) && re.MatchString(value)
-	}), err
+	})), nil
 }
 
 // compileRegexp returns a regular expression and its cost. A refused one counts as the largest.
@@ -155,7 +168,7 @@ func (e expression) operand(node ast.Node) (*field, error) {
 	case *ast.BinaryNode:
 		if calculate := arithmetic()[n.Operator]; calculate != nil {
 			sides, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.operand)
-			return &field{values: single(func(h *Host) string {
+			return &field{numbers: true, values: single(func(h *Host) string {
 				result := calculate(e.numberOf(sides[0], h), e.numberOf(sides[1], h))
 				if math.IsNaN(result) || math.IsInf(result, 0) {
 					return ""

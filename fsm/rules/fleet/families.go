@@ -18,6 +18,7 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 	switch family {
 	case keyLabel:
 		f.values = func(h *Host, list []string) []string {
+			q.noteLack(slices.Contains(h.unsureLabels, name), "what the rule of the label reads")
 			if value, ok := h.Summary.Labels[name]; ok {
 				return append(list, value)
 			}
@@ -26,9 +27,14 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 		err = q.checkSpelling(family, name)
 	case keyFact:
 		canonical, known := inventory.FactName(name)
-		f.values = single(func(h *Host) string { return h.fact(canonical, q.own.Now()) })
+		f.values = single(func(h *Host) string {
+			value := h.fact(canonical, q.own.Now())
+			q.noteLack(value == "" && h.facts == nil, "their facts")
+			return value
+		})
 		f.versions = canonical == "osVersion" || canonical == "kernel"
 		if slices.Contains([]string{"cpus", "memoryBytes", "swapBytes", "uptime"}, canonical) {
+			f.numbers = true
 			f.normalize = func(text string) (string, error) {
 				if _, ok := number(text); !ok {
 					return "", fmt.Errorf("%s is a number: give digits without a unit, not %.80q", f.key, text)
@@ -58,7 +64,7 @@ func (q *query) packageField(f *field, name string) {
 	}
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
-		if h.instance != nil && h.packages == nil {
+		if q.noteLack(h.packages == nil, "their packages"); h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
 		return append(list, versions(h)...)
@@ -77,13 +83,14 @@ func (q *query) documentValues(h *Host, name string) []string {
 	for _, d := range slices.Backward(h.documents) { // the longer of two commands like "a" and "a.b" comes first
 		path, ok := cutName(name, d.Command)
 		switch {
-		case !ok:
+		case !ok || d.Latest.Version == 0:
 		case !inventory.Native(d.Command) && !q.access.Secrets(h.profile.environment, h.Summary.UUID):
 			q.warn("documents of plugins match only on hosts whose secrets you may see")
 		case q.spend(d.Latest.Size):
 			return inventory.Values(q.own, d.HostID, d.Command, path)
 		}
 	}
+	q.noteLack(true, "the document")
 	return nil
 }
 
@@ -111,6 +118,7 @@ func (q *query) namesIn(family string) valuesFunc {
 				}
 			}
 		case keyPackage:
+			q.noteLack(h.packages == nil, "their packages")
 			for name := range inventory.PackagesIn(q.own, h.packages).All() {
 				list = append(list, name)
 			}

@@ -86,6 +86,7 @@ type field struct {
 	compare   func(h *Host, have, given string) int // replaces equality and order
 	exact     bool                                  // case counts
 	versions  bool                                  // 9.10 is more than 9.9
+	numbers   bool                                  // 9.10 is less than 9.9; with neither, the caller is asked where that matters
 }
 
 // single returns the values of a field that has one, or none if it is empty.
@@ -144,11 +145,17 @@ func (q *query) hostField(key string) *field {
 		f.values, f.exact = single(func(h *Host) string { return h.Summary.UUID }), true
 		f.normalize = func(id string) (string, error) { return strings.ToUpper(id), nil }
 	case keyAddress:
-		f.values = func(h *Host, list []string) []string { return append(list, h.addresses...) }
+		f.values = func(h *Host, list []string) []string {
+			q.noteLack(h.instance != nil && len(h.addresses) == 0, "their addresses")
+			return append(list, h.addresses...)
+		}
 	case keyReason:
 		f.values = single(func(h *Host) string { return h.Summary.Reason })
 	case keyOS:
-		f.values = single(func(h *Host) string { return h.Summary.OS })
+		f.values = single(func(h *Host) string {
+			q.noteLack(h.Summary.OS == "", "their facts")
+			return h.Summary.OS
+		})
 		f.synonyms = single(func(h *Host) string {
 			name, _, _ := strings.Cut(h.Summary.OS, " ")
 			return name

@@ -148,3 +148,21 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	f.DB.Restore(t, snapshot)
 	f.checkCache("a restore", f.DB.Local())
 }
+
+func TestHostWhoseStatusChangesBetweenPagesIsListedOnce(t *testing.T) {
+	t.Parallel()
+	f := newSeededFleet(t, 10)
+	hosts, next, err := f.selection("").Page(fleet.PageRequest{Limit: 3})
+	f.Must(err)
+	drifted, inSync := f.host(1).ID, f.host(9).ID
+	f.Do(func(tx *state.Tx) error { // they exchange their statuses
+		row := *state.List[model.ComplianceRow](tx, model.ComplianceOf(drifted))[0]
+		state.Delete[model.ComplianceRow](tx, row.Key())
+		row.HostID = inSync
+		return state.Put(tx, &row)
+	})
+	rest, _, err := f.selection("").Page(fleet.PageRequest{Limit: 10, After: next})
+	if got := string(lastDigits(append(hosts, rest...))); err != nil || got != "2139760458" {
+		t.Errorf("the pages have the hosts %s, %v", got, err)
+	}
+}

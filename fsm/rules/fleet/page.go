@@ -18,15 +18,16 @@ type PageRequest struct {
 	Limit  int
 }
 
-// placed is an item with its position in a list: by value, then by name, which is unique.
+// placed is an item with its position in a list: by value, then by name, which is unique. id stays when these change.
 type placed[T any] struct {
-	value, name string
-	item        T
+	value, name, id string
+	item            T
 }
 
-// page sorts items and returns the requested ones. If more follow, next is the position of the last. A position holds values rather than
-// a number, so items that come and go do not shift the others between pages.
-func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
+// page sorts items and returns the requested ones. If more follow, next is the position after them. It holds the values of the last
+// item, so items that come and go do not shift the others, and a sketch of all items up to there. So an item that moves across the
+// position is still returned once: at the start of the next page, or not again. exact is false if too many have moved for that.
+func page[T any](all []placed[T], req PageRequest) (items []T, next string, exact bool) {
 	sign := 1
 	if strings.HasPrefix(req.Sort, "-") {
 		sign = -1
@@ -37,20 +38,52 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string) {
 		}
 		return strings.Compare(a.name, b.name)
 	}
-	if value, name, ok := strings.Cut(req.After, "\x00"); ok {
-		all = slices.DeleteFunc(all, func(p placed[T]) bool { return compare(p, placed[T]{value: value, name: name}) <= 0 })
+	returned, rest := decodeSketch(req.After)
+	value, name, continued := strings.Cut(rest, "\x00")
+	last := placed[T]{value: value, name: name}
+	if exact = true; continued {
+		all, returned, exact = remaining(all, returned, func(p placed[T]) bool { return compare(p, last) <= 0 })
 	}
-	all = smallest(all, min(req.Offset, len(all))+req.Limit+1, compare)
-	if all = all[min(req.Offset, len(all)):]; len(all) > req.Limit {
-		all = all[:req.Limit]
-		next = all[req.Limit-1].value + "\x00" + all[req.Limit-1].name
+	offset := min(req.Offset, len(all))
+	if all = smallest(all, offset+req.Limit+1, compare); len(all) > offset+req.Limit {
+		all = all[:offset+req.Limit]
+		if end := all[len(all)-1]; !continued || compare(end, last) > 0 {
+			last = end
+		}
+		for _, p := range all {
+			returned.toggle(tagOf(p.id))
+		}
+		next = returned.encode() + last.value + "\x00" + last.name
 	}
-	items = make([]T, len(all))
-	for i := range all {
-		items[i] = all[i].item
+	items = make([]T, len(all)-offset)
+	for i := range items {
+		items[i] = all[offset+i].item
 	}
-	return items, next
+	return items, next, exact
 }
+
+// remaining returns the items that are not in the sketch of those returned before, and the sketch of the others. passed reports
+// whether an item is at or before the position. If the sketch cannot say, exact is false and passed alone decides.
+func remaining[T any](all []placed[T], returned sketch, passed func(placed[T]) bool) (rest []placed[T], others sketch, exact bool) {
+	for _, p := range all {
+		if passed(p) {
+			returned.toggle(tagOf(p.id))
+		}
+	}
+	moved, exact := returned.tags()
+	rest = slices.DeleteFunc(all, func(p placed[T]) bool {
+		tag := tagOf(p.id)
+		done := passed(p) != moved[tag]
+		if done {
+			others.toggle(tag)
+		}
+		return done
+	})
+	return rest, others, exact
+}
+
+// movedWarning is the warning for a page that is not exact.
+const movedWarning = "many items have changed since the last page, so some may be missing or repeated: sort by name, or raise the limit"
 
 // smallest returns the n smallest items in order, without sorting the others. It overwrites items.
 func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
@@ -69,7 +102,7 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 }
 
 // Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and environment.
-// Error: Invalid.
+// It may add to s.Warnings. Error: Invalid.
 func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
 	value, err := s.sortValue(cmp.Or(strings.TrimPrefix(req.Sort, "-"), keyState))
 	if err != nil {
@@ -77,9 +110,12 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 	}
 	all := make([]placed[*Host], len(s.Hosts))
 	for i, h := range s.Hosts {
-		all[i] = placed[*Host]{value(h), h.sortName, h}
+		all[i] = placed[*Host]{value(h), h.sortName, h.Summary.UUID, h}
 	}
-	hosts, next = page(all, req)
+	hosts, next, exact := page(all, req)
+	if !exact && canonicalKey(strings.TrimPrefix(req.Sort, "-")) != keyName {
+		s.Warnings = append(s.Warnings, movedWarning)
+	}
 	return hosts, next, s.query.checkWork()
 }
 

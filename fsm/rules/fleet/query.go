@@ -33,15 +33,20 @@ type query struct {
 	access      Access
 	hosts       []*Host // that the caller may read
 
-	within    []*model.SelectorRow // the saved selectors that are being compiled, outermost first
-	terms     int
-	work      int // that is left
-	regexps   int // cost of the regular expressions that were compiled
-	bareWords bool
-	warnings  []string
+	within   []*model.SelectorRow // the saved selectors that are being compiled, outermost first
+	terms    int
+	work     int // that is left
+	regexps  int // cost of the regular expressions that were compiled
+	doubts   doubt
+	warnings []string
 
 	excluding     bool // the term that is being compiled is negated
+	alternative   bool // it is one of several that are joined by or
+	rechecking    bool // it is compiled a second time, for a check
 	excludesLabel bool
+
+	lacks    string // data that the host under evaluation has not reported, or ""
+	unspared string // the same, if an exclusion needed it
 }
 
 // spend counts the work for a value of a size, and reports whether it may be done.
@@ -82,46 +87,19 @@ func (q *query) compile(node selector.Node) (predicate, error) {
 		parts, err := compileEach(q, node, q.compile)
 		return allOf(parts...), err
 	case selector.Or:
+		defer q.amongAlternatives()()
 		parts, err := compileEach(q, node, q.compile)
 		return anyOf(parts...), err
 	case selector.Not:
-		q.excluding = !q.excluding
-		part, err := q.compile(node.Node)
-		q.excluding = !q.excluding
+		part, err := q.negated(func() (predicate, error) { return q.compile(node.Node) })
+		if _, several := node.Node.(selector.And); several && err == nil && !q.excluding {
+			q.checkSpares(part, "the terms of -(…) together")
+		}
 		return not(part), err
 	case selector.Expression:
 		return q.expression(string(node))
 	}
-	matches, err := q.term(node.(selector.Term))
-	if err == nil && q.excluding {
-		q.checkExclusion(node.(selector.Term))
-	}
-	return matches, err
-}
-
-// maxChecked is how many values of an exclusion are checked. Longer lists are not typed by hand.
-const maxChecked = 10
-
-// checkExclusion warns of an excluded value that no host has. If it is a typing error, the hosts that were to be spared are selected.
-func (q *query) checkExclusion(t selector.Term) {
-	family, name, _ := strings.Cut(t.Key, ".")
-	family = canonicalKey(family)
-	q.excludesLabel = q.excludesLabel || family == keyLabel
-	if !q.typed() || t.Key != "" && t.Operator != selector.Equal || family == keyLabel && !q.someHostHas(keyLabel, name) {
-		return
-	}
-	freeText := slices.Contains([]string{"", keyName, keyID, keyAddress, keyOS, keyLabel, keyFact}, family)
-	defer func(terms int) { q.terms = terms }(q.terms) // they were counted
-	for _, v := range t.Values[:min(len(t.Values), maxChecked)] {
-		if !freeText && (!v.Pattern || q.objectField(family) == nil) {
-			continue
-		}
-		matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
-		if err == nil && !slices.ContainsFunc(q.hosts, matches) {
-			q.bareWords = true
-			q.warn(fmt.Sprintf("-%.80s excludes no host", strings.TrimPrefix(t.Key+":"+v.Text, ":")))
-		}
-	}
+	return q.checkedTerm(node.(selector.Term))
 }
 
 // compileEach compiles items, each of which counts as a term.
@@ -175,7 +153,14 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 	if name.Pattern {
 		return q.compareKey(key, selector.Equal, name)
 	}
-	return q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
+	present, err := q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
+	if key != keyDocument {
+		return present, err
+	}
+	return func(h *Host) bool { // the question is whether the host has reported it
+		defer func(lacks string) { q.lacks = lacks }(q.lacks)
+		return present(h)
+	}, err
 }
 
 // word compiles a pattern of names, or a bare word.
@@ -186,7 +171,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	if v.Text == "" {
 		return nil, errors.New("a word is empty: give * for all hosts")
 	}
-	q.bareWords = true
+	q.doubts = unsafe
 	word, id := strings.ToLower(v.Text), strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {

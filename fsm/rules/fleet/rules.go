@@ -60,14 +60,19 @@ func errRuleLabels() error {
 	return fmt.Errorf("all rules together may give at most %d labels", maxRuleLabels)
 }
 
-// labels returns the labels that the rules add to those of a host. The first rule wins. skipped reports that the rules took too much work.
-func (r *rules) labels(h *Host) (labels model.Labels, skipped bool) {
+// labels returns the labels that the rules add to those of a host. The first rule wins. unsure are the keys of rules that read
+// something that the host has not reported. skipped reports that the rules took too much work.
+func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped bool) {
 	r.query.work = maxRuleWork
 	for _, rule := range r.list {
+		r.query.lacks = ""
 		matches := rule.matches(h)
+		if r.query.lacks != "" {
+			unsure = slices.AppendSeq(unsure, maps.Keys(rule.labels))
+		}
 		switch {
 		case r.query.work < 0:
-			return nil, true
+			return nil, nil, true
 		case matches && labels == nil:
 			labels = rule.labels
 		case matches:
@@ -82,7 +87,9 @@ func (r *rules) labels(h *Host) (labels model.Labels, skipped bool) {
 			delete(labels, key)
 		}
 	}
-	return labels, false
+	unsure = slices.DeleteFunc(unsure, func(key string) bool { _, own := h.base.Labels[key]; return own })
+	slices.Sort(unsure)
+	return labels, slices.Compact(unsure), false
 }
 
 // CheckSelectors checks the saved selectors that a transaction writes, for their author. It returns Invalid for a bad one, and Conflict if

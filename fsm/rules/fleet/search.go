@@ -53,7 +53,7 @@ func (f *Fleet) Search(text string, access Access, req PageRequest) (results []*
 		s.addSettings(lookup.SettingRows(f.view, f.orgID), lookup.OrganizationName(f.view, f.orgID))
 	}
 	total = len(s.found)
-	results, next = page(s.found, req)
+	results, next, _ = page(s.found, req)
 	return results, total, next, s.checkWork()
 }
 
@@ -77,7 +77,7 @@ func (s *search) add(r model.SearchResult) {
 	if strings.Contains(r.Path, "/hosts/") { // they are many, and would hide the others
 		rank++
 	}
-	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, &r})
+	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, r.Path, &r})
 }
 
 // addObject searches an object of the organization with its settings, files and parameters.

@@ -106,8 +106,8 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 	})
 	f.expect(map[string]string{"-label:teir": "!did you mean"})
 	for selector, asks := range map[string]bool{
-		"app:web -fra": true, "-label.tier:bd": true, "-bd*": true, "-env:prd*": true, "-(app:db or os:debain)": true,
-		"web*": false, "-label.tier:db": false, "-db*": false, "-label.hold:yes": false, "-state:updating": false, "os:debain": false,
+		"app:web -fra": true, "-label.tier:bd": true, "-bd*": true, "-env:prd*": true, "-(app:db or os:debain)": true, "-label.hold:yes": true,
+		"web*": false, "-label.tier:db": false, "-db*": false, "-state:updating": false, "os:debain": false,
 	} {
 		if f.selection(selector).BareWords != asks {
 			t.Errorf("%s needs confirmation: want %v", selector, asks)

@@ -28,7 +28,8 @@ func FullAccess() Access {
 type Selection struct {
 	Hosts     []*Host
 	All       int  // number of hosts that the caller may read
-	BareWords bool // the selector may match more than was meant: it has parts of names, or an exclusion that may miss its hosts
+	BareWords bool // an action must be confirmed: the selector has parts of names, or a warning says why it may match other hosts than meant
+	Unsafe    bool // likewise, and it may match hosts that were to be spared, so that no job may use it
 	Warnings  []string
 
 	query *query
@@ -57,31 +58,39 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
 	}
-	s := &Selection{All: len(q.hosts), BareWords: q.bareWords, query: q, nearMisses: map[string][]*Host{}}
+	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
 	for _, h := range q.hosts {
-		s.add(h, conditions)
+		q.unspared = ""
+		if selected := s.add(h, conditions); selected && q.unspared != "" {
+			level := unsafe
+			if h.instance == nil { // it has no machine to harm yet
+				level = unusual
+			}
+			q.doubt(level, fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs", q.unspared))
+		}
 		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
-			s.BareWords = true
+			q.doubts = unsafe
 		}
 		if h.rulesSkipped {
 			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
 		}
 	}
+	s.BareWords, s.Unsafe = q.doubts >= unusual, q.doubts == unsafe
 	if s.Warnings = q.warnings; access.Complete {
 		s.Warnings = append(s.Warnings, f.warnings...)
 	}
 	return s, q.checkWork()
 }
 
-// add adds a host to the matches, to the near misses of a facet, or to neither.
-func (s *Selection) add(h *Host, conditions []condition) {
+// add adds a host to the matches, to the near misses of a facet, or to neither. It reports whether the host matches.
+func (s *Selection) add(h *Host, conditions []condition) bool {
 	missed := ""
 	for _, c := range conditions {
 		if c.matches(h) {
 			continue
 		}
 		if c.facet == "" || missed != "" && missed != c.facet {
-			return
+			return false
 		}
 		missed = c.facet
 	}
@@ -90,6 +99,7 @@ func (s *Selection) add(h *Host, conditions []condition) {
 	} else {
 		s.nearMisses[missed] = append(s.nearMisses[missed], h)
 	}
+	return missed == ""
 }
 
 func (q *query) conditions(text string) ([]condition, error) {

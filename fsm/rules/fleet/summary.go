@@ -25,7 +25,8 @@ type Host struct {
 
 	names        *names
 	awaited      document.Awaited
-	rulesSkipped bool // the rules took too much work
+	unsureLabels []string // keys of labels whose rules lack data of the host
+	rulesSkipped bool     // the rules took too much work
 }
 
 // class is what facets count of a host. Many hosts have the same.
@@ -74,15 +75,15 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	}
 	awaits := awaited(rec, s.deferred)
 	same := old != nil && old.awaited == awaits && old.names == n
-	if same && old.RuleLabels == nil && !old.rulesSkipped && len(s.rules.list) == 0 {
+	if same && old.RuleLabels == nil && len(old.unsureLabels) == 0 && !old.rulesSkipped && len(s.rules.list) == 0 {
 		return old
 	}
 	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
 	h.addAwaited()
 	h.Summary.Environment, h.Summary.Applications = n.environment, n.applications
 	h.Summary.Platform, h.Summary.Distribution = n.platform, n.distribution
-	h.RuleLabels, h.rulesSkipped = s.rules.labels(h)
-	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && old.rulesSkipped == h.rulesSkipped {
+	h.RuleLabels, h.unsureLabels, h.rulesSkipped = s.rules.labels(h)
+	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) && old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
 	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent})

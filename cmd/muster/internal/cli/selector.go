@@ -156,6 +156,9 @@ func (s *session) confirmedSelector(action string, irreversible bool) (string, e
 		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
 	why := "a bare word or an exclusion may select more than you mean"
+	if len(list.Warnings) > 0 {
+		why = "the selector may match other hosts than you mean: see the warnings"
+	}
 	if !list.BareWords {
 		why = "this cannot be undone"
 	}
@@ -223,7 +226,7 @@ func selectorTopic() *cobra.Command {
   label.tier:web           label:tier is any value
   setting.port:8443        the effective value for an application of the host; never a secret
   fact.os:debian           fact.cpus>=8
-  package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does
+  package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does; setting.python<v3.9 compares versions
   document.facter.a.b:x    a value in the response to an inventory command; document:facter is any response
   group:shop               a saved selector: see muster host selector
 
