@@ -324,7 +324,7 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 		log.Warn("dropped a sync request of an earlier epoch", "fence", fence.Epoch)
 		return nil
 	}
-	a.clock.advance(r.Issued)
+	a.clock.advance(r.Epoch, r.Issued)
 	if err := a.problems.record(writeOrder, a.journal.Resync(r.Epoch, a.clock.lastSeen())); err != nil {
 		log.Error("could not journal the new epoch; the sync request will be delivered again", "error", err)
 		return fmt.Errorf("begin epoch %d: %w", r.Epoch, err)
@@ -348,7 +348,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		log.Warn("dropped an order for another agent", "for", o.Agent)
 		return nil
 	}
-	a.clock.advance(o.Issued)
+	a.clock.advance(o.Epoch, o.Issued)
 	if a.journal.Known(o.ID) {
 		if o.Cancel && !a.journal.Cancelled(o.ID) {
 			log.Info("the order was cancelled; its remaining steps are skipped")

@@ -8,7 +8,7 @@ import (
 )
 
 // clock is the organization's time as far as this agent knows it: the highest time in a correctly signed
-// message, plus the time that has passed since. The machine's wall clock may be wrong by years, so the passed
+// message of the latest epoch, plus the time that has passed since. The machine's wall clock may be wrong by years, so the passed
 // time is counted by the time since boot, which includes suspend and continues when the agent restarts. After a
 // reboot it starts from the last known time.
 type clock struct {
@@ -25,13 +25,14 @@ func newClock(last journal.Seen, boot func() (string, time.Duration)) *clock {
 	return c
 }
 
-// advance moves the clock forward to t, never back.
-func (c *clock) advance(t time.Time) {
+// advance moves the clock forward to t, a time of an epoch. The first time of a later epoch may also set it back, since
+// the cluster's time was possibly reset. Times of earlier epochs are ignored.
+func (c *clock) advance(epoch uint64, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t.After(c.read()) {
+	if epoch > c.seen.Epoch || epoch == c.seen.Epoch && t.After(c.read()) {
 		id, since := c.boot()
-		c.seen = journal.Seen{Time: t, Boot: id, Since: since}
+		c.seen = journal.Seen{Epoch: epoch, Time: t, Boot: id, Since: since}
 	}
 }
 

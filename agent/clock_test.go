@@ -17,9 +17,9 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 		t.Errorf("a new agent knows no time: %v", c.now())
 	}
 	at := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	c.advance(at)
+	c.advance(1, at)
 	since += time.Minute
-	c.advance(at.Add(30 * time.Second)) // an earlier time does not set it back
+	c.advance(1, at.Add(30*time.Second)) // an earlier time does not set it back
 	if got := c.now().Sub(at); got != time.Minute {
 		t.Errorf("after a minute: %v", got)
 	}
@@ -36,6 +36,20 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 	since += time.Minute
 	if got := c.now().Sub(at); got != time.Minute {
 		t.Errorf("a minute after the boot: %v", got)
+	}
+}
+
+func TestClockGoesBackOnlyWithANewEpoch(t *testing.T) {
+	t.Parallel()
+	c := newClock(journal.Seen{}, func() (string, time.Duration) { return "one", 0 })
+	right := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	ahead := right.AddDate(0, 1, 0)
+	c.advance(1, ahead)
+	c.advance(2, right)
+	c.advance(1, ahead) // a message that has waited in a queue
+	c.advance(2, right.Add(-time.Hour))
+	if got := newClock(c.lastSeen(), c.boot).now(); !got.Equal(right) {
+		t.Errorf("it is %s, want %s", got, right)
 	}
 }
 

@@ -99,10 +99,10 @@ func openEnforcer(a *Agent) *enforcer {
 		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]restart{}}
 	}
 	e.rules = indexRules(e.policy.Rules)
-	a.clock.advance(newClock(e.stored.Seen, a.clock.boot).now())
+	a.clock.advance(e.stored.Seen.Epoch, newClock(e.stored.Seen, a.clock.boot).now())
 	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
 	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
-		e.estimate.advance(e.stored.Estimate.Time.Add(time.Since(e.stored.Saved)))
+		e.estimate.advance(e.stored.Estimate.Epoch, e.stored.Estimate.Time.Add(time.Since(e.stored.Saved)))
 	}
 	return e
 }

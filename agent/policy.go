@@ -26,7 +26,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		a.log.Warn("dropped a policy for another agent or of an earlier epoch", "for", p.Agent, "epoch", p.Epoch)
 		return
 	}
-	a.clock.advance(p.Issued)
+	a.clock.advance(p.Epoch, p.Issued)
 	for _, key := range a.enforcer.accept(p) { // their alerts must no longer say that the agent gave up
 		collection, id, _ := strings.Cut(key, "/")
 		if w := a.watches.get(collection); w != nil {

@@ -52,7 +52,7 @@ func (a *Agent) handleQuery(q wire.Query) {
 		log.Warn("dropped a query for another agent", "for", q.Agent)
 		return
 	}
-	a.clock.advance(q.Issued)
+	a.clock.advance(q.Epoch, q.Issued)
 	if !a.clock.now().Before(q.Expires) {
 		log.Debug("dropped an expired query", "expired", q.Expires)
 		return

@@ -141,7 +141,7 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 	late.ID, late.Issued, late.Expires = "late", good.Issued.Add(-time.Hour), good.Issued.Add(-time.Minute)
 	foreign.ID, foreign.Agent = "foreign", "another"
 	forged.ID = "forged"
-	s.agent.clock.advance(good.Issued)
+	s.agent.clock.advance(good.Epoch, good.Issued)
 	s.sendQuery(late)
 	s.sendQuery(foreign)
 	if err := s.agent.Deliver(s.sign(wire.KindQuery, s.key, forged)); err != nil {

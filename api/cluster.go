@@ -37,6 +37,9 @@ func clusterEndpoints() map[string]endpoint {
 		"cluster.key.rotate": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.RotateClusterKey(c.req.Context())
 		}),
+		"cluster.time.reset": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+			return done{true}, cl.ResetTime(c.req.Context())
+		}),
 		// Recorded before, since this node cannot write after it has left.
 		"cluster.leave": of(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			if err := c.auditSeparately(c.req.Context()); err != nil {

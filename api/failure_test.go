@@ -259,6 +259,11 @@ func (c *cluster) RotateGossipKey(context.Context) error {
 	return nil
 }
 
+func (c *cluster) ResetTime(context.Context) error {
+	c.asked = append(c.asked, "reset time")
+	return nil
+}
+
 func (c *cluster) Leave(_ context.Context, force bool) error {
 	c.asked = append(c.asked, fmt.Sprint("leave ", force))
 	return nil
@@ -281,7 +286,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	eve := s.user("eve", "admin", "acme")
 	for _, op := range []client.Op{{Name: "cluster.show"}, {Name: "cluster.token", Body: map[string]any{}}, {Name: "cluster.leave"}, {Name: "cluster.remove", Params: map[string]string{"name": "n2"}},
 		{Name: "cluster.tokens.list"}, {Name: "cluster.tokens.delete", Params: map[string]string{"id": "abc"}}, {Name: "cluster.transfer", Body: map[string]any{}}, {Name: "cluster.rotate"}, {Name: "cluster.key.rotate"},
-		{Name: "cluster.join", Body: map[string]any{"address": "a", "token": "t"}}} {
+		{Name: "cluster.time.reset"}, {Name: "cluster.join", Body: map[string]any{"address": "a", "token": "t"}}} {
 		if err := eve.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by an organization's administrator: %v", op.Name, err)
 		}
@@ -298,10 +303,11 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "cluster.transfer", Body: map[string]any{"to": "n2"}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.rotate"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.key.rotate"}, nil)
+	s.call(s.admin, client.Op{Name: "cluster.time.reset"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.leave"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.remove", Params: map[string]string{"name": "n2"}, Query: url.Values{"force": {"true"}}}, nil)
 	err := s.admin.Call(t.Context(), client.Op{Name: "cluster.join", Body: map[string]any{"address": "a:1", "token": "t"}}, nil)
-	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" || strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; leave false; remove n2 true; join a:1 t" {
+	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" || strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; reset time; leave false; remove n2 true; join a:1 t" {
 		t.Errorf("status %+v, asked %q, join: %v", status, c.asked, err)
 	}
 }

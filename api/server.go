@@ -54,6 +54,8 @@ type Cluster interface {
 	RotateClusterKey(ctx context.Context) error
 	// RotateGossipKey replaces the gossip key, and waits until all members use it.
 	RotateGossipKey(ctx context.Context) error
+	// ResetTime sets the cluster's time back to the clocks of the nodes. It returns Conflict if it is not ahead, or the clocks disagree.
+	ResetTime(ctx context.Context) error
 	// Leave removes this node from its cluster. Unless force is true, it returns Conflict if that would leave no majority of live voters.
 	Leave(ctx context.Context, force bool) error
 	// Remove removes another member, even if it has failed; force is that of Leave.

@@ -61,7 +61,7 @@ type record struct {
 	Instance  string     `json:"instance"` // see Member
 	ClusterID string     `json:"clusterId"`
 	Mode      string     `json:"mode"`
-	Expect    int        `json:"expect,omitempty"`
+	Expect    int        `json:"expect,omitempty"` // see Bootstrap; 0 on the first node once all have had a vote
 	Seeds     []string   `json:"seeds,omitempty"`
 	Peers     []peerAddr `json:"peers,omitempty"`
 

@@ -1,15 +1,22 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // clock is the leader's time as this node knows it. While this node leads, it uses its own clock, but never
 // returns an earlier time than before. Otherwise it is the last time received from the leader plus the
 // monotonic time since then. If a leader's own clock is behind the cluster's time, that runs slower by a tenth
-// until the clock has caught up.
+// until the clock has caught up. Each epoch has a clock of its own, since time may go back between epochs.
 type clock struct {
+	epoch  uint64
 	wall   func() time.Time
 	sample atomic.Pointer[timeSample] // nil: unknown
 	last   atomic.Int64               // the latest time returned while leading, in nanoseconds
@@ -77,4 +84,88 @@ func (c *clock) slewed(guess time.Time) time.Time {
 // slewDivisor determines how much slower time runs: a clock that is an hour behind catches up in ten hours.
 const slewDivisor = 10
 
-func (n *Node) now() time.Time { return n.clock.now(n.leading.Load() != nil, n.store.Now()) }
+// clock returns the clock of the state's epoch.
+func (n *Node) clock() *clock {
+	for {
+		c := n.clocks.Load()
+		epoch := n.store.Epoch()
+		if c != nil && c.epoch == epoch {
+			return c
+		}
+		n.clocks.CompareAndSwap(c, &clock{epoch: epoch, wall: n.cfg.Now})
+	}
+}
+
+// now returns the cluster's time as this node knows it.
+func (n *Node) now() time.Time { return n.clock().now(n.leading.Load() != nil, n.store.Now()) }
+
+// leaderNow returns the cluster's time on raft's leader, also while its term is not open.
+func (n *Node) leaderNow() time.Time { return n.clock().now(true, n.store.Now()) }
+
+// clockTolerance is how much clocks, and the cluster's time, may differ without a warning.
+const clockTolerance = time.Minute
+
+// checkClocks adds a problem to s if the cluster's time is ahead of the members' clocks, and one for each member whose
+// clock differs from the median.
+func (s *Status) checkClocks(infos map[string]info) {
+	var clocks []time.Time
+	for _, in := range infos {
+		clocks = append(clocks, in.Clock)
+	}
+	if len(clocks) == 0 {
+		return
+	}
+	slices.SortFunc(clocks, time.Time.Compare)
+	median := clocks[(len(clocks)-1)/2]
+	for _, name := range slices.Sorted(maps.Keys(infos)) {
+		if d := infos[name].Clock.Sub(median); d.Abs() > clockTolerance {
+			s.addProblem(fmt.Sprintf("the clock of %s is %s those of the other nodes: correct it, and run NTP on all nodes", name, describeOffset(d)))
+		}
+	}
+	if leader, ok := infos[s.Leader]; ok && leader.Time.Sub(median) > clockTolerance {
+		s.TimeAhead = leader.Time.Sub(median)
+		s.addProblem(fmt.Sprintf("the cluster's time is %s the nodes' clocks, so windows and tokens end early and one-time codes are refused: "+
+			"check the clocks, then run `muster cluster reset-time`", describeOffset(s.TimeAhead)))
+	}
+}
+
+// describeOffset returns a string like "30 days ahead of" or "5m0s behind".
+func describeOffset(d time.Duration) string {
+	const day = 24 * time.Hour
+	size := d.Abs().Round(time.Second).String()
+	if d.Abs() >= 2*day {
+		size = fmt.Sprintf("%d days", d.Abs().Round(day)/day)
+	}
+	if d < 0 {
+		return size + " behind"
+	}
+	return size + " ahead of"
+}
+
+// ResetTime sets the cluster's time back to this node's clock, and starts a new epoch with the same rows, as a restore
+// of the current state would. This node must be a voter and becomes the leader. It returns Conflict if the time is not
+// ahead or a majority of the voters does not confirm this node's clock, and otherwise the errors of RestoreSealed.
+func (n *Node) ResetTime(ctx context.Context) error {
+	ctx, cancel := n.deadline(ctx)
+	defer cancel()
+	now, err := n.catchUp(ctx, 0)
+	if err != nil {
+		return err
+	}
+	voters, agree := []Member{}, 1
+	for _, s := range n.otherVoters() {
+		voters = append(voters, memberOf(s))
+	}
+	n.fetchInfos(ctx, voters, func(_ *Member, in info, err error) {
+		if err == nil && in.Clock.Sub(n.cfg.Now()).Abs() <= clockTolerance {
+			agree++
+		}
+	})
+	if agree <= (len(voters)+1)/2 {
+		return model.Errorf(model.Conflict, "only %d of %d voters confirm the clock of %s: correct the clocks first, or ask another node; nothing was changed", agree, len(voters)+1, n.cfg.Name)
+	}
+	if now.Sub(n.cfg.Now()) <= clockTolerance {
+		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
+	}
+	return n.replaceState(ctx, restoreRequest{backup: n.store, resetTime: true})
+}

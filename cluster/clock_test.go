@@ -1,11 +1,13 @@
 package cluster_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -81,4 +83,52 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 	c.Kill(1)
 	c.Restart(1)
 	see(1)
+}
+
+func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
+	t.Parallel()
+	const month = 30 * 24 * time.Hour
+	c := clustertest.New(t, 3, clustertest.LongAttempts(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 5*time.Second, 5*time.Second // a leader that is lost in a reset stops
+	}))
+	l, f, down := leaderAndOthers(c)
+	expectProblem := func(text string) {
+		t.Helper()
+		s, err := c.Node(f).Status(t.Context())
+		if got := strings.Join(s.Problems, "\n"); err != nil || !strings.Contains(got, text) || (got == "") != (text == "") || got != "" && s.Healthy {
+			t.Errorf("the status is %+v, %v; want the problem %q", s, err, text)
+		}
+	}
+	expectRefusal := func(i int, text string) {
+		t.Helper()
+		if err := c.Node(i).ResetTime(t.Context()); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), text) {
+			t.Errorf("got %v, want %q", err, text)
+		}
+	}
+	expectRefusal(f, "not ahead")
+	c.MoveClock(l, month)
+	mustPut(t, c, "x", 1)
+	expectEverywhere(t, c, "x", 1) // all nodes know the wrong time
+	expectProblem("the clock of " + c.Node(l).Name() + " is 30 days ahead")
+	expectRefusal(l, "only 1 of 3 voters confirm")
+	c.MoveClock(l, -month)
+	expectProblem("the cluster's time is 30 days ahead")
+
+	c.Kill(down)
+	if err := c.Node(f).ResetTime(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	c.Restart(down)
+	expectEverywhere(t, c, "x", 1)
+	expectProblem("")
+	for _, i := range []int{l, down} { // no node remembers the wrong time when it leads
+		if err := c.Node(i).TransferLeadership(t.Context(), c.Node(i).Name()); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() == i })
+		mustPut(t, c, "y", i)
+		if d := time.Until(c.Node(i).Store().Now()); d.Abs() > time.Hour {
+			t.Errorf("led by node %d, the time is %s off", i, d)
+		}
+	}
 }

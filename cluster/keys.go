@@ -34,7 +34,10 @@ type keyStore struct {
 	path       string
 	mu         sync.Mutex               // held while the file is written
 	missingIDs atomic.Pointer[[]string] // ids that the state refers to and this node lacks, as of the last check
+	reportAt   time.Time                // when fetchMissingKeys logs them; zero once it has
 }
+
+const missingKeyGrace = 5 * time.Second
 
 // ClusterKeyPath returns the path of the cluster keys in a node's data directory.
 func ClusterKeyPath(dataDir string) string { return filepath.Join(dataDir, "pki", clusterKeyFile) }
@@ -113,7 +116,8 @@ func (k *keyStore) ready() error {
 		"if none has it, stop this one and give it your copy (muster cluster key import), or the file %s of one that had it", strings.Join(*ids, ", "), k.path)
 }
 
-// fetchMissingKeys requests the keys that this node lacks from the other members.
+// fetchMissingKeys requests the keys that this node lacks from the other members. A new key is often missing for a
+// moment, so that is an error only after missingKeyGrace.
 func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Duration, error) {
 	missing := n.keys.missing(v)
 	if len(missing) > 0 {
@@ -127,6 +131,10 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 		return 0, nil
 	}
 	if old == nil || !slices.Equal(*old, missing) {
+		n.keys.reportAt = time.Now().Add(missingKeyGrace)
+	}
+	if at := n.keys.reportAt; !at.IsZero() && time.Now().After(at) {
+		n.keys.reportAt = time.Time{}
 		n.log.Error("this node cannot read all of its state, and does not lead", "error", n.keys.ready())
 	}
 	return 500 * time.Millisecond, nil

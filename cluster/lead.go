@@ -183,7 +183,7 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 		}
 	}
 	// Continue from the last leader's time, in case it was ahead of this node's.
-	n.clock.set(n.clock.now(true, n.store.Now()).UnixNano())
+	n.clock().set(n.leaderNow().UnixNano())
 	lead := &Lead{Term: term, Epoch: n.store.Epoch(), node: n}
 	if n.raft.State() != raft.Leader || n.raft.CurrentTerm() != term || ctx.Err() != nil {
 		return nil, fmt.Errorf("term %d is over", term)
@@ -198,7 +198,7 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 
 // command appends an entry that is not a commit to the log and waits until it is applied.
 func (n *Node) command(e fsm.Entry) error {
-	e.Time = n.clock.now(true, n.store.Now())
+	e.Time = n.leaderNow()
 	f := n.raft.Apply(e.Encode(nil), 0)
 	if err := n.waitForRaft(f.Error); err != nil {
 		return err
@@ -236,7 +236,9 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
 		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"contents", n.collectContents})
-		start(n.cfg.Duties...)
+		if n.waitFormed(ctx) {
+			start(n.cfg.Duties...)
+		}
 	}
 	wg.Wait()
 }

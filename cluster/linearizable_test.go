@@ -101,6 +101,53 @@ func slowDisks(c *clustertest.Cluster, d time.Duration, nodes ...int) func() {
 	}
 }
 
+// emptyDisk kills a node and starts it with an empty directory. The fault ends when the node has a vote again, since a
+// cluster of three survives the loss of only one disk at a time.
+func emptyDisk(c *clustertest.Cluster, node int) (end func()) {
+	c.Kill(node)
+	c.Empty(node)
+	c.Restart(node)
+	return func() { c.WaitVoters(3) }
+}
+
+// membershipFaults returns the faults that empty disks and move clocks.
+func membershipFaults(t *testing.T) []fault {
+	write := func(c *clustertest.Cluster) {
+		poll.Until(t, "a write", func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), opLimit)
+			defer cancel()
+			return c.Leader().Update(ctx, increment("fault")) == nil
+		})
+	}
+	days := func(r *rand.Rand) time.Duration { return time.Duration(1+r.IntN(40)) * 24 * time.Hour }
+	return []fault{
+		{"a disk is emptied", func(c *clustertest.Cluster, r *rand.Rand) func() { return emptyDisk(c, r.IntN(3)) }},
+		{"an emptied node meets one that has missed writes", func(c *clustertest.Cluster, _ *rand.Rand) func() {
+			l, stale, emptied := leaderAndOthers(c)
+			c.Kill(stale)
+			for range 20 { // the clients write meanwhile, too
+				write(c)
+			}
+			c.Kill(l)
+			joined := emptyDisk(c, emptied)
+			c.Restart(stale)
+			sleep(t, time.Second) // for an election
+			return func() { c.Restart(l); joined() }
+		}},
+		{"the leader's clock jumps ahead and back", func(c *clustertest.Cluster, r *rand.Rand) func() {
+			l, d := c.LeaderIndex(), days(r)
+			c.MoveClock(l, d)
+			return func() { write(c); c.MoveClock(l, -d) }
+		}},
+		{"the leader is killed, and the other clocks go back", func(c *clustertest.Cluster, r *rand.Rand) func() {
+			l, a, b := leaderAndOthers(c)
+			c.MoveClock(a, -days(r))
+			c.MoveClock(b, -days(r))
+			return kill(c, l)
+		}},
+	}
+}
+
 func faults() []fault {
 	ms := func(r *rand.Rand, low, high int) time.Duration {
 		return time.Duration(low+r.IntN(high-low)) * time.Millisecond
@@ -184,7 +231,8 @@ func historiesFor(t *testing.T) time.Duration {
 	return d
 }
 
-// Clients work on all nodes during faults of the network, disks and processes, and each history is checked.
+// Clients work on all nodes during faults of the network, disks, clocks and processes, and each history is checked.
+// The nodes have the same arguments at every start.
 // MUSTER_HISTORIES adds rounds until that time has passed, and MUSTER_SEED repeats a round.
 func TestLinearizableUnderFaults(t *testing.T) {
 	t.Parallel()
@@ -215,19 +263,17 @@ func storeOf(seed uint64) string {
 
 func testRound(t *testing.T, r *rand.Rand, store string) {
 	t.Logf("log store %s", store)
-	skews := [3]time.Duration{}
-	for i := range skews {
-		skews[i] = time.Duration(r.IntN(1200)-600) * time.Second
-	}
-	c := clustertest.New(t, 3, clustertest.WithStore(store), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
+	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease, cfg.Timing.Multiplier = 0, 0, 1 // many elections
 		cfg.Timing.SnapshotBytes, cfg.Timing.TrailingLogs = 64<<10, 64
-		cfg.Now = func() time.Time { return time.Now().Add(skews[i]) }
 	}))
+	for i := range 3 {
+		c.MoveClock(i, time.Duration(r.IntN(1200)-600)*time.Second)
+	}
 	l := newLoad(t, c)
 	stop := l.run(r)
 	terms := map[uint64]bool{}
-	list := faults()
+	list := append(faults(), membershipFaults(t)...)
 	r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	for _, f := range list {
 		sleep(t, time.Duration(300+r.IntN(400))*time.Millisecond)

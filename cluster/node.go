@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,8 +51,8 @@ type Node struct {
 
 	commits   *commitQueue
 	reads     *sharedRequest
-	freshness freshness // how old the local state may be
-	clock     clock
+	freshness freshness             // how old the local state may be
+	clocks    atomic.Pointer[clock] // that of the current epoch
 	peers     peerBook
 	seeds     []string // addresses of members that this node was given
 
@@ -68,6 +69,7 @@ type Node struct {
 
 	membership  atomic.Pointer[membership]
 	authorizing atomic.Bool              // set once raft runs, so that other nodes can be authorized
+	forming     atomic.Bool              // this node has created the cluster, and waits for the other founders
 	leaving     atomic.Bool              // set by Leave: the removal of this node is then no error
 	gossipKeys  atomic.Pointer[[]string] // ids of the keys in use
 	keys        *keyStore                // the cluster's keys
@@ -90,7 +92,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, log: cfg.Log, freshness: freshness{base: time.Now()}, clock: clock{wall: cfg.Now}, leaderCh: make(chan bool, 1024),
+		cfg: cfg, log: cfg.Log, freshness: freshness{base: time.Now()}, leaderCh: make(chan bool, 1024),
 		reconcileNow: make(chan struct{}, 1), restores: make(chan *restoreRequest), done: make(chan struct{}), raftStopped: make(chan struct{}),
 		leaderClosed: make(chan struct{}, 1),
 	}
@@ -125,6 +127,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.record.record, n.id, n.instance, n.keys = boot.record, pki.NewHolder(boot.id, n.cfg.Now), boot.Instance, boot.keys
 	n.ca = boot.ca
 	n.membership.Store(&membership{})
+	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
 	n.cfg.Transport.Disconnected = n.peerDisconnected
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
@@ -157,6 +160,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
 	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
+	if n.forming.Load() {
+		n.spawn(func() { n.awaitFounders(bg) })
+	}
 	if n.gossip != nil {
 		n.repeat(bg, n.cfg.Timing.Reconcile, n.joinGossip)
 	}
@@ -422,7 +428,7 @@ func (n *Node) Ready() error {
 	if n.leaderLost() {
 		return model.Errorf(model.Unavailable, "the cluster has no leader that this node knows of")
 	}
-	if err := n.keys.ready(); err != nil {
+	if err := cmp.Or(n.keys.ready(), n.checkFormed()); err != nil {
 		return err
 	}
 	if c, a := n.raft.CommitIndex(), n.raft.AppliedIndex(); c > a+1024 {

@@ -43,8 +43,8 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 			if err := n.store.WaitIndex(ctx, max(cur.index, index)); err != nil {
 				return time.Time{}, n.timeoutError(err, false)
 			}
-			if n.store.Epoch() == cur.epoch {
-				n.clock.set(cur.nanos)
+			if c := n.clock(); c.epoch == cur.epoch {
+				c.set(cur.nanos)
 				n.freshness.record(cur.asked)
 				return time.Unix(0, cur.nanos).UTC(), nil
 			}
@@ -90,7 +90,7 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	if err != nil {
 		return readIndex{}, err
 	}
-	cur := readIndex{index: index, nanos: n.now().UnixNano(), epoch: n.store.Epoch()}
+	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()} // in this order: the time must not be of an earlier epoch
 	var others []raft.Server
 	voters, sure := 0, 0
 	for _, s := range n.servers() {

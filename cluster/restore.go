@@ -72,6 +72,8 @@ type restoreRequest struct {
 	backup *state.Store
 	keys   *seal.Keyring // for reading the backup; nil: this cluster's keys
 	done   chan error    // buffered
+
+	resetTime bool // the new epoch begins at the time of this node's clock
 }
 
 // RestoreSnapshot is RestoreSealed for a snapshot that this cluster's keys can read.
@@ -111,15 +113,21 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
 		return err
 	}
+	return n.replaceState(ctx, restoreRequest{backup: backup, keys: keys})
+}
+
+// replaceState makes this node the leader and has watchLeadership run a restore.
+func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
 	for {
 		if err := n.becomeLeader(ctx); err != nil {
 			return err
 		}
-		q := &restoreRequest{ctx: ctx, backup: backup, keys: keys, done: make(chan error, 1)}
+		q := request
+		q.ctx, q.done = ctx, make(chan error, 1)
 		select {
-		case n.restores <- q:
+		case n.restores <- &q:
 		case <-ctx.Done():
 			return n.timeoutError(ctx.Err(), false)
 		case <-n.done:
@@ -184,6 +192,13 @@ func (n *Node) runRestore(q *restoreRequest) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
 	defer func() { _ = os.Remove(n.restoreFile()) }()
+	if q.resetTime { // a commit with the old time would move the time ahead again
+		resume, err := n.commits.pause(q.ctx)
+		if err != nil {
+			return fmt.Errorf("%w: %w", errNotDone, err)
+		}
+		defer resume()
+	}
 	for {
 		if q.ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", errNotDone, q.ctx.Err())
@@ -204,7 +219,7 @@ func (n *Node) runRestore(q *restoreRequest) error {
 func (n *Node) restoreOnce(q *restoreRequest) error {
 	backup := q.backup
 	term := n.raft.CurrentTerm()
-	barrier := fsm.Entry{Kind: fsm.KindOpenTerm, Term: term, Node: n.cfg.Name, Time: n.clock.now(true, n.store.Now())}
+	barrier := fsm.Entry{Kind: fsm.KindOpenTerm, Term: term, Node: n.cfg.Name, Time: n.leaderNow()}
 	f := n.raft.Apply(barrier.Encode(nil), 0)
 	if err := n.waitForRaft(f.Error); err != nil {
 		return fmt.Errorf("%w: %w", errNotDone, err)
@@ -213,8 +228,14 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	if present.Index() != f.Index() || present.Term() != term {
 		return errLogGrew
 	}
-	epoch := max(uint64(n.clock.now(true, n.store.Now()).UnixMilli()), present.Epoch()+1, backup.Epoch()+1)
-	sn, err := backup.NewEpoch(state.EpochOptions{Epoch: epoch, Term: term, Time: barrier.Time, IsClusterRow: clusterRows(), Current: present, Rewrap: n.rewrapper(present, q.keys)})
+	now := n.leaderNow()
+	if q.resetTime {
+		now = n.cfg.Now()
+	}
+	epoch := max(uint64(now.UnixMilli()), present.Epoch()+1, backup.Epoch()+1)
+	sn, err := backup.NewEpoch(state.EpochOptions{
+		Epoch: epoch, Term: term, Time: now, ResetTime: q.resetTime, IsClusterRow: clusterRows(), Current: present, Rewrap: n.rewrapper(present, q.keys),
+	})
 	if err != nil {
 		return err
 	}
@@ -233,7 +254,8 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	})
 	guarded := checkedStream{check: func() error { first(); return moved }, r: file}
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: size}
-	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch, "backup_index", backup.AppliedIndex(), "backup_time", backup.Now())
+	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch, "backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
+		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
 	switch {
 	case err == nil:

@@ -33,6 +33,8 @@ type info struct {
 	DiskTotal     int64     `json:"diskTotal,omitempty"`
 	CertExpires   time.Time `json:"certExpires,omitzero"`
 	Clock         time.Time `json:"clock,omitzero"`        // of its machine
+	Time          time.Time `json:"time,omitzero"`         // of the cluster
+	Expect        int       `json:"expect,omitempty"`      // see Bootstrap
 	GossipKeys    []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
 	ClusterKeys   []string  `json:"clusterKeys,omitempty"` // ids
 	Detail        string    `json:"detail,omitempty"`
@@ -51,7 +53,7 @@ func (n *Node) info() info {
 		},
 		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: n.leaderName(), ContactMs: -1, LastIndex: n.raft.LastIndex(),
 		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), ClusterKeys: n.keys.ring.IDs(), Disk: n.disk.Disk.Problem(),
-		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(),
+		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(), Time: n.now(), Expect: n.cfg.Bootstrap.Expect,
 	}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
@@ -159,10 +161,12 @@ type Status struct {
 	Schema           int            `json:"schema"` // the cluster's schema
 	Key              KeyStatus      `json:"key"`
 	Voters           int            `json:"voters"`
-	Healthy          bool           `json:"healthy"`          // there is a leader, and every voter is healthy
-	FailureTolerance int            `json:"failureTolerance"` // members that may fail now without losing the quorum; negative: it is lost
-	Elections        int            `json:"elections"`        // within ElectionsWindow, as counted by the member that saw most
-	Members          []MemberStatus `json:"members"`          // by name
+	Healthy          bool           `json:"healthy"`             // there is a leader, every voter is healthy, and there are no Problems
+	Problems         []string       `json:"problems,omitempty"`  // of the whole cluster, with their remedies
+	TimeAhead        time.Duration  `json:"timeAhead,omitempty"` // of the members' clocks, if that is a problem
+	FailureTolerance int            `json:"failureTolerance"`    // members that may fail now without losing the quorum; negative: it is lost
+	Elections        int            `json:"elections"`           // within ElectionsWindow, as counted by the member that saw most
+	Members          []MemberStatus `json:"members"`             // by name
 }
 
 // MemberStatus describes one member. If Alive is false, it did not answer, Error says why, and the other fields
@@ -246,8 +250,12 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		s.Members = append(s.Members, *m)
 	}
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
+	s.checkVoters(infos)
+	s.checkClocks(infos)
 	return s, ctx.Err()
 }
+
+func (s *Status) addProblem(text string) { s.Problems, s.Healthy = append(s.Problems, text), false }
 
 // problemOf returns the problem of a member that answers, or "" if it is healthy.
 func problemOf(in info, leader string, lag uint64, lastContact time.Duration) string {

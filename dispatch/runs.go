@@ -144,7 +144,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 // encodeCollect returns the encrypted request for a command.
 func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, command string) ([]byte, error) {
 	now := view.WithTime(time.Now()).Now() // Issued is a committed time, since the agent's clock follows it and never goes back
-	c := wire.Collect{Run: runID, Command: command, Issued: view.Now(), Expires: now.Add(collectTTL)}
+	c := wire.Collect{Run: runID, Command: command, Epoch: view.Epoch(), Issued: view.Now(), Expires: now.Add(collectTTL)}
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
 		c.Known = doc.Latest.Digest
 	}

@@ -310,7 +310,7 @@ func (c *contents) raiseFence(f Fence) {
 }
 
 func (c *contents) advanceSeen(s Seen) {
-	if !s.Time.Before(c.seen.Time) {
+	if s.Epoch > c.seen.Epoch || s.Epoch == c.seen.Epoch && !s.Time.Before(c.seen.Time) {
 		c.seen = s
 	}
 }

@@ -438,6 +438,7 @@ func (j *Journal) NextLogin(floor uint64) (uint64, error) {
 // Seen is the highest organization time known when an order was accepted, and the machine's time since boot at
 // that moment.
 type Seen struct {
+	Epoch uint64        `json:"epoch,omitempty"` // of the cluster; Time never goes back within one
 	Time  time.Time     `json:"time"`
 	Boot  string        `json:"boot,omitempty"`  // id of the boot
 	Since time.Duration `json:"since,omitempty"` // time since that boot

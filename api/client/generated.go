@@ -3804,6 +3804,13 @@ func (c *Client) RotateGossipKey(ctx context.Context, opts ...Option) error {
 	return c.request("cluster.rotate", "", opts).run(ctx)
 }
 
+// ResetClusterTime sets the cluster's time back to the clocks of the nodes, in a new epoch.
+//
+//	POST /cluster/time
+func (c *Client) ResetClusterTime(ctx context.Context, opts ...Option) error {
+	return c.request("cluster.time.reset", "", opts).run(ctx)
+}
+
 // LeaveCluster removes this node from the cluster.
 //
 //	POST /cluster/leave

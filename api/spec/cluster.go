@@ -6,13 +6,14 @@ type ClusterStatus struct {
 	Cluster   string          `json:"cluster"`                 // id of the cluster
 	Leader    string          `json:"leader"`                  // name of the leader; "" if there is none
 	Term      uint64          `json:"term"`                    // of Raft
-	Epoch     uint64          `json:"epoch"`                   // grows with each restore or recovery
+	Epoch     uint64          `json:"epoch"`                   // grows with each restore, recovery or reset of the time
 	Schema    int             `json:"schema"`                  // version of the state's schema
 	Voters    int             `json:"voters"`                  // number of voting members
-	Healthy   bool            `json:"healthy"`                 // there is a leader, all voters are healthy, and the brokers work
+	Healthy   bool            `json:"healthy"`                 // there is a leader, all expected voters are healthy, the clocks agree, and the brokers work
 	Warnings  []string        `json:"warnings,omitempty"`      // what an administrator should look after, and how
 	Tolerance int             `json:"failureTolerance"`        // voters that may fail while the cluster still works
 	Elections int             `json:"elections,omitempty"`     // of leaders in the last 15 minutes
+	TimeAhead int64           `json:"timeAheadMs,omitempty"`   // how far the cluster's time is ahead of the nodes' clocks, if more than a minute
 	Bus       string          `json:"bus"`                     // the message bus in use
 	Unheard   int             `json:"agentsUnheard,omitempty"` // agents that have not reported yet what they did before a restore; their hosts get no changes
 	Backup    *Backup         `json:"backup,omitempty"`        // the last scheduled snapshot of this node

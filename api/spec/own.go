@@ -214,6 +214,8 @@ func ownSiteRoutes() []Section {
 				Func: "RotateClusterKey", Doc: "starts replacing the key that wraps the keys of organizations."},
 			{Name: "cluster.rotate", Method: POST, Path: "/cluster/gossipkey", Status: 200, NoTransaction: true, Response: jsonOf[Done](),
 				Func: "RotateGossipKey", Doc: "replaces the key that encrypts gossip."},
+			{Name: "cluster.time.reset", Method: POST, Path: "/cluster/time", Status: 200, NoTransaction: true, Response: jsonOf[Done](),
+				Func: "ResetClusterTime", Doc: "sets the cluster's time back to the clocks of the nodes, in a new epoch."},
 			{Name: "cluster.leave", Method: POST, Path: "/cluster/leave", Status: 200, NoTransaction: true, Response: jsonOf[Done](),
 				Query: []Param{param[bool]("force", "Leave even if this endangers the majority.")},
 				Func:  "LeaveCluster", Doc: "removes this node from the cluster."},

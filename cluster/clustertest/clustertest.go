@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -31,15 +32,21 @@ type Cluster struct {
 	edits []func(i int, c *cluster.Config)
 	mu    sync.Mutex
 	nodes []*member
+
+	together bool
+	founders []string // their addresses, if together is true
 }
 
 type member struct {
-	node       *cluster.Node // nil while killed
-	cfg        cluster.Config
-	addr       string
-	writeGate  atomic.Pointer[chan struct{}] // blocks writes to its disk until closed
-	writeDelay atomic.Int64                  // nanoseconds added to each write to its disk
-	slowWrites atomic.Int64                  // delayed writes
+	node        *cluster.Node // nil while killed
+	cfg         cluster.Config
+	addr        string
+	stopJoining func() // ends a start in the background and waits for it; may be nil
+	joining     atomic.Bool
+	writeGate   atomic.Pointer[chan struct{}] // blocks writes to its disk until closed
+	writeDelay  atomic.Int64                  // nanoseconds added to each write to its disk
+	clockOffset atomic.Int64                  // nanoseconds added to its clock
+	slowWrites  atomic.Int64                  // delayed writes
 }
 
 // Option configures a cluster.
@@ -69,6 +76,10 @@ func WithStore(store string) Option {
 	return WithConfig(func(_ int, c *cluster.Config) { c.RaftStore, c.Timing.SegmentBytes = store, 16<<10 })
 }
 
+// Together gives all nodes the same arguments at every start: the number and addresses of the first nodes, and a secret.
+// A node with an empty directory then starts in the background, and Node returns nil until it is a member.
+func Together() Option { return func(c *Cluster) { c.together = true } }
+
 // New starts n nodes, named node-0 and so on, and waits until all are voters. They are stopped at the end of
 // the test.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
@@ -79,18 +90,43 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 		o(c)
 	}
 	t.Cleanup(c.close)
-	for range n {
-		c.Add()
+	if !c.together {
+		for range n {
+			c.Add()
+		}
+		return c
 	}
+	for range n {
+		c.founders = append(c.founders, c.freeAddr())
+	}
+	for range n {
+		c.Start()
+	}
+	c.WaitVoters(n)
 	return c
 }
 
 // Add starts another node and waits until it is a voter. It returns the node's index.
 func (c *Cluster) Add() int {
 	c.t.Helper()
+	i := c.Start()
+	c.WaitVoters(i + 1)
+	return i
+}
+
+// Start is like Add, but does not wait for the vote.
+func (c *Cluster) Start() int {
+	c.t.Helper()
 	i := len(c.nodes)
 	m := &member{cfg: cluster.Config{Name: fmt.Sprintf("node-%d", i), DataDir: filepath.Join(c.t.TempDir(), "data"), Tables: Tables()}}
-	if i > 0 {
+	if c.together {
+		m.cfg.Bootstrap = cluster.Bootstrap{
+			Expect: len(c.founders), Join: c.founders, Secret: func() ([]byte, error) { return []byte("the secret of this test"), nil },
+		}
+		if i < len(c.founders) {
+			m.addr = c.founders[i]
+		}
+	} else if i > 0 {
 		token, err := c.Leader().CreateJoinToken(c.t.Context(), time.Hour)
 		if err != nil {
 			c.t.Fatalf("creating a join token: %v", err)
@@ -101,8 +137,17 @@ func (c *Cluster) Add() int {
 	c.nodes = append(c.nodes, m)
 	c.mu.Unlock()
 	c.start(i)
-	c.WaitVoters(i + 1)
 	return i
+}
+
+// freeAddr returns an address that stays reserved, since restarts use it again.
+func (c *Cluster) freeAddr() string {
+	c.t.Helper()
+	ports, err := freeport.Take("127.0.0.1", 1)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 }
 
 func (c *Cluster) start(i int) {
@@ -110,11 +155,7 @@ func (c *Cluster) start(i int) {
 	m := c.nodes[i]
 	addr := m.addr
 	if addr == "" {
-		ports, err := freeport.Take("127.0.0.1", 1) // restarts use the same port
-		if err != nil {
-			c.t.Fatalf("node %d: %v", i, err)
-		}
-		addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
+		addr = c.freeAddr()
 	}
 	var ln net.Listener
 	poll.Until(c.t, "the port "+addr, func() (free bool) { // another test's process may use it for a moment
@@ -128,6 +169,7 @@ func (c *Cluster) start(i int) {
 	cfg.Listener = ln
 	cfg.Transport.Dial = c.net.dialer(i)
 	cfg.BeforeWrite = m.write
+	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
 	cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 400*time.Millisecond, 300*time.Millisecond // for busy machines
 	cfg.Timing.Reconcile = 500 * time.Millisecond
 	cfg.Autopilot.Stabilisation = 100 * time.Millisecond
@@ -137,15 +179,36 @@ func (c *Cluster) start(i int) {
 	for _, edit := range c.edits {
 		edit(i, &cfg)
 	}
+	if _, err := os.Stat(filepath.Join(cfg.DataDir, "node.json")); err != nil && c.together {
+		c.openInBackground(m, cfg)
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
-	n, err := cluster.Open(ctx, cfg)
-	if err != nil {
+	if err := c.open(ctx, m, cfg); err != nil {
 		c.t.Fatalf("node %d: %v", i, err)
 	}
+}
+
+func (c *Cluster) open(ctx context.Context, m *member, cfg cluster.Config) error {
+	n, err := cluster.Open(ctx, cfg)
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	m.node = n
-	c.mu.Unlock()
+	return err
+}
+
+func (c *Cluster) openInBackground(m *member, cfg cluster.Config) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	m.joining.Store(true)
+	m.stopJoining = func() { cancel(); wg.Wait() }
+	wg.Go(func() {
+		defer m.joining.Store(false)
+		if err := c.open(ctx, m, cfg); err != nil && ctx.Err() == nil {
+			c.t.Errorf("%s: %v", cfg.Name, err)
+		}
+	})
 }
 
 // write blocks or delays a write to the node's disk if a test wants that.
@@ -183,7 +246,10 @@ func (c *Cluster) SlowWrites() (sum int64) {
 }
 
 func (c *Cluster) close() {
-	for i := range c.nodes {
+	for i, m := range c.nodes {
+		if m.stopJoining != nil {
+			m.stopJoining()
+		}
 		if n := c.Node(i); n != nil {
 			if err := n.Abort(); err != nil && !errors.Is(err, net.ErrClosed) {
 				c.t.Logf("stopping node %d: %v", i, err)
@@ -246,10 +312,13 @@ func (c *Cluster) FollowerIndex() int {
 	return -1
 }
 
-// WaitVoters waits until every running node reports n voters and n members, and knows the leader.
+// WaitVoters waits until every started node is a member, reports n voters and n members, and knows the leader.
 func (c *Cluster) WaitVoters(n int) {
 	c.t.Helper()
 	poll.Until(c.t, fmt.Sprintf("%d voters", n), func() bool {
+		if slices.ContainsFunc(c.nodes, func(m *member) bool { return m.joining.Load() }) {
+			return false
+		}
 		leader := c.Leader().Name()
 		for _, node := range c.Nodes() {
 			s, err := node.Status(c.t.Context())
@@ -295,6 +364,17 @@ func (c *Cluster) Kill(i int) {
 		c.t.Errorf("killing node %d: %v", i, err)
 	}
 }
+
+// Empty deletes the data directory of a killed node.
+func (c *Cluster) Empty(i int) {
+	c.t.Helper()
+	if err := os.RemoveAll(c.DataDir(i)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// MoveClock changes the clock of a node's machine by d. The change outlasts restarts.
+func (c *Cluster) MoveClock(i int, d time.Duration) { c.nodes[i].clockOffset.Add(int64(d)) }
 
 // Restart starts a killed node with its old directory and address.
 func (c *Cluster) Restart(i int) { c.t.Helper(); c.start(i) }

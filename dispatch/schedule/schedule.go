@@ -31,13 +31,18 @@ type Config struct {
 	Retry time.Duration    // delay after an error of the store; default 1 s
 }
 
-// Run runs jobs until ctx ends. It returns an error only if the term has ended.
+// Run runs jobs until ctx ends. It returns an error if the term has ended, or if a schedule cannot be corrected at the start.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
 	if cfg.Retry == 0 {
 		cfg.Retry = time.Second
+	}
+	for _, id := range jobs.Postponed(cfg.Store.Local(), cfg.Now()) {
+		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.ScheduleEarlier(tx, id) }); err != nil {
+			return err
+		}
 	}
 	for {
 		ws := state.NewWatchSet()

@@ -202,3 +202,22 @@ func TestJobsOfOrganizationsTakeTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestCronJobRunsOnTimeAfterTheClusterTimeWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		w.host("a")
+		w.job(model.Job{Name: "daily", Action: "DELETE_HOST", Input: input("a"), Cron: "0 3 * * *"})
+		w.do(func(tx *state.Tx) error {
+			j, _ := state.Edit[model.JobRow](tx, state.Keys[model.JobRow](tx, model.ScheduledJobs)[0])
+			j.Next = j.NextRun(tx.Now().AddDate(0, 1, 0))
+			return state.Put(tx, j)
+		})
+		defer w.startLeader()()
+		<-time.After(25 * time.Hour)
+		synctest.Wait()
+		if w.hosts() != 0 {
+			t.Error("the daily job did not run within a day")
+		}
+	})
+}

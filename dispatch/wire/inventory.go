@@ -27,6 +27,7 @@ type Collect struct {
 	Run     string    `json:"run,omitempty"` // "": the orchestrator lacks a native document that the agent announced
 	Command string    `json:"command"`
 	Known   string    `json:"known,omitempty"` // digest of the value that the orchestrator has
+	Epoch   uint64    `json:"epoch"`           // of Issued
 	Issued  time.Time `json:"issued"`          // by the leader's clock
 	Expires time.Time `json:"expires"`
 }

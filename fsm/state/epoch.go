@@ -19,6 +19,8 @@ type EpochOptions struct {
 	// Index and Time are minimum values, like those of the state and of Current.
 	Index uint64
 	Time  time.Time
+	// ResetTime makes Time the time of the new epoch, even if that is earlier.
+	ResetTime bool
 	// Term is the open term. It may be lower than that of the state, which may come from another cluster.
 	Term uint64
 
@@ -56,6 +58,9 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) } // the schema is never lowered
 		next.index, next.time, next.schema = max(next.index, now.index), max(next.time, now.time), now.schema
 		epoch, window = max(epoch, now.epoch), o.Current.st.window()
+	}
+	if o.ResetTime {
+		next.time = o.Time.UnixNano()
 	}
 	next.epoch = max(o.Epoch, epoch+1)
 	next.ring = ring{limit: pub.ring.limit, floor: Version{Index: next.index, Pos: math.MaxUint32}}

@@ -14,7 +14,7 @@ import (
 type LogRecord struct {
 	Seq   uint64    // number of the record in the log, from 0; it never changes
 	Index uint64    // of the log entry that appended it
-	Time  time.Time // the leader's time of that entry; never decreases within a log
+	Time  time.Time // the leader's time of that entry; decreases only where the cluster's time was reset
 	Data  []byte    // shared: do not change it
 }
 
@@ -108,7 +108,7 @@ func mustChunk(r Reader, rec *record) *chunk {
 // chunk is a decoded row of a log.
 type chunk struct {
 	first, n uint64
-	from, to time.Time // of the first and the last record
+	from, to time.Time // of the earliest and the latest record
 	body     []byte    // records: length, index, time, data
 	open     bool
 	packed   bool   // the body is a zstd frame
@@ -169,10 +169,12 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	n := uint64(0)
 	err = c.each(func(l LogRecord) bool {
 		if n++; c.open {
-			if n == 1 {
+			if n == 1 || l.Time.Before(c.from) {
 				c.from = l.Time
 			}
-			c.to = l.Time
+			if l.Time.After(c.to) {
+				c.to = l.Time
+			}
 		}
 		return true
 	})

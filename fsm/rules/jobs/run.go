@@ -37,6 +37,31 @@ func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	return due, next
 }
 
+// Postponed returns the ids of the cron jobs whose next run is later than their schedule says, because it was computed
+// before the cluster's time was set back.
+func Postponed(r state.Reader, now time.Time) (ids []string) {
+	for _, j := range state.List[model.JobRow](r, model.ScheduledJobs) {
+		if next := j.NextRun(now); j.Document.Cron != "" && !next.IsZero() && next.Before(j.Next) {
+			ids = append(ids, j.ID)
+		}
+	}
+	return ids
+}
+
+// ScheduleEarlier moves the next run of a job that Postponed has returned.
+func ScheduleEarlier(tx *state.Tx, id string) error {
+	j, ok := state.Edit[model.JobRow](tx, id)
+	if !ok {
+		return nil
+	}
+	next := j.NextRun(tx.Now())
+	if next.IsZero() || !next.Before(j.Next) {
+		return nil
+	}
+	j.Next = next
+	return state.Put(tx, j)
+}
+
 // RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if the job is not due.
 // Missed runs are not repeated. After an error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {

@@ -52,7 +52,7 @@ func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 // sent to it at once. Those to webhooks and channels that work come first, then new ones, then the oldest. orphaned lists deliveries
 // without a target.
 func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Duration) {
-	waiting, targets := map[string][]*model.Delivery{}, map[string]*Message{}
+	waiting, targets, longest := map[string][]*model.Delivery{}, map[string]*Message{}, slices.Max(retries())
 	for _, d := range state.List[model.Delivery](r, model.AllDeliveries) {
 		to, known := targets[d.HookID]
 		if !known {
@@ -63,7 +63,7 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 		switch {
 		case to == nil:
 			orphaned = append(orphaned, d.ID)
-		case wait > 0:
+		case wait > 0 && wait < 2*longest: // a longer pause began before the cluster's time was set back
 			if next == 0 || wait < next {
 				next = wait
 			}

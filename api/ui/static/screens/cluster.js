@@ -90,6 +90,16 @@ function rotateKey() {
   });
 }
 
+function resetTime() {
+  confirmWrite({
+    title: "Set the cluster's time back",
+    text: "The time becomes that of the nodes' clocks. No data is lost, but open rollouts are paused, as after a restore.",
+    verb: "Reset time",
+    request: { method: "POST", path: "/cluster/time" },
+    command: command("cluster", "reset-time"),
+  });
+}
+
 function Backup({ cluster: { backup, key } }) {
   const last = backup?.time && html`Last scheduled snapshot: <${Time} value=${backup.time} />, ${bytes(backup.bytes ?? 0)}.`;
   return html`
@@ -117,6 +127,7 @@ function Details({ cluster }) {
   return html`
     <${Facts} items=${Object.entries(facts)} />
     ${cluster.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
+    ${cluster.timeAheadMs > 0 && html`<p><button class="btn" onClick=${resetTime}>Reset time</button></p>`}
     <div class="stack"><${Nodes} cluster=${cluster} /><${JoinTokens} cluster=${cluster} /><${Backup} cluster=${cluster} /></div>
   `;
 }

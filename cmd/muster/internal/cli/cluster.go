@@ -58,7 +58,8 @@ Each command calls one node: that in --api, or the first in --server that respon
 			{use: "status", short: "Show members, leader and health", access: offline, run: clusterStatus,
 				long: `Show members, leader and health, as reported by the first node that knows a leader.
 
-The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1 without a leader, and 69 if no node responds.`},
+The exit status is 0 if all expected voters are healthy, the clocks agree and all brokers work,
+3 if not, 1 without a leader, and 69 if no node responds.`},
 			token,
 			{use: "join ADDRESS", short: "Make the node, which must be empty, a member of the cluster at ADDRESS", route: "cluster.join", extra: 1, send: reports("joined the cluster at %s"),
 				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
@@ -77,6 +78,12 @@ The exit status is 0 if all voters are healthy and all brokers work, 3 if not, 1
 					op.Body = spec.LeaderRequest{To: strings.Join(s.args, "")}
 					return nil
 				}},
+			{use: "reset-time", short: "Set the cluster's time back to the clocks of the nodes", route: "cluster.time.reset", send: reports("set the cluster's time back"),
+				long: `Set the cluster's time back to the clocks of the nodes.
+
+The cluster's time never goes back by itself, so it stays ahead after a leader whose clock was ahead; muster cluster status
+says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore: open rollouts are paused.
+Windows, waivers and tokens that were created while the time was ahead keep their late end.`},
 			{use: "rotate-gossip-key", short: "Encrypt the gossip between nodes with a new key; the leader also does this every 30 days", route: "cluster.rotate", send: reports("replaced the gossip key")},
 			{use: "rotate-login-keys", short: "Sign logins with a new key; ends all sessions of all users", route: "loginkeys.rotate", send: reports("replaced the login keys: all users must log in again")},
 			clusterRecover(), clusterKeyCommand(), snapshotCommand(), debugCommand(),

@@ -221,7 +221,7 @@ func siteLines(lines map[string]string, file string) {
 		"collections.list": "application collection list", "collections.show": "application collection show links",
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
-		"cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
+		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
 		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
 		"rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",

@@ -29,7 +29,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Describe", "create update edit clone label move delete application platform distribution selector"},
 		},
 		"muster cluster": {
-			{"Members", "status token join leave remove transfer-leadership"},
+			{"Members", "status token join leave remove transfer-leadership reset-time"},
 			{"Keys", "key rotate-gossip-key rotate-login-keys"},
 			{"Backup and repair", "snapshot recover debug"},
 		},

@@ -48,7 +48,7 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	out := spec.ClusterStatus{
 		Node: st.Name, Cluster: st.ClusterID, Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Schema: st.Schema,
 		Voters: st.Voters, Healthy: st.Healthy, Tolerance: st.FailureTolerance, Bus: bus, Backup: c.m.backup(),
-		Elections: st.Elections, Unheard: len(agents.OutOfSync(c.n.Local())),
+		Warnings: st.Problems, TimeAhead: st.TimeAhead.Milliseconds(), Elections: st.Elections, Unheard: len(agents.OutOfSync(c.n.Local())),
 	}
 	out.Key = spec.ClusterKey{ID: st.Key.Active, Next: st.Key.Next, Rotating: st.Key.Rotating, Keys: st.Key.Keys, Behind: st.Key.Behind, Resealing: st.Key.Resealed}
 	brokers := agents.BrokerProblems(c.n.Local())
@@ -139,6 +139,9 @@ func (c clusterAPI) RotateClusterKey(ctx context.Context) error { return c.n.Rot
 
 // RotateGossipKey replaces the gossip key.
 func (c clusterAPI) RotateGossipKey(ctx context.Context) error { return c.n.RotateGossipKey(ctx) }
+
+// ResetTime sets the cluster's time back to this node's clock.
+func (c clusterAPI) ResetTime(ctx context.Context) error { return c.n.ResetTime(ctx) }
 
 // Remove removes another member. It returns Conflict for this node, which has to Leave.
 func (c clusterAPI) Remove(ctx context.Context, name string, force bool) error {

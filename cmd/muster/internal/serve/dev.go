@@ -11,10 +11,12 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 	"unicode"
 
@@ -80,12 +82,14 @@ no-such- fail.`,
 				return &usageError{err}
 			}
 			defer flush()
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // its terminal was closed
+			defer stop()
 			dir, err := filepath.Abs(data)
 			if err != nil {
 				return err
 			}
 			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate, packages: packages, uiDir: uiDir}
-			return d.run(cmd.Context(), nodes, httpAddr)
+			return d.run(ctx, nodes, httpAddr)
 		},
 	}
 	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: agents in this process, each on a scratch directory below --data")

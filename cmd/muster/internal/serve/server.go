@@ -8,6 +8,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -65,6 +67,7 @@ bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the 
 				return &usageError{err}
 			}
 			defer flush()
+			defer ignoreHangups(log.With("node", cfg.Name))()
 			return runServer(cmd.Context(), cfg, log.With("node", cfg.Name))
 		},
 	}
@@ -72,6 +75,23 @@ bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the 
 	cfg.define(all)
 	cmd.Flags().StringVar(&file, "config", "", "YAML file with any of these settings")
 	return cmd
+}
+
+// ignoreHangups keeps SIGHUP from ending the process until stop is called. Tools send it to have files read again.
+func ignoreHangups(log *slog.Logger) (stop func()) {
+	hangups, done := make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(hangups, syscall.SIGHUP)
+	go func() {
+		defer close(done)
+		for range hangups {
+			log.Warn("SIGHUP has no effect: the API's certificate and the join secret are read again when they change; restart the node for other settings")
+		}
+	}()
+	return func() {
+		signal.Stop(hangups)
+		close(hangups)
+		<-done
+	}
 }
 
 // runServer runs a node until ctx is cancelled or it fails.
