@@ -160,3 +160,14 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 		j = open(t, dir, Options{})
 	}
 }
+
+func TestEarlierTimeOfALaterEpochIsKept(t *testing.T) {
+	dir := t.TempDir()
+	j := open(t, dir, Options{})
+	check(t, j.Resync(5, Seen{Epoch: 5, Time: issued.AddDate(0, 1, 0)}))
+	check(t, j.Resync(6, Seen{Epoch: 6, Time: issued}))
+	check(t, j.Close())
+	if seen := open(t, dir, Options{}).Seen(); !seen.Time.Equal(issued) {
+		t.Errorf("seen %+v", seen)
+	}
+}

@@ -198,6 +198,11 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 		}
 	}
 	nodes[0].waitVoters(pw, 3)
+	for _, n := range nodes {
+		if strings.Contains(n.stderr.String(), `"level":"ERROR"`) {
+			t.Errorf("%s has logged an error", n.name)
+		}
+	}
 }
 
 func TestBootstrapNeedsSecret(t *testing.T) {

@@ -39,3 +39,11 @@ func FuzzLogChunk(f *testing.F) {
 		}
 	})
 }
+
+// A range of times must find the chunk if the cluster's time was set back between its records.
+func TestLogChunkSpansItsEarliestAndLatestRecord(t *testing.T) {
+	c, err := decodeChunk([]byte{logOpen, 0, 0, 0, 0, 0, 0, 0, 7, 2, 1, 10, 2, 2, 18, 2, 3, 2}, nil) // at 5, 9 and 1 ns
+	if err != nil || c.from.UnixNano() != 1 || c.to.UnixNano() != 9 {
+		t.Errorf("%+v, %v", c, err)
+	}
+}

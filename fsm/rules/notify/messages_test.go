@@ -231,3 +231,17 @@ func TestNoticesToAChannelGoTogether(t *testing.T) {
 	}
 	t.Error("the channel gets nothing")
 }
+
+func TestMessageIsDueAfterTheClusterTimeWasSetBack(t *testing.T) {
+	s := newSite(t)
+	s.environment("one")
+	id := s.due()[0].Deliveries[0].ID
+	s.do(func(tx *state.Tx) error {
+		d, _ := state.Edit[model.Delivery](tx, id)
+		d.Next = tx.Now().AddDate(0, 1, 0)
+		return state.Put(tx, d)
+	})
+	if due := s.due(); len(due) != 1 {
+		t.Errorf("due: %+v", due)
+	}
+}
