@@ -106,7 +106,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 		if ex.steps == nil {
 			continue
 		}
-		if ex.trial == nil {
+		if ex.trial == nil && !ex.steps[i].awaitsSuccessor() {
 			if err := a.updateWatch(ctx, ex.steps[i], r.Status); err != nil {
 				return err
 			}
@@ -296,8 +296,9 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 		for reported := 0; sleep(ctx, progressInterval); {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
-				if ex.trial != nil { // the steps may still be undone
-					r.Outcomes, r.Details, r.Times = "", nil, nil
+				if final := ex.finalSteps(); final < reported {
+					r.Outcomes, r.Times = r.Outcomes[:final], nil
+					r.Details = slices.DeleteFunc(r.Details, func(d wire.StepResult) bool { return d.Step >= final })
 				}
 				ex.a.outbox.setProgress(&r)
 			}
@@ -423,7 +424,7 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 // restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this order changed files
 // of the service but the service's step failed or was not reached.
 func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDebt {
-	if len(s.Restart) == 0 && (s.Verb != wire.VerbRelease || s.Action != "") {
+	if len(s.Restart) == 0 && (s.Collection != servicesCollection || s.Action != "" || s.Verb == wire.VerbForget) {
 		return nil
 	}
 	key := journal.Key(s.Collection, s.Resource)

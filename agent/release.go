@@ -47,9 +47,14 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.Begin(ctx, journaled) })
 }
 
-// saveOriginals brings the records up to date when all steps have ended.
+// saveOriginals brings the records up to date when all steps have ended, and puts back what has no successor.
 func (ex *execution) saveOriginals(ctx context.Context) error {
-	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) })
+	releases := ex.markPutBack()
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) }) // first, while a failed successor is as it was recorded
+	ex.putBack(ctx, releases)
+	if err := ex.endReleases(ctx); err != nil {
+		return err
+	}
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return err
 	}

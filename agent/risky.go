@@ -111,6 +111,9 @@ func (ex *execution) endTrial(ctx context.Context) error {
 		return nil
 	}
 	for i, s := range ex.steps {
+		if s.awaitsSuccessor() {
+			continue
+		}
 		if err := a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ type stepNote struct {
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	var note stepNote
 	_, stale := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
-	restart := stale || ex.dependencyChanged(s) || len(s.Restart) > 0 && ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
+	restart := stale || ex.dependencyChanged(s) || ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
 	if begun != nil {
 		if err := json.Unmarshal(begun.Note, &note); err != nil {
 			note = stepNote{Changes: true}
@@ -47,7 +47,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			return nil
 		}
 		note.Changes = err != nil || !d.Empty()
-		if stale || len(s.Restart) > 0 {
+		if restart || len(s.Restart) > 0 {
 			st, err := call.read(ctx, s.Resource)
 			note.Running = err == nil && st["running"] == true
 		}

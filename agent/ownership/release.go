@@ -86,7 +86,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		return c.handOver(ctx, heir, want)
 	}
 	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
-		History: r.History, Purge: s.Purge, Stop: s.Action == wire.ActionStop, Undo: c.undo, Copies: c.ledger, Change: c,
+		History: r.History, Purge: s.Purge, Stop: s.Action == wire.ActionStop, Undo: c.undo, Dropped: s.Dropped, Copies: c.ledger, Change: c,
 		Applied: c.watched(k.Collection, k.ID),
 	})
 	if err == nil {

@@ -78,6 +78,7 @@ type Release struct {
 	Purge   bool // also remove what was there before
 	Stop    bool // only stop the resource; another Release follows when its files are restored
 	Undo    bool // a risky change is being undone: History is from just before it
+	Dropped bool // an edit has dropped the resource: access that it revoked stays revoked
 	Copies  Copies
 	Change  Change
 	// Applied has the attributes with which the resource is watched, if it is. They may contain collection.SecretsMember.

@@ -41,8 +41,11 @@ type Task struct {
 	Monitor    *bool           `json:"monitor,omitempty"`
 	Watch      json.RawMessage `json:"watch,omitempty"`
 	Purge      bool            `json:"purge,omitempty"`
+	Dropped    bool            `json:"dropped,omitempty"`
+	Successor  string          `json:"successor,omitempty"`
 	Risky      *Risky          `json:"risky,omitempty"` // with a timeout
 	Origin     Origin          `json:"origin"`
+	AppID      string          `json:"appId,omitempty"`  // of the application, whose name may change
 	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
 	Secret     bool            `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
 	Place      Place           `json:"place,omitempty"`  // of the entry that it applies

@@ -74,7 +74,7 @@ const UndoneText = "undone with the rest of the risky change"
 // UndoneSummary returns a line such as "undone: the bus did not answer", or "" unless the change was undone. All who may read the host may
 // see it. The tasks must be loaded.
 func (c *Change) UndoneSummary() string {
-	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone })
+	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone && (t.Successor == "" || t.Risky != nil) })
 	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {
 		return ""
 	}

@@ -82,14 +82,19 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 }
 
 // Retry plans the unsuccessful tasks of a change again; skipInterrupted leaves out the interrupted one. Files are rendered again.
-// A service is restarted if its files were written before the change failed. A resource that is declared again is not released.
+// A service is restarted if its files were written before the change failed. A resource that is declared again is not released,
+// and one that is no longer declared is not applied.
 func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
 	d := Draft{Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")", Contents: map[int][]byte{}, Retries: old.ID}
 	now := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
+	obsolete := listObsolete(old, declared)
 	for i := range old.Tasks {
 		t := old.Tasks[i]
+		if obsolete[keyOfTask(&t)] || len(obsolete) > 0 && t.Dropped { // the edit that replaced its successor releases it
+			continue
+		}
 		if t.Status == model.TaskOK || skipInterrupted && t.Interrupted {
 			continue
 		}
@@ -118,6 +123,20 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		}
 	}
 	return d
+}
+
+// listObsolete returns the resources that a change has failed to apply, and that a later edit has dropped.
+func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceKey]bool {
+	obsolete := map[resourceKey]bool{}
+	for i := range old.Tasks {
+		t := &old.Tasks[i]
+		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply && t.Monitor != nil && t.Status != model.TaskOK {
+			obsolete[keyOfTask(t)] = true
+		} else if t.Verb == VerbRelease { // an _uninstall handler has written it
+			delete(obsolete, keyOfTask(t))
+		}
+	}
+	return obsolete
 }
 
 // resetTask returns a task as if it had never run.

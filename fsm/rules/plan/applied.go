@@ -151,22 +151,12 @@ func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || a.Inputs != "" && a.Inputs == b.Inputs
 }
 
-// leftover is a resource that a machine has got and that nothing declares any more. Only its Ref and its mark are known.
-type leftover struct {
-	model.Resource
-	ref   model.ResourceRef
-	risky *model.Risky
-}
-
-func (l leftover) Ref() model.ResourceRef { return l.ref }
-
-func (l leftover) Handled() model.Handling { return model.Handling{Risky: l.risky} }
-
-// removeLeftovers plans the removal of the resources that no application declares and no open change removes.
-func (p *planner) removeLeftovers() {
+// removeLeftovers plans the removal of the resources that no application declares and no open change removes. It returns the tasks
+// that restart services, by the id of their application.
+func (p *planner) removeLeftovers() map[string][]int {
 	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
 	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || !behind && !a.Compare {
-		return
+		return nil
 	}
 	left := lastTasks(p.r, a)
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
@@ -183,16 +173,20 @@ func (p *planner) removeLeftovers() {
 			}
 		}
 	}
-	byApp := map[string][]model.Resource{}
+	byApp, ids := map[string][]model.Resource{}, map[string]string{}
 	for _, t := range inOrderOfRun(left) {
-		ref := model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name}
-		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftover{ref: ref, risky: t.Risky})
+		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftoverOf(t))
+		ids[t.Origin.Application] = t.AppID
 	}
+	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
 		p.ctx, p.app = &model.ContextRow{}, &model.ApplicationRow{} // the application may be deleted
-		p.app.Name = name
-		p.beginRemoval(byApp[name], false).finish()
+		p.app.Name, p.app.ID = name, ids[name]
+		removal := p.beginRemoval((&owed{leftovers: byApp[name]}).withLeftovers(nil), edited)
+		removal.finish()
+		files[ids[name]] = removal.files
 	}
+	return files
 }
 
 // SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would tell the author of a

@@ -173,6 +173,9 @@ func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
 	}
+	if placeOf(r) != "" {
+		return (&model.Entry{Collection: r.Ref().Type}).Restarts()
+	}
 	return r.Ref().Type == model.TypeFiles
 }
 

@@ -60,6 +60,9 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		t.Restart = slices.Compact(t.Restart)
 		out[i], numbers[keyOfTask(&t)] = t, i
 	}
+	if slices.ContainsFunc(out, func(t model.Task) bool { return t.Dropped }) {
+		out, _ = placeReleases(out, nil)
+	}
 	return out
 }
 

@@ -99,7 +99,10 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 		return Draft{}
 	}
 	p.draft.Description = "Install application " + p.app.Name
+	removal := p.beginEdit(nil, p.listOwed(&p.app.Document, false))
+	p.files = slices.Clone(removal.files)
 	p.applyAll()
+	removal.finishEdit()
 	p.handlers("_install")
 	p.draft.Warnings = p.conflicts()
 	return p.draft
@@ -122,7 +125,7 @@ func applyExcept(r state.Reader, ctx *model.ContextRow, except map[model.Resourc
 	return p.draft
 }
 
-// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It first removes the resources
+// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It also removes the resources
 // whose removal never reached the machine.
 func Rebuild(r state.Reader, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
@@ -130,14 +133,16 @@ func Rebuild(r state.Reader, hostID string) Draft {
 		return Draft{}
 	}
 	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
-	p.removeLeftovers()
+	released := p.removeLeftovers()
 	services := map[string]*model.Service{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if p.setContext(ctx) {
+			p.files = released[ctx.AppID]
 			p.applyAll()
 			p.restartShared(services)
 		}
 	}
+	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
 	p.draft.Description = "Apply the whole expected state"
 	return p.draft
 }
@@ -172,7 +177,7 @@ type resourceKey struct{ collection, resource string }
 func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {
 	return model.Task{
 		Description: description, Status: model.TaskPending, Collection: r.Type, Resource: r.Key, Verb: verb,
-		Origin: model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name},
+		Origin: model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name}, AppID: p.app.ID,
 	}
 }
 

@@ -25,7 +25,11 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 		p.handlers("_uninstall")
 		clear(p.done) // another application may describe the same files
 	}
-	p.beginRemoval(p.app.Document.Resources(), purge).finish()
+	why := uninstalled
+	if purge {
+		why = purged
+	}
+	p.beginRemoval(p.listOwed(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
 	p.dropChecks()
 	return p.draft
 }
@@ -63,10 +67,19 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 	return all, at
 }
 
+// reason says why a resource is released.
+type reason int
+
+const (
+	edited reason = iota // also that of all leftovers
+	uninstalled
+	purged
+)
+
 // removal plans what happens to resources that an application no longer declares. It has two halves; the tasks of an edit go between them.
 type removal struct {
 	p       *planner
-	purge   bool
+	reasons map[model.ResourceRef]reason
 	later   []model.ResourceRef // released by finish
 	others  []declaration       // of the other applications
 	shared  map[int]bool        // positions in others of the resources that these take over
@@ -75,9 +88,9 @@ type removal struct {
 	risky   map[model.ResourceRef]*model.Risky
 }
 
-// beginRemoval stops services, and releases what may be in the way of new resources. resources are in the order of Application.Resources.
-func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal {
-	m := &removal{p: p, purge: purge, shared: map[int]bool{}, written: map[string][]int{}, risky: map[model.ResourceRef]*model.Risky{}}
+// beginRemoval stops services, and releases what their restarts depend on. resources are in the order of Application.Resources.
+func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal {
+	m := &removal{p: p, reasons: map[model.ResourceRef]reason{}, shared: map[int]bool{}, written: map[string][]int{}, risky: map[model.ResourceRef]*model.Risky{}}
 	if len(resources) == 0 {
 		return m
 	}
@@ -88,9 +101,9 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 	early := map[model.ResourceRef]bool{} // entries that were applied after the services
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
-		restarts[ref] = RestartsServices(r)
-		if e, ok := r.(*model.Entry); ok {
-			early[ref] = e.Placed() == model.AfterServices
+		restarts[ref], early[ref] = RestartsServices(r), placeOf(r) == model.AfterServices
+		if _, left := r.(leftover); !left {
+			m.reasons[ref] = why
 		}
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
 			own, m.risky[ref] = append(own, ref), p.riskyRelease(r)
@@ -106,7 +119,7 @@ func (p *planner) beginRemoval(resources []model.Resource, purge bool) *removal 
 		if ref.Type == model.TypeServices {
 			t := m.task(ref)
 			t.Action, t.Description = actionStop, "Stop service "+ref.Key
-			if !purge {
+			if !t.Purge {
 				t.Description += " unless it ran before"
 			}
 			p.add(t)
@@ -181,11 +194,11 @@ func (m *removal) handOver(services bool) {
 
 func (m *removal) task(ref model.ResourceRef) model.Task {
 	title := "Remove or restore "
-	if m.purge {
+	if m.reasons[ref] == purged {
 		title = "Purge "
 	}
 	t := m.p.task(ref, VerbRelease, title+noun(ref))
-	t.Monitor, t.Purge, t.Risky = new(bool), m.purge, m.risky[ref]
+	t.Monitor, t.Purge, t.Dropped, t.Risky = new(bool), m.reasons[ref] == purged, m.reasons[ref] == edited, m.risky[ref]
 	return t
 }
 
@@ -196,13 +209,35 @@ func (p *planner) forget(ref model.ResourceRef) {
 	p.add(t)
 }
 
-// dropped returns the resources of an earlier document that the application no longer declares.
-func (p *planner) dropped(was *model.Application) (out []model.Resource) {
+// beginEdit begins the removal of earlier resources and leftovers, as far as the application no longer declares them.
+func (p *planner) beginEdit(was []model.Resource, o *owed) *removal {
+	return p.beginRemoval(p.dropped(o.withLeftovers(was)), edited)
+}
+
+// finishEdit is finish, and then moves the releases to their places. Handlers are added afterwards.
+func (m *removal) finishEdit() {
+	m.finish()
+	if len(m.risky) == 0 { // nothing is released
+		return
+	}
+	p := m.p
+	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
+	p.files = nil
+	for i := range p.draft.Tasks {
+		p.done[doneKey(&p.draft.Tasks[i])] = i
+	}
+}
+
+// dropped returns those of earlier resources that the application no longer declares.
+func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
+	if len(was) == 0 {
+		return nil
+	}
 	spelling := map[resourceKey]string{}
 	for _, r := range p.app.Document.Resources() {
 		spelling[sharedKey(r.Ref().Type, r.Ref().Key)] = r.Ref().Key
 	}
-	for _, r := range was.Resources() {
+	for _, r := range was {
 		if is, ok := spelling[sharedKey(r.Ref().Type, r.Ref().Key)]; !ok {
 			out = append(out, r)
 		} else if is != r.Ref().Key {

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -280,11 +281,17 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if !ok || ctx.AppID != s.Write.AppID {
 		return Draft{}
 	}
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return Draft{}
+	}
+	o := p.listOwed(&was.Document, false)
 	if s.Write.Force {
-		return difference(r, ctx, &was.Document, Draft{}, Apply(r, ctx))
+		return p.difference(&was.Document, o, Draft{}, Apply(r, ctx))
 	}
 	same := unchangedFiles(r, was) // so that the upload of one file does not render thousands
-	return difference(r, ctx, &was.Document, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
+	maps.DeleteFunc(same, func(ref model.ResourceRef, _ bool) bool { return o.mayInclude(ref) })
+	return p.difference(&was.Document, o, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
 }
 
 // unchangedFiles returns the files of an application that have the same description and template in r.
@@ -303,25 +310,22 @@ func unchangedFiles(r state.Reader, was *model.ApplicationRow) map[model.Resourc
 	return same
 }
 
-// difference returns the tasks of is that differ from before, with the services that restart because of changed files. It adds
+// difference returns the tasks of is that differ from before or are owed, with the services that restart because of changed files. It adds
 // the removal of resources that the application no longer declares. A file that reads secrets differs with its template: whether its
 // content does would tell the author of the template something about them.
-func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, before, is Draft) Draft {
+func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) Draft {
 	was := map[string]*model.Task{}
 	for i := range before.Tasks {
 		was[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
-	p := newPlanner(r, ctx)
-	if p == nil {
-		return Draft{}
-	}
 	out := &p.draft
 	out.Description, out.Secrets = is.Description, is.Secrets
-	removal := p.beginRemoval(p.dropped(doc), false)
+	removal := p.beginEdit(doc.Resources(), o)
 	now := map[int]int{}
 	for i, t := range is.Tasks {
 		key := doneKey(&t)
 		old, ok := was[key]
+		isOwed := o.includes(&t)
 		t.Restart = slices.Clone(t.Restart)
 		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
 		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
@@ -329,10 +333,10 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
 		}
-		if t.Collection == model.TypeServices && mayRun(serviceOn(ctx, p.app.Document.Service(t.Origin.Name))) {
+		if t.Collection == model.TypeServices && mayRun(serviceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
 			t.Restart = append(t.Restart, removal.files...)
 		}
-		if same && len(t.Restart) == 0 && !p.writesInput(&t) {
+		if same && !isOwed && len(t.Restart) == 0 && !p.writesInput(&t) {
 			continue
 		}
 		now[i] = p.add(t)
@@ -340,7 +344,7 @@ func difference(r state.Reader, ctx *model.ContextRow, doc *model.Application, b
 			out.Contents[now[i]] = c
 		}
 	}
-	removal.finish()
+	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = is.templates
 		out.Warnings = p.conflicts()

@@ -92,10 +92,18 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
 	var candidates []model.Resource
-	if slices.Contains(s.Write.Readers, ctx.AppID) {
-		candidates = p.app.Document.Resources()
+	o := p.listOwed(&p.app.Document, false)
+	if slices.Contains(s.Write.Readers, ctx.AppID) || !o.empty() {
+		candidates = inOrder(&p.app.Document)
 	}
+	removal := p.beginEdit(nil, o)
+	p.files = slices.Clone(removal.files)
 	for _, res := range candidates {
+		if p.applyIfOwed(res, o) {
+			uses := p.uses(res)
+			named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
+			continue
+		}
 		if p.writesInputOf(res) {
 			p.apply(res)
 			continue
@@ -112,6 +120,10 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		}
 		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
 	}
+	if len(named) == 0 { // the settings change nothing here, so what is owed waits for an edit that does
+		return Draft{Compare: p.draft.Compare}
+	}
+	removal.finishEdit()
 	p.handlers(handled...)
 	what := "Update files"
 	if len(handled) > 0 {
@@ -122,6 +134,18 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	slices.Sort(named)
 	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
 	return p.draft
+}
+
+// applyIfOwed adds the task of a resource that an earlier change left undone, and reports whether it did.
+func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
+	if !o.mayInclude(res.Ref()) {
+		return false
+	}
+	if t := p.plan(res); o.includes(&t) {
+		return true
+	}
+	p.dropLastTask()
+	return false
 }
 
 // uses returns the variables that a resource of the application may read.

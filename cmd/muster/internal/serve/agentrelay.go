@@ -104,6 +104,7 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 	for i, t := range tasks {
 		steps[i] = wire.Step{
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Action: t.Action, Want: t.Want, Restart: t.Restart, Purge: t.Purge,
+			Dropped: t.Dropped,
 		}
 	}
 	data, err := wire.Compress(steps)

@@ -1,0 +1,220 @@
+package plan
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// extent is the first and the last of some tasks. The zero value has none.
+type extent struct {
+	first, last int
+	found       bool
+}
+
+func (s extent) with(other extent) extent {
+	if !s.found || !other.found {
+		return cmp.Or(s, other)
+	}
+	return extent{min(s.first, other.first), max(s.last, other.last), true}
+}
+
+// extents has tasks by a key.
+type extents map[string]extent
+
+func (s extents) add(key string, num int) { s[key] = s[key].with(extent{num, num, true}) }
+
+// applies indexes the tasks of a change that apply resources, by what these take on the machine.
+type applies struct {
+	collections extents
+	shares      extents // by the file that they share with others
+	paths       extents
+	occupied    extents // by their path, if nothing else can be below it
+	below       extents // by each directory above their path
+	inFilesOf   extents // by the collection among whose files their path is
+}
+
+// pathOf returns the path of a resource, or "".
+func pathOf(t *model.Task) string {
+	if !path.IsAbs(t.Resource) {
+		return ""
+	}
+	if slices.Contains([]string{"lines", "ini", "archives"}, t.Collection) {
+		name, _, _ := strings.Cut(t.Resource, "#")
+		return name
+	}
+	return t.Resource
+}
+
+// shareOf returns the same text for resources that may describe the same lines or exclude each other, or "".
+func shareOf(t *model.Task) string {
+	switch t.Collection {
+	case "lines", "ini":
+		return pathOf(t)
+	case "sshkeys":
+		user, _, _ := strings.Cut(t.Resource, "#")
+		return "~" + user
+	case "hosts", "sudoers", model.TypeRepositories:
+		return t.Collection
+	}
+	return ""
+}
+
+// filesOfCollections returns parts of the paths that collections write without naming them in their ids.
+func filesOfCollections() map[string][]string {
+	return map[string][]string{
+		"certificates": {"/ca-certificates/", "/anchors/"}, "cron": {"/etc/cron.d/"}, "hostname": {"/etc/hostname"}, "hosts": {"/etc/hosts"},
+		collectionMounts: {"/etc/fstab"}, "sshkeys": {"/.ssh/authorized_keys"}, "sudoers": {"/etc/sudoers"}, "sysctl": {"/etc/sysctl."},
+		"timers": {"/etc/systemd/system/"}, "timezone": {"/etc/localtime", "/etc/timezone"},
+		model.TypeRepositories: {"/etc/apt/sources.list", "/repos.d/", "/etc/yum.repos.d/", "/etc/apk/repositories", "/etc/pacman.conf"},
+	}
+}
+
+// writersOf returns the collections that may write a path.
+func writersOf(name string, files map[string][]string) (collections []string) {
+	for collection, parts := range files {
+		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) }) {
+			collections = append(collections, collection)
+		}
+	}
+	return collections
+}
+
+func indexApplies(tasks []model.Task, files map[string][]string) applies {
+	a := applies{extents{}, extents{}, extents{}, extents{}, extents{}, extents{}}
+	for i := range tasks {
+		t := &tasks[i]
+		if t.Verb != VerbApply {
+			continue
+		}
+		a.collections.add(t.Collection, i)
+		if share := shareOf(t); share != "" {
+			a.shares.add(share, i)
+		}
+		name := pathOf(t)
+		if name == "" {
+			continue
+		}
+		if shareOf(t) == "" {
+			a.paths.add(name, i)
+		}
+		if t.Collection != model.TypeDirectories {
+			a.occupied.add(name, i)
+		}
+		for dir := path.Dir(name); len(dir) > 1; dir = path.Dir(dir) {
+			a.below.add(dir, i)
+		}
+		for _, collection := range writersOf(name, files) {
+			a.inFilesOf.add(collection, i)
+		}
+	}
+	return a
+}
+
+// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the only one.
+func (a applies) needing(t *model.Task, files map[string][]string) extent {
+	sharing, name := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection]), pathOf(t)
+	if name == "" {
+		return sharing
+	}
+	for _, collection := range writersOf(name, files) {
+		sharing = sharing.with(a.collections[collection])
+	}
+	taking := a.paths[name]
+	if shareOf(t) == "" {
+		taking = taking.with(a.shares[name])
+	}
+	if t.Collection != model.TypeDirectories {
+		taking = taking.with(a.below[name])
+	}
+	for dir := path.Dir(name); len(dir) > 1; dir = path.Dir(dir) {
+		taking = taking.with(a.occupied[dir])
+	}
+	if taking.found {
+		taking.last = taking.first
+		return taking.with(extent{sharing.first, sharing.first, sharing.found})
+	}
+	return sharing
+}
+
+// placeReleases orders the tasks of an edit so that a resource stays until its successor works. Releases follow the applies, and precede
+// the actions. One that is in the way of an apply comes just before it, and names the successor after whose failure the agent puts it
+// back. Contents are renumbered, and may be nil.
+func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, map[int][]byte) {
+	if !slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Verb == VerbRelease }) {
+		return tasks, contents
+	}
+	end := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Verb == verbAct })
+	if end < 0 {
+		end = len(tasks)
+	}
+	needs := listNeeds(tasks)
+	order, position := make([]int, len(tasks)), make([]int, len(tasks))
+	for i := range tasks {
+		t := &tasks[i]
+		order[i], position[i], t.Successor = i, 2*i+1, ""
+		if need := needs[i]; need.found {
+			position[i], t.Successor = 2*need.first, tasks[need.last].Collection+"/"+tasks[need.last].Resource
+		} else if t.Verb == VerbRelease && i < end {
+			position[i] = 2 * end
+		}
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return position[a] - position[b] })
+	out, now, moved := make([]model.Task, len(tasks)), make([]int, len(tasks)), map[int][]byte{}
+	for num, i := range order {
+		now[i] = num
+	}
+	for num, i := range order {
+		t := tasks[i]
+		t.OrderNum, t.Restart = num, nil
+		for _, from := range tasks[i].Restart {
+			if now[from] < num {
+				t.Restart = append(t.Restart, now[from])
+			}
+		}
+		slices.Sort(t.Restart)
+		if out[num] = t; contents[i] != nil {
+			moved[num] = contents[i]
+		}
+	}
+	return out, moved
+}
+
+// listNeeds returns for each release the applies that need it to have run.
+func listNeeds(tasks []model.Task) []extent {
+	files := filesOfCollections()
+	a, needs, restarts := indexApplies(tasks, files), make([]extent, len(tasks)), make([]extent, len(tasks))
+	starting := a.collections[model.TypeServices] // they may need the port of a service that stops
+	for i, t := range tasks {
+		if t.Verb == VerbRelease && t.Collection == model.TypePackages {
+			starting = starting.with(a.collections[model.TypePackages])
+		}
+		for _, from := range t.Restart {
+			if t.Verb == VerbApply {
+				restarts[from] = restarts[from].with(extent{i, i, true})
+			}
+		}
+	}
+	var stop extent // entries that were applied after the services are released before these stop
+	for i := range slices.Backward(tasks) {
+		t := &tasks[i]
+		switch same := a.collections[t.Collection]; {
+		case t.Verb != VerbRelease:
+		case t.Action == actionStop:
+			needs[i], stop = starting, starting
+		case stop.found && model.IsEntryType(t.Collection):
+			needs[i] = stop.with(a.needing(t, files)).with(extent{same.last, same.last, same.found})
+		default:
+			needs[i] = a.needing(t, files)
+			runsFromIt := same.found && (t.Collection == "archives" || t.Collection == "git")
+			if !needs[i].found && restarts[i].found && !runsFromIt {
+				needs[i] = restarts[i]
+				needs[i].last = max(needs[i].last, same.last)
+			}
+		}
+	}
+	return needs
+}
