@@ -97,6 +97,12 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil && w.waitsToSettle(r.id, d) {
 		return false
 	}
+	if r.apply || a.enforcer.restartDue(r) {
+		err := a.findObstacle(ctx, x)
+		if a.enforcer.postpone(r.key(), err); err != nil {
+			return true
+		}
+	}
 	if a.enforcer.restartDue(r) { // first, since a service that the repair starts needs no restart
 		a.restartCorrected(ctx, r)
 	}
@@ -121,7 +127,7 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		a.enforcer.restarted(r.id, err != nil)
 	}
 	end(!d.Empty(), err)
-	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", err)
+	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
 	if a.inventory != nil && r.collection == packagesCollection {
 		a.inventory.Refresh()
 	}
@@ -159,7 +165,7 @@ func (a *Agent) restartCorrected(ctx context.Context, r repair) {
 	err := a.restartIfRunning(ctx, r)
 	a.enforcer.restarted(r.id, err != nil && ctx.Err() == nil) // the agent stops during its own restart
 	if err != nil {
-		a.log.Warn("a service did not restart after its files were corrected", "error", err)
+		a.log.Warn("a service did not restart after its files were corrected", "service", r.id, "error", loggable(err))
 	}
 }
 
@@ -186,6 +192,9 @@ func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	}
 	call := caller{log: a.log, c: c, limit: a.stepTimeout}
 	st, err := call.read(ctx, service)
+	if err == nil && st["running"] == true {
+		err = a.checkMounts(ctx, x, nil)
+	}
 	if err == nil && st["running"] == true {
 		err = a.runRepair(ctx, r, nil, func(call caller) error {
 			_, err := call.act(ctx, service, resource.Action{Verb: "restart"})

@@ -78,8 +78,9 @@ type enforcer struct {
 	policy    wire.Policy          // its Rules are never nil
 	rules     map[string]wire.Rule // by journal.Key
 	stored    corrections
-	findings  map[string]finding // by journal.Key, without foundNothing
-	estimate  *clock             // the agent's clock plus the time that the machine was off; it only ends pauses, since it may be wrong
+	findings  map[string]finding  // by journal.Key, without foundNothing
+	obstacles map[string]obstacle // by journal.Key
+	estimate  *clock              // the agent's clock plus the time that the machine was off; it only ends pauses, since it may be wrong
 	notBefore time.Time
 	connected time.Time // identifies the connection
 	awaiting  time.Time // since when a current policy is awaited; zero once it has arrived
@@ -87,7 +88,7 @@ type enforcer struct {
 
 // openEnforcer reads the policy and the attempts. Without a readable policy nothing is corrected until the next one arrives.
 func openEnforcer(a *Agent) *enforcer {
-	e := &enforcer{a: a, pauseChanged: make(chan struct{}, 1), findings: map[string]finding{}, awaiting: time.Now()}
+	e := &enforcer{a: a, pauseChanged: make(chan struct{}, 1), findings: map[string]finding{}, obstacles: map[string]obstacle{}, awaiting: time.Now()}
 	err := errors.Join(readJSON(a.stateDir, policyFile, &e.policy), readJSON(a.stateDir, correctionsFile, &e.stored))
 	if err != nil {
 		a.log.Error("no drift is corrected until the orchestrator sends the policy again", "error", err)
@@ -155,6 +156,7 @@ func (e *enforcer) found(key string, f finding) {
 	e.findings[key] = f
 	if f == foundNothing {
 		delete(e.findings, key)
+		e.forgetObstacle(key)
 	}
 	if now := time.Now(); now.After(e.notBefore.Add(gatherDelay)) { // a stream of findings must not delay corrections for ever
 		e.notBefore = now.Add(gatherDelay)
@@ -169,6 +171,10 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 	key, now := journal.Key(alert.Collection, alert.Resource), e.a.clock.now()
 	limit := e.rules[key].Attempts
 	alert.Enforced = limit > 0
+	if o, waits := e.obstacles[key]; waits && alert.Enforced && !alert.Compliant {
+		alert.Correction.Error = o.reason
+		return
+	}
 	was, ok := e.stored.Attempts[key]
 	if !ok {
 		return
@@ -300,6 +306,9 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 			found := e.findings[r.key()]
 			if found == foundTransition && !isService {
 				return out
+			}
+			if time.Now().Before(e.obstacles[r.key()].until) {
+				continue
 			}
 			r.apply = found == foundDrift && e.mayAttempt(r)
 			restarts = restarts || r.apply && g.Restarts

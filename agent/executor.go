@@ -113,7 +113,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 			release(i, r.Changed || r.Status == wire.StatusError)
 		}
 		if s := ex.steps[i]; r.Changed || r.Status == wire.StatusError {
-			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource, "status", r.Status, "changed", r.Changed, "error", r.Error)
+			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource, "status", r.Status, "changed", r.Changed)
 		}
 	}
 	if ex.trial != nil {

@@ -77,6 +77,10 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 // release puts back what the agent found. It restarts a service that keeps running if its files changed. After a crash the step is planned
 // again.
 func (ex *execution) release(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
+	if err := ex.checkMounts(ctx, s); err != nil { // what is on the mount would stay there
+		fail(r, err)
+		return nil
+	}
 	var p resource.Plan
 	err := call.guard(ctx, "restore", func(ctx context.Context) (err error) {
 		p, err = ex.owned.Release(ctx, s.num)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	"github.com/muster-hq/muster/agent/journal"
@@ -44,6 +45,10 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 			if err := call.claim(ctx, s.Resource, s.Want); err != nil {
 				fail(r, err)
 			}
+			return nil
+		}
+		if err := ex.checkMounts(ctx, s); err != nil {
+			fail(r, err)
 			return nil
 		}
 		note.Changes = err != nil || !d.Empty()
@@ -126,6 +131,10 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 		fail(r, fmt.Errorf("%s have no actions", s.Collection))
 		return nil
 	}
+	if err := ex.checkMounts(ctx, s); err != nil {
+		fail(r, err)
+		return nil
+	}
 	if err := ex.begin(ctx, s, nil); err != nil {
 		return err
 	}
@@ -171,6 +180,21 @@ func (ex *execution) begin(ctx context.Context, s step, note any) error {
 		raw = data
 	}
 	return ex.a.retryWrite(ctx, func() error { return ex.a.journal.Begin(ex.order.ID, s.num, time.Now(), raw) })
+}
+
+// loggable returns what the log may say about the error of a collection. Its text may quote a program, which may have printed secrets that
+// only the orchestrator can mask.
+func loggable(err error) string {
+	if err == nil {
+		return ""
+	}
+	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
+		return fmt.Sprintf("ended with status %d", exit.Code)
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno.Error()
+	}
+	return "the host's drift or changes have the reason"
 }
 
 // caller calls a collection with a timeout, and turns a panic into an error.

@@ -96,6 +96,16 @@ func (s *store) list(collection string) []string {
 	return slices.Sorted(maps.Keys(s.expected[collection]))
 }
 
+// all returns the expectations in any order.
+func (s *store) all() (out []expectation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, ids := range s.expected {
+		out = slices.AppendSeq(out, maps.Values(ids))
+	}
+	return out
+}
+
 // get returns an expectation, or false if the resource is not watched.
 func (s *store) get(collection, id string) (expectation, bool) {
 	s.mu.Lock()

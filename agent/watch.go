@@ -258,7 +258,7 @@ func (w *watch) recordFailure(id string, err error) (wait time.Duration) {
 	}
 	w.failures[id] = now
 	if now.text != last.text && !errors.Is(err, resource.ErrUnavailable) {
-		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(), "resource", id, "error", err)
+		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(), "resource", id, "error", loggable(err))
 	}
 	return failureDelay - time.Since(now.since)
 }
@@ -392,7 +392,7 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 			if time.Since(begun) > watchRetryMax {
 				wait = watchRetryMin
 			}
-			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer", "collection", w.c.Name(), "error", err, "retryIn", wait)
+			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer", "collection", w.c.Name(), "error", loggable(err), "retryIn", wait)
 			if !sleep(ctx, jitter(wait)) {
 				return
 			}

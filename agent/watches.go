@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"context"
 	"maps"
+	"slices"
 	"sync"
+	"time"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -61,6 +64,7 @@ func (ws *watches) checkAfterPreview(steps []wire.Step) {
 func (ws *watches) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	wg.Go(func() { ws.watchAccounts(ctx) })
 	running := map[string]bool{}
 	for {
 		for name, w := range ws.all() {
@@ -75,4 +79,33 @@ func (ws *watches) run(ctx context.Context) {
 		case <-ws.added:
 		}
 	}
+}
+
+// watchAccounts checks the resources that name a user or group whenever the machine's accounts change, until ctx ends.
+func (ws *watches) watchAccounts(ctx context.Context) {
+	watcher, ok := ws.a.collections.Get("files").(resource.AccountWatcher)
+	if !ok {
+		return
+	}
+	for wait := watchRetryMin; ; wait = min(2*wait, watchRetryMax) {
+		err := watcher.WatchAccounts(ctx, func() {
+			for _, x := range ws.a.store.all() {
+				if w := ws.get(x.Collection); w != nil && namesAccount(x) {
+					w.scheduleCheck(x.Resource, accountsDelay)
+				}
+			}
+		})
+		if !sleep(ctx, jitter(wait)) {
+			return
+		}
+		ws.a.log.Warn("accounts could not be watched; resources that name them are still checked by timer", "error", err)
+	}
+}
+
+// accountsDelay is the time from a change of the accounts to the checks: the tools write several files.
+const accountsDelay = time.Second
+
+// namesAccount reports whether a resource may name a user or a group.
+func namesAccount(x expectation) bool {
+	return slices.ContainsFunc([]string{`"owner":`, `"group":`, `"groups":`, `"user":`}, func(name string) bool { return bytes.Contains(x.Want, []byte(name)) })
 }

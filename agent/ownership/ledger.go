@@ -111,6 +111,12 @@ func (l *Ledger) get(k key) (record, bool) {
 	return record{key: k}, false
 }
 
+// Original returns a resource as the agent found it. It is zero without a record.
+func (l *Ledger) Original(collection, id string) resource.Original {
+	r, _ := l.get(keyOf(collection, id))
+	return r.Original
+}
+
 func (l *Ledger) put(r record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

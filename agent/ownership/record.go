@@ -36,6 +36,7 @@ type Change struct {
 	parents  map[int][]key // parent directories by that step, the deepest first
 	effects  map[key]resource.Effect
 	unwanted map[string][]string // ids by collection
+	taken    map[string]bool     // paths; nil until it is needed
 	inUse    map[key]bool
 	once     map[string]func() (any, error)
 }
@@ -109,15 +110,18 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 		return nil
 	}
 	now, err := c.observe(ctx, r.key, c.steps[step].Want)
-	if err != nil || known && reflect.DeepEqual(now, r.Original) {
+	if err != nil {
 		return err
+	}
+	defer c.recordParents(ctx, now.Dir)
+	if known && reflect.DeepEqual(now, r.Original) {
+		return nil
 	}
 	if now.Exists && !r.Exists {
 		r.Package = pkg
 	}
 	r.Original, r.Added, r.Order, r.Stated = now, r.Added || !now.Exists, c.order, stated(r.Stated, c.steps[step].Want)
 	c.ledger.put(r)
-	c.recordParents(ctx, r.Dir)
 	return nil
 }
 
@@ -132,14 +136,19 @@ func (c *Change) mayReplace(k key) bool {
 func (c *Change) recordParents(ctx context.Context, dir string) {
 	for ; len(dir) > 1; dir = path.Dir(dir) {
 		r, known := c.ledger.get(key{directories, dir})
-		if _, seen := c.dirs[r.key]; seen {
+		if _, seen := c.dirs[r.key]; seen && len(c.releases) == 0 {
 			return
+		} else if seen {
+			continue
 		}
 		if c.dirs[r.key] = known && r.Order == c.order; known {
 			continue
 		}
 		var err error
 		if r.Original, err = c.observe(ctx, r.key, nil); err != nil || r.Exists {
+			if len(c.releases) > 0 { // one of them may remove what is there
+				delete(c.dirs, r.key)
+			}
 			return
 		}
 		r.Added, r.Undeclared, r.Order, c.dirs[r.key] = true, true, c.order, true

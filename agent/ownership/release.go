@@ -1,6 +1,7 @@
 package ownership
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // indexReleases finds the steps that release resources. A parent directory that the agent made goes with the last of them below it.
@@ -125,6 +127,9 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 // Effect implements resource.Change.
 func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
 	k := keyOf(collection, id)
+	if collection != "mounts" && c.takes(id) {
+		return resource.Stays
+	}
 	step, ok := c.releases[k]
 	if !ok {
 		for _, alias := range c.aliases(ctx, k) {
@@ -140,6 +145,26 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 		_, _ = c.plan(ctx, k, step) // the resource stays, and its own step reports the error
 	}
 	return cmp.Or(c.effects[k], resource.Stays)
+}
+
+// takes reports whether a step applies a resource at a path or below it, in place of what a release removes there.
+func (c *Change) takes(name string) bool {
+	if c.taken == nil {
+		c.taken = map[string]bool{}
+		for _, s := range c.steps {
+			if s.Verb != wire.VerbApply || !path.IsAbs(s.Resource) || bytes.Contains(s.Want, []byte(`"ensure":"absent"`)) {
+				continue
+			}
+			at := s.Resource
+			if collection.Has(s.Collection) {
+				at, _, _ = strings.Cut(at, "#")
+			}
+			for ; len(at) > 1 && !c.taken[at]; at = path.Dir(at) {
+				c.taken[at] = true
+			}
+		}
+	}
+	return c.taken[name]
 }
 
 func (c *Change) planUnwanted(ctx context.Context, collection string) {

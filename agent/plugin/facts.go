@@ -173,7 +173,7 @@ func (f *Facts) Update(ctx context.Context) {
 	}
 }
 
-// read runs one plugin. If it fails, its last facts stay. The reason is only logged, since facts are shown to all who see the host.
+// read runs one plugin. If it fails, its last facts stay. The reason may quote secrets, so it is neither a fact nor logged.
 func (f *Facts) read(ctx context.Context, s *factSource) {
 	facts, interval, err := s.readFacts(ctx)
 	if ctx.Err() != nil {
@@ -184,7 +184,7 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 	failure := ""
 	if err != nil {
 		if failure = err.Error(); failure != s.failure {
-			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "error", err)
+			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "details", "muster-agent plugin test "+s.Name())
 		}
 		if s.failure == "" { // what it asks may still be starting
 			interval = minFactInterval

@@ -71,6 +71,24 @@ type Coupler interface {
 	Coupled() bool
 }
 
+// Corrector is a collection whose drift cannot always be corrected without harm.
+type Corrector interface {
+	// CheckCorrection returns why a correction must wait, or nil. found is the resource as the agent found it.
+	CheckCorrection(ctx context.Context, id string, found Original, copies Copies) error
+}
+
+// Locator is a collection whose ids do not name the files that it writes.
+type Locator interface {
+	// Paths returns these files, as far as they can be found.
+	Paths(ctx context.Context, id string) []string
+}
+
+// AccountWatcher is a collection that is notified when a user or group of the machine changes.
+type AccountWatcher interface {
+	// WatchAccounts is like Watcher.Watch.
+	WatchAccounts(ctx context.Context, changed func()) error
+}
+
 // Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is worth.
 type Explainer interface {
 	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.

@@ -58,6 +58,6 @@ type PolicyStatus struct {
 // Correction says what the agent did about the drift of a resource. In a compliant Alert, the agent has corrected it.
 type Correction struct {
 	Attempts int    `json:"attempts"`
-	Error    string `json:"error,omitempty"` // of the last attempt
+	Error    string `json:"error,omitempty"` // of the last attempt; without Attempts, why the correction waits
 	GaveUp   bool   `json:"gaveUp,omitempty"`
 }

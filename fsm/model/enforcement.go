@@ -50,8 +50,14 @@ type Correction struct {
 	GaveUp   bool   `json:"gaveUp,omitempty"` // the agent has stopped trying
 }
 
+// Hindered reports whether an attempt has failed, or the agent waits for something before it makes one.
+func (c Correction) Hindered() bool { return c.Attempts > 0 || c.Attempts == 0 && c.Error != "" }
+
 // String describes the attempts for people.
 func (c Correction) String() string {
+	if c.Attempts == 0 {
+		return "the correction waits: " + c.Error
+	}
 	if !c.GaveUp {
 		return fmt.Sprintf("correction %d failed: %s", c.Attempts, c.Error)
 	}

@@ -19,8 +19,8 @@ import (
 func New(e *textfile.Editor) []resource.Collection {
 	keys := sshKeys{e}
 	return []resource.Collection{
-		textfile.New(e, lines{e}, textfile.Options{Name: "lines"}),
-		textfile.New(e, ini{e}, textfile.Options{Name: "ini"}),
+		textfile.New(e, lines{e}, textfile.Options{Name: "lines", Access: true}),
+		textfile.New(e, ini{e}, textfile.Options{Name: "ini", Access: true}),
 		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
 		keyCollection{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},
 	}

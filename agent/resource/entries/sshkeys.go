@@ -57,7 +57,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 	}
 	s := &set{
 		editor: k.editor, absent: a.Ensure == resource.Absent, protects: named, same: sameKey,
-		part: textfile.Part{Path: path.Join(user.Home, ".ssh/authorized_keys"), Perm: 0o600, Owner: &user},
+		part: textfile.Part{Path: path.Join(user.Home, ".ssh/authorized_keys"), Perm: 0o600, Owner: &user, Revokes: true, Complete: !named},
 		identity: func(line string) string {
 			key, _ := collection.ParseAuthorizedKey(line)
 			return key.Data
@@ -67,6 +67,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 			return !named && line != "" && line[0] != '#'
 		},
 	}
+	s.part.Identity = s.identity
 	for _, line := range a.Keys {
 		s.stated = append(s.stated, strings.TrimSpace(line))
 	}

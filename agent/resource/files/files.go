@@ -333,3 +333,8 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	return c.sys.Watch(ctx, ids, changed)
 }
+
+// WatchAccounts implements resource.AccountWatcher.
+func (c *Collection) WatchAccounts(ctx context.Context, changed func()) error {
+	return c.sys.Watch(ctx, []string{"/etc/passwd", "/etc/group"}, func(string) { changed() })
+}

@@ -25,8 +25,9 @@ const (
 
 // bus is one connection to systemd.
 type bus struct {
-	conn *dbus.Conn
-	ch   chan *dbus.Signal
+	conn    *dbus.Conn
+	ch      chan *dbus.Signal
+	machine System
 }
 
 func (s systemd) dial(ctx context.Context) (*bus, error) {
@@ -40,7 +41,7 @@ func (s systemd) dial(ctx context.Context) (*bus, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err), conn.Close())
 	}
-	b := &bus{conn: conn, ch: make(chan *dbus.Signal, signalBuffer)}
+	b := &bus{machine: s.sys, conn: conn, ch: make(chan *dbus.Signal, signalBuffer)}
 	conn.Signal(b.ch)
 	return b, nil
 }
@@ -84,6 +85,7 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the connection.
 	_ = b.call(ctx, "RefUnit", name).Err
 	var job dbus.ObjectPath
+	started := time.Now()
 	if err := b.call(ctx, method, name, "replace").Store(&job); err != nil {
 		return fmt.Errorf("%s %s: %w", what, name, err)
 	}
@@ -105,8 +107,8 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	case (result == "done" || result == "skipped" || result == "") && u.active != "failed":
 		return nil
 	}
-	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d; run journalctl -u %s on the machine for details",
-		what, name, result, u.active, u.sub, u.result, u.exitStatus, name)
+	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d%s",
+		what, name, result, u.active, u.sub, u.result, u.exitStatus, b.lastLines(ctx, name, started))
 }
 
 // waitForJob waits for a job and returns its result, or "" if the job has ended without a known result.

@@ -66,7 +66,8 @@ func cronJobOf(id string) cronJob {
 		user: user, mark: mark, file: textfile.Part{Path: "/etc/cron.d/muster-" + fileName(name)},
 		variables: textfile.Part{Path: "/etc/muster-cron-" + fileName(name) + ".env"},
 		line: textfile.Part{
-			Path: "/var/spool/cron/crontabs/" + user, Perm: 0o600,
+			Complete: true,
+			Path:     "/var/spool/cron/crontabs/" + user, Perm: 0o600,
 			Select: textfile.Where(func(line string) bool { return strings.HasSuffix(line, mark) }),
 		},
 	}

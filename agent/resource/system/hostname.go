@@ -21,7 +21,7 @@ type hostname struct{ machine }
 
 // valuePart returns the lines of a file that are neither empty nor comments.
 func valuePart(name string) textfile.Part {
-	return textfile.Part{Path: name, Select: textfile.Where(func(line string) bool {
+	return textfile.Part{Path: name, Complete: true, Select: textfile.Where(func(line string) bool {
 		line = strings.TrimSpace(line)
 		return line != "" && line[0] != '#'
 	})}

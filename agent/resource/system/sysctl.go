@@ -44,7 +44,7 @@ func sysctlParts(key string) (own, last textfile.Part) {
 		name, _ := parseAssignment(line)
 		return name == key
 	})
-	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true}, textfile.Part{Path: lastSysctlFile, Select: assigns}
+	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true}, textfile.Part{Path: lastSysctlFile, Select: assigns, Complete: true}
 }
 
 func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }

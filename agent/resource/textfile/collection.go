@@ -46,6 +46,8 @@ type Options struct {
 	WholeMachine bool
 	// Permanent says that a resource cannot be absent, so that a purge restores it.
 	Permanent bool
+	// Access says that a resource may give access. If an edit drops one that is absent, what it has removed does not return.
+	Access bool
 	// Triggers, unless it is nil, returns further paths to watch.
 	Triggers func(id string) []string
 }
@@ -259,32 +261,28 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		return resource.Plan{}, err
 	}
 	var deleted []string
-	differs, saved := now != r.Live, make([]savedPart, len(parts))
+	differs, revoked, restorations := now != r.Live, false, make([]restoration, len(parts))
 	for i, p := range parts {
-		if saved[i] = r.Parts[i]; purge {
-			saved[i] = savedPart{File: File{Exists: p.Select != nil && saved[i].File.Exists}, Heading: saved[i].Heading}
-		}
-		f, err := c.editor.Get(p)
+		one, err := c.planPart(p, r, r.Parts[i], release)
 		if err != nil {
 			return resource.Plan{}, err
 		}
-		parts[i].Disposable = p.Disposable || release.Undo && !f.Exists // the change that is undone has deleted it
-		restored, err := parts[i].restore(f, saved[i])
-		if err != nil {
-			return resource.Plan{}, err
-		}
-		differs = differs || !restored.equal(f)
-		if f.Exists && !restored.Exists && !p.Private {
+		restorations[i], differs, revoked = one, differs || !one.after.equal(one.before), revoked || one.revoked
+		if one.before.Exists && !one.after.Exists && !p.Private {
 			deleted = append(deleted, p.Path)
 		}
 	}
 	do := func(ctx context.Context) error {
 		if live, ok := c.kind.(Live); ok {
-			return live.Revert(ctx, id, r.Live, func() error { return c.editor.restore(ctx, parts, saved) })
+			return live.Revert(ctx, id, r.Live, func() error { return c.editor.restore(ctx, restorations) })
 		}
-		return c.editor.restore(ctx, parts, saved)
+		return c.editor.restore(ctx, restorations)
 	}
 	switch existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent); {
+	case revoked && differs:
+		return resource.Plan{Effect: resource.Restored, Detail: "except for what it has revoked", Files: deleted, Do: do}, nil
+	case revoked:
+		return resource.Plan{Effect: resource.Missing, Detail: "what it has revoked does not return"}, nil
 	case differs && existed:
 		return resource.Plan{Effect: resource.Restored, Detail: "as it was found", Do: do}, nil
 	case differs:
@@ -295,11 +293,64 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	return resource.Plan{Effect: resource.Missing}, nil
 }
 
+// restoration is the release of one part.
+type restoration struct {
+	Part
+	saved         savedPart
+	missing       savedPart // for noteCreated
+	before, after File
+	recreates     bool // the file if it is missing
+	revoked       bool // some of the original does not return
+}
+
+func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release resource.Release) (one restoration, err error) {
+	one.Part, one.missing = p, saved
+	if one.before, err = c.editor.Get(p); err != nil {
+		return one, err
+	}
+	switch {
+	case release.Undo: // the change that is undone may have deleted the file or the heading
+		one.missing, err = p.save(one.before)
+	case release.Purge && !c.options.Permanent:
+		saved = savedPart{File: File{Exists: p.Select != nil && saved.File.Exists}, Heading: saved.Heading}
+		one.missing.File.Exists = saved.File.Exists || release.Copy == ""
+	case release.Dropped && (p.Revokes || c.options.Access && isAbsent(release.Applied, r.Want)):
+		was := saved
+		saved, err = p.withoutRevoked(one.before, saved)
+		one.revoked = len(saved.Lines) < len(was.Lines) || saved.File.Exists != was.File.Exists
+	}
+	if !release.Undo && err == nil {
+		var note created
+		note, err = c.editor.getCreated(p)
+		saved = note.inherit(p, saved)
+	}
+	if err != nil {
+		return one, err
+	}
+	one.saved, p.Disposable = saved, p.Disposable || release.Undo && !one.before.Exists
+	one.recreates = p.Disposable
+	one.after, err = p.restore(one.before, saved)
+	return one, err
+}
+
+// isAbsent reports whether a resource was last described as absent. applied is nil if it is no longer watched.
+func isAbsent(applied json.RawMessage, recorded any) bool {
+	if applied == nil {
+		applied, _ = json.Marshal(recorded) // it was decoded
+	}
+	var want struct{ Ensure string }
+	return json.Unmarshal(applied, &want) == nil && want.Ensure == resource.Absent
+}
+
 // restore does not validate: the program may be gone, and it need not have accepted the original.
-func (e *Editor) restore(ctx context.Context, parts []Part, saved []savedPart) error {
-	for i, p := range parts {
-		p.Validate = nil
-		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, saved[i]) }); err != nil {
+func (e *Editor) restore(ctx context.Context, all []restoration) error {
+	for _, one := range all {
+		p := one.Part
+		p.Validate, p.Disposable = nil, one.recreates
+		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, one.saved) }); err != nil {
+			return err
+		}
+		if err := e.noteCreated(ctx, one.Part, one.missing); err != nil {
 			return err
 		}
 	}

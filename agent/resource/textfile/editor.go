@@ -42,6 +42,12 @@ type Part struct {
 	Owner *sys.User
 	// Disposable says that the file is deleted with its last line, and created again when lines are restored.
 	Disposable bool
+	// Complete says that a correction loses nothing if the file is missing: it needs no other lines, or is not created.
+	Complete bool
+	// Revokes says that the lines give access, so that an edit does not wait for ever for the file's user to close it.
+	Revokes bool
+	// Identity, unless it is nil, returns the same text for all forms of a line.
+	Identity func(line string) string
 	// Private says that the file is a note of the agent, and Path is relative to their directory.
 	Private bool
 }
@@ -168,6 +174,9 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		return fmt.Errorf("wait for another edit: %w", context.Cause(ctx))
 	}
 	for range 3 {
+		if err := e.waitUntilClosed(ctx, p); err != nil {
+			return err
+		}
 		old, at, err := e.read(p)
 		if err != nil {
 			return err
@@ -183,6 +192,9 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		}
 		if err := e.WithCandidate(ctx, at.name, f.Data, p.Validate); err != nil {
 			return fmt.Errorf("%s was not changed: %w", p.Path, err)
+		}
+		if err := e.waitUntilClosed(ctx, p); err != nil {
+			return err
 		}
 		if now, err := e.Get(p); err != nil {
 			return err

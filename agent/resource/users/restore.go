@@ -92,6 +92,9 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 	was.Groups = slices.DeleteFunc(was.Groups, func(name string) bool {
 		return !slices.ContainsFunc(all, func(g sys.Group) bool { return g.Name == name })
 	})
+	if r.Dropped {
+		was = withoutRevoked(was, is)
+	}
 	differs := map[string]bool{
 		"uid": was.UID != is.UID, "group": was.GID != is.GID, "groups": !slices.Equal(was.Groups, is.Groups), "home": was.Home != is.Home,
 		"shell": was.Shell != is.Shell, "gecos": was.Gecos != is.Gecos, "passwordHash": was.Hash != is.Hash,
@@ -119,4 +122,17 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 		}
 		return tools.modify(ctx, id, p, is.User, d)
 	}}, nil
+}
+
+// withoutRevoked returns the original account without the access that it lacks now: groups, a login shell, and a password that was
+// locked or replaced.
+func withoutRevoked(was, is account) account {
+	was.Groups = slices.DeleteFunc(was.Groups, func(name string) bool { return !slices.Contains(is.Groups, name) })
+	if strings.HasSuffix(is.Shell, "/nologin") || strings.HasSuffix(is.Shell, "/false") {
+		was.Shell = is.Shell
+	}
+	if !strings.HasPrefix(was.Hash, "!") && !strings.HasPrefix(was.Hash, "*") {
+		was.Hash = is.Hash
+	}
+	return was
 }

@@ -70,7 +70,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
-	if o.Correction.Attempts > 0 {
+	if o.Correction.Hindered() {
 		row.Correction = o.Correction
 		row.Correction.Error = cleanCause(plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
 	}

@@ -55,7 +55,7 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 	}
 	notes := map[string]string{} // by resourceID
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
-		if c.Correction.Attempts > 0 {
+		if c.Correction.Hindered() {
 			notes[c.Resource] = c.Correction.String()
 		}
 	}
@@ -116,11 +116,11 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 // old is the previous state of the error, or nil.
 func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
 	c := row.Correction
-	if c.Attempts <= 0 {
+	if !c.Hindered() {
 		return nil
 	}
 	row.Message += "; " + c.String()
-	if old != nil && old.Correction.Attempts > 0 && old.Correction.GaveUp == c.GaveUp {
+	if old != nil && old.Correction.Hindered() && old.Correction.GaveUp == c.GaveUp {
 		return nil
 	}
 	action := ""

@@ -35,10 +35,10 @@ func TestUploadOfATreePlansOnlyItsDifferences(t *testing.T) {
 		{w.PutTree(id, "a", "1", "d/e/b", "2"), "/s/d /s/d/e /s/a /s/d/e/b web[2 3]"},
 		{w.PutTree(id, "a", "1", "d/e/b", "2"), ""},
 		{w.PutTree(id, "a", "", "d/e/b", "2"), "/s/a web[0]"},
-		{w.PutTree(id, "a", "", "d", "2"), "-/s/d/e/b -/s/d/e -/s/d /s/d web[3 0]"},
+		{w.PutTree(id, "a", "", "d", "2"), "-/s/d/e/b -/s/d/e -/s/d /s/d web[0 3]"},
 		{w.PutTree(id, "d", "2"), "-/s/a web[0]"},
 		{patchApplication(w, id, `{"handlers":[],"trees":[{"name":"renamed","path":"/s","owner":"www","mode":"600"}]}`), "/s/d web[0]"},
-		{patchApplication(w, id, `{"trees":[]}`), "-/s/d -/s web[0]"},
+		{patchApplication(w, id, `{"trees":[]}`), "-/s/d web[0] -/s"},
 	} {
 		w.Do(step.write)
 		if got := w.TakeResources(h); got != step.want {

@@ -74,7 +74,7 @@ func TestEntriesAreAppliedInOrderAndReleasedInReverse(t *testing.T) {
 	))
 	expectSteps(w, "apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
 	w.Do(withEntries(w))
-	expectSteps(w, "release plugin.db late, release plugin.db plain, release links /l, release mounts /m, apply services httpd restart[2]")
+	expectSteps(w, "release links /l, apply services httpd restart[0], release plugin.db late, release plugin.db plain, release mounts /m")
 	w.Expect(rulestest.InSync)
 }
 

@@ -37,7 +37,8 @@ func (o *owed) includes(t *model.Task) bool {
 func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	o, failed := &owed{}, p.failedTasks()
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
-	if !behind && len(failed) == 0 && !last {
+	drops := was != &p.app.Document && len(declaredKeys(was, &p.app.Document)) > len(declaredKeys(&p.app.Document))
+	if !behind && len(failed) == 0 && !last && !drops {
 		return o
 	}
 	var open []*model.Task
@@ -65,6 +66,9 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 		}
 	}
 	if len(failed) == 0 && o.applied == nil && !last { // the open changes may well succeed
+		if drops { // but one of them may have the successor
+			return o
+		}
 		return &owed{}
 	}
 	for _, t := range inOrderOfRun(left) {

@@ -317,12 +317,12 @@ func TestChangedApplicationIsApplied(t *testing.T) {
 		t.Errorf("nothing differs, and files change in their collection only: %s", got)
 	}
 	update(`{"packages":[{"name":"q"}],"users":[]}`, orchestrate.Trigger{})
-	if got := w.Steps(h); got != "release packages p, apply packages q, release users u" {
+	if got := w.Steps(h); got != "apply packages q, release packages p, release users u" {
 		t.Errorf("got %s", got)
 	}
 	w.Finish(h)
 	update(`{"directories":[]}`, orchestrate.Trigger{Force: true})
-	if got := w.Steps(h); !strings.HasPrefix(got, "release directories /d, apply groups g, apply packages q") {
+	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") || !strings.HasSuffix(got, "release directories /d") {
 		t.Errorf("by force: %s", got)
 	}
 }
@@ -356,7 +356,7 @@ func TestRetry(t *testing.T) {
 		t.Errorf("state %s", s)
 	}
 	w.Content(appID, "b", "now there")
-	if got, want := w.Steps(h), "apply files /b, apply services on restart[0]"; got != want {
+	if got, want := w.Steps(h), "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"; got != want {
 		t.Errorf("after the upload: %s, want %s", got, want)
 	}
 	w.Finish(h)

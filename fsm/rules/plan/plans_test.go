@@ -200,8 +200,7 @@ func TestRetryAfterInterruption(t *testing.T) {
 	}
 }
 
-// A task whose resource is no longer declared is repeated as it was planned.
-func TestRetryOfADeletedResource(t *testing.T) {
+func TestRetryDoesNotBringBackADeletedResource(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	appID := w.App(rulestest.HandlersOf(""))
@@ -212,11 +211,7 @@ func TestRetryOfADeletedResource(t *testing.T) {
 	w.Finish(h, 0)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "a") })
 	w.Finish(h) // the one that removes it
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, num, false); return err })
-	task := w.Change(h).Tasks[0]
-	if text, ok := state.Content(w.DB.Local(), w.Org, task.Content); !ok || string(text) != "kept" || task.Fail != "" {
-		t.Errorf("task %+v with %q", task, text)
-	}
+	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, num, false); return err })
 }
 
 // If two applications declare the same resources, only the last uninstallation removes them.

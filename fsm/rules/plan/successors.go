@@ -22,6 +22,14 @@ func (s extent) with(other extent) extent {
 	return extent{min(s.first, other.first), max(s.last, other.last), true}
 }
 
+// until extends tasks, if there are any, to the last of others.
+func (s extent) until(other extent) extent {
+	if s.found {
+		s.last = max(s.last, other.last)
+	}
+	return s
+}
+
 // extents has tasks by a key.
 type extents map[string]extent
 
@@ -29,6 +37,7 @@ func (s extents) add(key string, num int) { s[key] = s[key].with(extent{num, num
 
 // applies indexes the tasks of a change that apply resources, by what these take on the machine.
 type applies struct {
+	all         extent
 	collections extents
 	shares      extents // by the file that they share with others
 	paths       extents
@@ -84,12 +93,13 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 }
 
 func indexApplies(tasks []model.Task, files map[string][]string) applies {
-	a := applies{extents{}, extents{}, extents{}, extents{}, extents{}, extents{}}
+	a := applies{extent{}, extents{}, extents{}, extents{}, extents{}, extents{}, extents{}}
 	for i := range tasks {
 		t := &tasks[i]
 		if t.Verb != VerbApply {
 			continue
 		}
+		a.all = a.all.with(extent{i, i, true})
 		a.collections.add(t.Collection, i)
 		if share := shareOf(t); share != "" {
 			a.shares.add(share, i)
@@ -114,11 +124,12 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 	return a
 }
 
-// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the only one.
+// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the last of them.
+// Otherwise any later task may be the successor.
 func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	sharing, name := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection]), pathOf(t)
 	if name == "" {
-		return sharing
+		return sharing.until(a.all)
 	}
 	for _, collection := range writersOf(name, files) {
 		sharing = sharing.with(a.collections[collection])
@@ -137,7 +148,7 @@ func (a applies) needing(t *model.Task, files map[string][]string) extent {
 		taking.last = taking.first
 		return taking.with(extent{sharing.first, sharing.first, sharing.found})
 	}
-	return sharing
+	return sharing.until(a.all)
 }
 
 // placeReleases orders the tasks of an edit so that a resource stays until its successor works. Releases follow the applies, and precede
@@ -206,13 +217,12 @@ func listNeeds(tasks []model.Task) []extent {
 		case t.Action == actionStop:
 			needs[i], stop = starting, starting
 		case stop.found && model.IsEntryType(t.Collection):
-			needs[i] = stop.with(a.needing(t, files)).with(extent{same.last, same.last, same.found})
+			needs[i] = stop.with(a.needing(t, files)).until(same)
 		default:
 			needs[i] = a.needing(t, files)
 			runsFromIt := same.found && (t.Collection == "archives" || t.Collection == "git")
 			if !needs[i].found && restarts[i].found && !runsFromIt {
-				needs[i] = restarts[i]
-				needs[i].last = max(needs[i].last, same.last)
+				needs[i] = restarts[i].until(same)
 			}
 		}
 	}

@@ -114,8 +114,7 @@ esac`)
 	r.sh("chmod 755 /etc/muster-agent/collections/tells")
 	r.install(`{"name":"tells","parameters":[{"name":"word","key":"word","value":"sesame","schema":{"secret":true}}],
 		"resources":[{"collection":"plugin.tells","name":"a","attributes":{"word":"${word}"}}]}`)
-	r.musterFails("setting", "set", "word", "barley", "--host", host, "--wait")
-	r.waitSh("journalctl -u muster-agent | grep -F 'from *** to ***'")
+	r.contains(r.musterFails("setting", "set", "word", "barley", "--host", host, "--wait"), "from *** to ***")
 }
 
 func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {

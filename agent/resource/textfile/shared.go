@@ -1,0 +1,178 @@
+package textfile
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+)
+
+// An edit waits this long for another program to close the file.
+const (
+	writerTimeout = 30 * time.Second
+	writerPoll    = 50 * time.Millisecond
+)
+
+// shared reports whether other programs write the file of a part, too.
+func (p Part) shared() bool { return p.Select != nil && !p.Private }
+
+// checkClosed returns an error while a program is writing the file of a part: what it writes after an edit would be lost.
+func (e *Editor) checkClosed(p Part) (open bool, _ error) {
+	if !p.shared() {
+		return false, nil
+	}
+	at, info, err := e.locate(p)
+	if err != nil || info == nil || info.Type != 0 {
+		return false, err
+	}
+	if open, err = at.m.IsOpenForWriting(at.name); open {
+		err = fmt.Errorf("another program has %s open for writing", p.Path)
+	}
+	return open, err
+}
+
+// waitUntilClosed waits for checkClosed. A user cannot keep a key from being revoked that way.
+func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
+	for deadline := time.Now().Add(writerTimeout); ; {
+		switch open, err := e.checkClosed(p); {
+		case !open:
+			return err
+		case time.Now().Before(deadline):
+		case p.Revokes:
+			return nil
+		default:
+			return fmt.Errorf("%w: retry when it has closed the file", err)
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait until %s is closed: %w", p.Path, context.Cause(ctx))
+		case <-time.After(writerPoll):
+		}
+	}
+}
+
+// CheckCorrection implements resource.Corrector. A shared file that the agent has found is not created: it would lack all other lines, and
+// the mode that protected them.
+func (c *Collection[A]) CheckCorrection(ctx context.Context, id string, found resource.Original, copies resource.Copies) error {
+	r, err := c.load(resource.Release{History: resource.History{Original: found}, Copies: copies})
+	if err != nil {
+		return err
+	}
+	parts, err := c.kind.Parts(ctx, id, r.Want)
+	if err != nil {
+		return nil // the correction reports it
+	}
+	for i, p := range parts {
+		if open, err := c.editor.checkClosed(p); open {
+			return err
+		}
+		if _, info, err := c.editor.locate(p); err == nil && info == nil && p.shared() && r.Parts[i].File.Exists && !p.Disposable && !p.Complete {
+			return fmt.Errorf("%s is missing, and the agent has not created it: restore the file, or reapply to create it with only the described lines", p.Path)
+		}
+	}
+	return nil
+}
+
+// Paths implements resource.Locator.
+func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
+	parts, _ := c.kind.Parts(ctx, id, c.newAttributes()) // Check reports the error
+	for _, p := range parts {
+		if !p.Private {
+			names = append(names, c.editor.Machine.RealPath(p.Path))
+		}
+	}
+	return names
+}
+
+// withoutRevoked returns the saved part without what is gone from the file now. A line that has another form now keeps it.
+func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
+	if p.Select == nil && !f.Exists {
+		return savedPart{}, nil
+	}
+	if !p.shared() {
+		return s, nil
+	}
+	d, err := parse(p.Path, f.Data)
+	if err != nil {
+		return s, err
+	}
+	identity := p.Identity
+	if identity == nil {
+		identity = func(line string) string { return line }
+	}
+	forms := map[string][]string{}
+	for _, line := range d.pick(p.Select(d.lines)) {
+		forms[identity(line)] = append(forms[identity(line)], line)
+	}
+	var kept []savedLine
+	for _, line := range s.Lines {
+		if key := identity(string(line.Text)); len(forms[key]) > 0 {
+			line.Text, forms[key] = []byte(forms[key][0]), forms[key][1:]
+			kept = append(kept, line)
+		}
+	}
+	s.Lines = kept
+	return s, nil
+}
+
+// created is a note about a shared file: what released resources had added to it and others still need. It goes with the last of them.
+type created struct {
+	File     bool     `json:"file,omitempty"`
+	Headings []string `json:"headings,omitempty"`
+}
+
+func createdNote(p Part) Part {
+	return Part{Path: fmt.Sprintf("created-%.16x", sha256.Sum256([]byte(p.Path))), Private: true}
+}
+
+func (e *Editor) getCreated(p Part) (c created, err error) {
+	if !p.shared() || p.Disposable {
+		return c, nil
+	}
+	f, err := e.Get(createdNote(p))
+	if err == nil && f.Exists {
+		_ = json.Unmarshal(f.Data, &c) // without the note, an empty file stays
+	}
+	return c, err
+}
+
+// inherit returns the saved part as if its resource had created the file or its heading, too.
+func (c created) inherit(p Part, s savedPart) savedPart {
+	s.File.Exists = s.File.Exists && !c.File
+	if len(c.Headings) > 0 && p.Place != nil {
+		if _, heading := p.Place(nil); slices.Contains(c.Headings, heading) {
+			s.Heading = heading
+		}
+	}
+	return s
+}
+
+// noteCreated updates the note after a part was restored. missing is a state of the file before the agent added to it.
+func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) error {
+	if !p.shared() || p.Disposable {
+		return nil
+	}
+	c, err := e.getCreated(p)
+	if c.File = c.File || !missing.File.Exists; missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
+		c.Headings = append(c.Headings, missing.Heading)
+	}
+	if err != nil || !c.File && len(c.Headings) == 0 {
+		return err
+	}
+	lines, err := e.Lines(AllLines(p.Path))
+	if err != nil {
+		return err
+	}
+	c.File = c.File && len(lines) > 0
+	c.Headings = slices.DeleteFunc(c.Headings, func(heading string) bool { return !slices.Contains(lines, heading) })
+	var note File
+	if c.File || len(c.Headings) > 0 {
+		data, _ := json.Marshal(c) // strings can be encoded
+		note = Regular(string(data), 0o600)
+	}
+	return e.Put(ctx, createdNote(p), note)
+}
