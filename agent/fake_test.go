@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -331,6 +332,7 @@ type testAgent struct {
 	files     *FakeCollection
 	services  *FakeCollection
 	disk      journal.Disk
+	log       *slog.Logger
 	agent     *Agent
 	publisher *FakePublisher
 	interval  time.Duration
@@ -371,7 +373,7 @@ func (s *testAgent) start() {
 func (s *testAgent) tryStart() error {
 	a, err := Open(Options{
 		State: s.dir, Identity: s.id, Key: s.key, Collections: []resource.Collection{s.files, s.services},
-		Version: "test", Disk: s.disk, CheckInterval: s.interval, boot: s.boot,
+		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot,
 	})
 	if err != nil {
 		return err

@@ -125,3 +125,15 @@ func (r Installed) Purge(t *testing.T) {
 	r.release.Purge = true
 	r.Release(t)
 }
+
+// Drop is like Release, for a resource that an edit has dropped.
+func (r Installed) Drop(t *testing.T) {
+	t.Helper()
+	r.release.Dropped = true
+	r.Release(t)
+}
+
+// CheckCorrection returns why a correction of the resource would wait.
+func (r Installed) CheckCorrection(t *testing.T) error {
+	return r.col.(resource.Corrector).CheckCorrection(t.Context(), r.id, r.release.Original, r.release.Copies)
+}

@@ -43,7 +43,9 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	}
 	var open []*model.Task
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
-		open = append(open, p.ownTasks(lookup.WithTasks(p.r, c))...)
+		if !c.Held || behind || len(failed) > 0 || last { // a rollout may still withdraw it
+			open = append(open, p.ownTasks(lookup.WithTasks(p.r, c))...)
+		}
 	}
 	if !behind && len(failed)+len(open) == 0 {
 		return o

@@ -1,0 +1,74 @@
+//go:build lab
+
+package machine
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+const sleeper = "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n"
+
+func TestAgentDoesNoHarm(t *testing.T) {
+	r := start(t)
+	r.sh("useradd gone; printf 'user=app\npassword=old\n' >/etc/db.ini; chmod 600 /etc/db.ini; echo other >/etc/list")
+	r.install(`{"name":"shared","drift":"enforce","directories":[{"name":"d","path":"/srv/owned","owner":"gone"}],"resources":[
+		{"collection":"ini","name":"p","attributes":{"path":"/etc/db.ini","key":"password","value":"new"}},
+		{"collection":"lines","name":"l","attributes":{"path":"/etc/list","line":"ours"}}]}`)
+	r.behaviour("nothing is written or started while its mount is missing", missingMount)
+	r.behaviour("a correction does not create a shared file that was found", func(r *rig) {
+		r.sh("mv /etc/db.ini /etc/db.bak")
+		r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "the correction waits: /etc/db.ini is missing")
+		r.sh("test ! -e /etc/db.ini; sed -i s/new/edited/ /etc/db.bak; mv /etc/db.bak /etc/db.ini")
+		r.waitSh("grep -x password=new /etc/db.ini")
+	})
+	r.behaviour("a correction waits for the program that writes the file", func(r *rig) {
+		r.sh("mkfifo /run/go; systemd-run -q sh -c '(echo first; cat /run/go; echo last) >/etc/list'")
+		r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "another program has /etc/list open for writing")
+		r.sh("echo second >/run/go")
+		r.waitSh("grep -x ours /etc/list")
+		r.expect("xargs </etc/list", "first second last ours")
+	})
+	r.sh("userdel gone") // its report takes a while
+	r.behaviour("a failed start has the journal, and the old service runs again", failedSuccessor)
+	r.behaviour("a deleted user is drift of what it owns", func(r *rig) {
+		r.contains(r.waitDrift(1), "directories/d", "does not exist")
+	})
+}
+
+func missingMount(r *rig) {
+	r.write("/etc/systemd/system/db.service", sleeper)
+	r.sh("mkdir /var/disk")
+	r.install(`{"name":"db","drift":"enforce","driftWait":1,"driftAttempts":100,"services":[{"name":"db","enabled":true}],
+		"directories":[{"name":"d","path":"/srv/data/db"}],
+		"resources":[{"collection":"mounts","name":"m","attributes":{"path":"/srv/data","device":"/var/disk","options":"bind","persist":false}}]}`)
+	r.sh("mv /var/disk /var/away; umount /srv/data; systemctl stop db")
+	r.wait("the directory and the service to wait", func() error {
+		if out := r.muster("drift", "list", host, "-o", "json"); strings.Count(out, "the correction waits: it needs the mount /srv/data") < 2 {
+			return errors.New(out)
+		}
+		return nil
+	})
+	logs := r.create(`{"name":"logs","directories":[{"name":"d","path":"/srv/data/logs"}]}`)
+	r.contains(r.musterFails("host", "install", host, logs, "--wait"), "it needs the mount /srv/data")
+	r.expect("ls /srv/data; systemctl is-active db || :", "inactive")
+	r.sh("mv /var/away /var/disk")
+	r.waitSh("mountpoint -q /srv/data; systemctl is-active db")
+	r.muster("host", "uninstall", host, logs, "--wait")
+}
+
+func failedSuccessor(r *rig) {
+	r.write("/etc/systemd/system/old.service", sleeper)
+	r.write("/etc/systemd/system/new.service", "[Service]\nType=oneshot\nExecStart=/bin/sh /etc/new.sh\n[Install]\nWantedBy=multi-user.target\n")
+	const app = `{"name":"swap","files":[{"name":"s","path":"/etc/new.sh"}],"parameters":[{"name":"pw","key":"pw","value":"hunter22","schema":{"secret":true}}],
+		"services":[{"name":"old","enabled":true}]}`
+	r.install(app, "s", "echo no access with ${pw}; exit 1\n")
+	r.musterFails("application", "update", "swap", "--file", r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`), "--wait")
+	changes := r.muster("change", "list", "--host", host, "--all", "-o", "json")
+	r.contains(changes, "no access with ***", "put back, since what replaces it failed")
+	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {
+		r.t.Error("a change or the agent's log has the secret")
+	}
+	r.expect("systemctl is-active old", "active")
+}
