@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"path"
 	"slices"
 
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // awaitsSuccessor reports whether a step releases a resource that may still be put back. Until the order ends, its expectation is kept
@@ -57,11 +59,11 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 	failures := map[int]error{}
 	for _, s := range releases {
 		want := ex.a.store.want(s.Collection, s.Resource)
-		if s.Action == wire.ActionStop {
-			want = json.RawMessage(`{"running":true}`)
-		}
 		err := ex.callLocked(ctx, s, func(call caller) error {
 			_, err := call.apply(ctx, s.Resource, want)
+			if err == nil && s.Action == wire.ActionStop && wantsRunning(want) { // the description may not say that it ran
+				_, err = call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
+			}
 			return err
 		})
 		if err != nil {
@@ -84,6 +86,31 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 	for num, err := range failures {
 		fail(&ex.results[num], err)
 	}
+}
+
+// repairSuccessors applies the earlier entries of a release's collection again, if the release has changed them. Two names may be one
+// thing on the machine, as when the entry of a plugin is renamed.
+func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
+	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
+		return nil
+	}
+	for _, s := range ex.steps[:release.num] {
+		if s.Collection != release.Collection || s.Verb != wire.VerbApply {
+			continue
+		}
+		if d, err := call.check(ctx, s.Resource, s.Want); err != nil || d.Empty() { // the watch reports a check that fails
+			continue
+		}
+		ex.guard(ctx, func(ctx context.Context) { ex.owned.RecordAgain(ctx, s.num) })
+		err := ex.a.ledger.Sync()
+		if err == nil {
+			_, err = call.apply(ctx, s.Resource, s.Want)
+		}
+		if err != nil {
+			return fmt.Errorf("%s went with it, and could not be applied again: %w", s.Resource, err)
+		}
+	}
+	return nil
 }
 
 // callLocked calls f with the collection of a step, while no check reads its resource.

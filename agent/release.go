@@ -94,6 +94,9 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		err = call.guard(ctx, "restore", p.Do)
 		r.Changed = r.Changed || err == nil
 	}
+	if err == nil && r.Changed {
+		err = ex.repairSuccessors(ctx, call, s)
+	}
 	_, secrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
 	if err != nil {
 		fail(r, secrets.MaskError(err))

@@ -177,6 +177,15 @@ func (c *Change) Records(step int) bool {
 // Reach brings the record up to date when a step's turn has come. After an error the step must not run.
 func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
 
+// RecordAgain replaces the record of a step's resource after a release has changed it: what was found was the released resource's work.
+func (c *Change) RecordAgain(ctx context.Context, step int) {
+	r, known := c.ledger.get(c.key(step))
+	if now, err := c.observe(ctx, r.key, c.steps[step].Want); err == nil && known {
+		r.Original, r.Added = now, !now.Exists
+		c.ledger.put(r)
+	}
+}
+
 // BeforeApply notes that a step is going to change its resource. Call Ledger.Sync before it does.
 func (c *Change) BeforeApply(ctx context.Context, step int) {
 	if r, ok := c.ledger.get(c.key(step)); ok {

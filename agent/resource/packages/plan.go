@@ -66,9 +66,17 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 		if w.removes() {
 			verb, advice = "removing", "keep this package"
 		}
-		return t, fmt.Errorf("%s it would also remove %s; remove that first if it is not needed, or %s", verb, strings.Join(others, ", "), advice)
+		return t, &collateralError{verb, strings.Join(others, ", "), advice}
 	}
 	return t, nil
+}
+
+// collateralError says that a change would remove packages that nobody asked to remove.
+type collateralError struct{ verb, others, advice string }
+
+// Error implements error.
+func (e *collateralError) Error() string {
+	return fmt.Sprintf("%s it would also remove %s; remove that first if it is not needed, or %s", e.verb, e.others, e.advice)
 }
 
 // findAvailable returns the transaction that installs a package, or the only provider of a virtual one. It returns an error unless the

@@ -74,6 +74,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if !all.exact {
 		if along, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
 			return resource.Plan{Effect: resource.Stays, Detail: err.Error()}, nil
+		} else if needed, ok := errors.AsType[*collateralError](err); ok && r.Dropped { // its successor may be one of them
+			return resource.InUse("it is needed by " + needed.others), nil
 		} else if err != nil {
 			return p, fmt.Errorf("package %s: %w", id, err)
 		}

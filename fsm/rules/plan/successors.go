@@ -66,6 +66,9 @@ func shareOf(t *model.Task) string {
 	case "sshkeys":
 		user, _, _ := strings.Cut(t.Resource, "#")
 		return "~" + user
+	case "cron": // its file has only its name
+		_, name, _ := strings.Cut(t.Resource, "#")
+		return "cron#" + name
 	case "hosts", "sudoers", model.TypeRepositories:
 		return t.Collection
 	}

@@ -31,6 +31,7 @@ func TestAgentDoesNoHarm(t *testing.T) {
 		r.expect("xargs </etc/list", "first second last ours")
 	})
 	r.sh("userdel gone") // its report takes a while
+	r.behaviour("a renamed entry survives the release of its old name", renamedEntry)
 	r.behaviour("a failed start has the journal, and the old service runs again", failedSuccessor)
 	r.behaviour("a deleted user is drift of what it owns", func(r *rig) {
 		r.contains(r.waitDrift(1), "directories/d", "does not exist")
@@ -70,5 +71,23 @@ func failedSuccessor(r *rig) {
 	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {
 		r.t.Error("a change or the agent's log has the secret")
 	}
-	r.expect("systemctl is-active old", "active")
+	r.expect("systemctl is-active old; systemctl is-enabled old", "active\nenabled")
+}
+
+func renamedEntry(r *rig) {
+	r.write("/etc/muster-agent/collections/flag", `#!/bin/sh
+case $1 in
+describe) echo '{"schema":{"properties":{}}}' ;;
+read) if test -e /run/flag; then echo '{"present":true}'; else echo '{"present":false}'; fi ;;
+apply) if grep -q '"absent"'; then rm /run/flag; else touch /run/flag; fi ;;
+esac`)
+	r.sh("chmod 755 /etc/muster-agent/collections/flag")
+	entries := func(name string) string {
+		return `"resources":[{"collection":"plugin.flag","name":"` + name + `","attributes":{}}]}`
+	}
+	r.install(`{"name":"renamed",` + entries("one"))
+	r.muster("application", "update", "renamed", "--file", r.local("renamed.json", "{"+entries("two")), "--wait")
+	r.sh("test -e /run/flag")
+	r.muster("host", "uninstall", host, "renamed", "--wait")
+	r.sh("test ! -e /run/flag")
 }

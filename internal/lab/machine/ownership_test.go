@@ -177,6 +177,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration", "/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
 	})
+	r.behaviour("a package stays until its successor is installed", replacesPackages)
 	r.behaviour("DryRunShowsRefusedPackages", showsRefusals)
 }
 
@@ -223,6 +224,21 @@ func handsOver(r *rig) {
 	r.contains(r.waitDrift(1), `"one"`)
 	r.uninstallAsPredicted("one", "package t-shared => removed")
 	r.expect("getent passwd both || systemctl is-active t-shared || cat /etc/t-shared.conf", "inactive\npackaged")
+}
+
+func replacesPackages(r *rig) {
+	swap := func(name string) []string {
+		return []string{"application", "update", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`), "--wait"}
+	}
+	r.install(`{"name":"swap","packages":[{"name":"t-dep-rival"}]}`)
+	r.musterFails(swap("t-dep-typo")...)
+	r.expect(installedDebs("t-dep"), "t-dep-rival=1")
+	r.muster(swap("t-dep-lib")...)
+	r.expect(installedDebs("t-dep"), "t-dep-lib=1")
+	r.muster(swap("t-dep-tool")...)
+	r.muster("host", "uninstall", host, "swap", "--wait")
+	r.expect(installedDebs("t-dep"), "t-dep-lib=1")
+	r.sh("dpkg -P t-dep-lib")
 }
 
 func showsRefusals(r *rig) {
