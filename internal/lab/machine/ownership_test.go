@@ -177,7 +177,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration", "/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
 	})
-	r.behaviour("a package stays until its successor is installed", replacesPackages)
+	r.behaviour("PackageStaysUntilItsSuccessorIsInstalled", replacesPackages)
 	r.behaviour("DryRunShowsRefusedPackages", showsRefusals)
 }
 
