@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,7 +21,7 @@ var embedded embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types muster"
 
-// Handler serves the files below /ui/, and the page at all other paths.
+// Handler serves the files below /ui/, and the page at the paths of its screens. All other paths get 404.
 //
 // If dir is not empty, it replaces the embedded files and is read again for each page. Then /ui/parts.html shows the components.
 func Handler(dir string) http.Handler {
@@ -51,7 +52,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header.Set("Cache-Control", "no-store")
 
 	isGallery := h.development && r.URL.Path == "/ui/parts.html"
-	isPage := isGallery || !strings.HasPrefix(r.URL.Path, "/ui/")
+	isPage := isGallery || isScreen(r.URL.EscapedPath())
 	b, err := h.bundle(isPage)
 	if err != nil {
 		http.Error(w, "the web interface cannot be read: "+err.Error(), http.StatusInternalServerError)
@@ -65,6 +66,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		found = b.page
 	case r.URL.Path == "/ui/boot.js":
 		found = b.files["boot.js"]
+	case !strings.HasPrefix(r.URL.Path, "/ui/"):
+		http.Error(w, "there is nothing at this path: the web interface is at /, the API below /api, and the probes are /livez and /readyz", http.StatusNotFound)
+		return
 	default:
 		if found = b.files[strings.TrimPrefix(r.URL.Path, b.base)]; found != nil {
 			header.Set("Cache-Control", "public, max-age=31536000, immutable")
@@ -75,6 +79,20 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	found.send(w, r)
+}
+
+// isScreen reports whether routes.js may have a screen for a path. Below an organization, the page itself says what it does not know.
+func isScreen(path string) bool {
+	switch parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' }); {
+	case len(parts) == 0:
+		return true
+	case parts[0] == "o":
+		return len(parts) > 1
+	case parts[0] == "account" || parts[0] == "users":
+		return len(parts) <= 2
+	default:
+		return slices.Contains([]string{"cluster", "organizations", "audit", "api/docs", "register", "confirm"}, strings.Join(parts, "/"))
+	}
 }
 
 // bundle returns the files, after loading them if reload is set or there are none yet.

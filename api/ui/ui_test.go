@@ -113,3 +113,22 @@ func TestSourcesTurnNoTextIntoCode(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
+	h := Handler("")
+	for _, path := range []string{"/metrics", "/healthz", "/health", "/favicon.ico", "/cluster/status", "/o", "/users/a/b", "/v1/status/leader", "/schema.js"} {
+		if w := get(h, path, ""); w.Code != http.StatusNotFound {
+			t.Errorf("%s: %d", path, w.Code)
+		}
+	}
+	source, err := embedded.ReadFile("static/routes.js")
+	routes := regexp.MustCompile(`(?m)^  \["(/[^"]*)"`).FindAllSubmatch(source, -1)
+	if err != nil || len(routes) < 20 {
+		t.Fatalf("%d routes, %v", len(routes), err)
+	}
+	for _, route := range routes {
+		if path := strings.NewReplacer(":", "a%2F", "?", "").Replace(string(route[1])); get(h, path, "").Code != http.StatusOK {
+			t.Errorf("%s is not served: add it to isScreen", route[1])
+		}
+	}
+}
