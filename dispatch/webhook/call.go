@@ -87,7 +87,7 @@ func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec 
 		rec.Error = redact(err)
 		code := model.Unknown
 		var forbidden *egress.ForbiddenError
-		if errors.As(err, &forbidden) || errors.Is(err, egress.ErrNoAddress) || isDialError(err) {
+		if errors.As(err, &forbidden) || isDialError(err) {
 			code = model.Conflict
 		}
 		return rec, nil, &model.Error{Code: code, Messages: []string{"no response from the webhook: " + rec.Error}, Err: redactedError{err}}

@@ -91,7 +91,7 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		{[]string{"93.184.216.34"}, "93.184.216.34:443", false},
 		{[]string{"93.184.216.34", "127.0.0.1"}, "", true},
 		{[]string{"::ffff:10.0.0.1"}, "", true},
-		{nil, "", false},
+		{nil, "", true},
 	} {
 		answer, asked, dialled = nil, 0, ""
 		for _, a := range c.addrs {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -29,21 +30,17 @@ func New(allow []netip.Prefix, option string) *Dialer {
 	return &Dialer{Resolve: resolve, Dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, allow: allow, option: option}
 }
 
-// ErrNoAddress means that a name resolves to nothing.
-var ErrNoAddress = errors.New("the name has no address")
-
-// ForbiddenError means that an address is not public and not allowed.
-type ForbiddenError struct {
-	Addr   netip.Addr
-	option string
-}
+// ForbiddenError means that a host has no address, or one that is neither public nor allowed. It does not say which, since that would reveal
+// the names of the site's network.
+type ForbiddenError struct{ host, option string }
 
 // Error implements error.
 func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf("the address %s is not public: the site's configuration must allow it (%s)", e.Addr, e.option)
+	return fmt.Sprintf("%s is not public, or does not exist: check the name; the site's configuration must allow private addresses (%s)", e.host, e.option)
 }
 
-// DialContext resolves a name, checks all its addresses, and connects to one of them.
+// DialContext resolves a name, checks all its addresses, and connects to one of them. Tenants read its errors and those of the connection,
+// so they have no address: not that of the name, of the resolver or of this node.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -53,33 +50,50 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range addrs {
-		if !d.Allowed(a) {
-			return nil, &ForbiddenError{a, d.option}
-		}
+	if len(addrs) == 0 || slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !d.Allowed(a) }) {
+		return nil, &ForbiddenError{host, d.option}
 	}
-	err = ErrNoAddress
 	for _, a := range addrs {
 		var conn net.Conn
 		if conn, err = d.Dial(ctx, network, net.JoinHostPort(a.String(), port)); err == nil {
-			return conn, nil
+			return anonymousConn{conn}, nil
 		}
 	}
-	return nil, err
+	return nil, withoutAddresses(err)
 }
 
+// lookUp returns the addresses of a host, and none if it does not exist.
 func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
 	}
 	addrs, err := d.Resolve(ctx, host)
-	if err == nil && len(addrs) == 0 {
-		err = ErrNoAddress
+	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound {
+		return addrs, nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("look up %s: %w", host, err)
+	return nil, &net.DNSError{Name: host, Err: "the name cannot be resolved now", IsTemporary: true, UnwrapErr: ctx.Err()}
+}
+
+func withoutAddresses(err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return &net.OpError{Op: op.Op, Net: op.Net, Err: op.Err}
 	}
-	return addrs, nil
+	return err
+}
+
+// anonymousConn is a connection whose errors have no addresses.
+type anonymousConn struct{ net.Conn }
+
+// Read implements net.Conn.
+func (c anonymousConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return n, withoutAddresses(err)
+}
+
+// Write implements net.Conn.
+func (c anonymousConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	return n, withoutAddresses(err)
 }
 
 // Allowed reports whether the dialer may connect to an address.
