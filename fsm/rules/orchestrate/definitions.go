@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"bytes"
 	"reflect"
 	"slices"
 
@@ -183,9 +184,19 @@ func (p patchRequest) errOtherServer(word, name string) error {
 	return model.Errorf(model.Forbidden, "%s %q: another address would receive secrets that you may not see: send new or empty ones, or ask somebody who may see them", word, name)
 }
 
-// restoreWebhook puts back secrets that were sent masked. Errors: Invalid; Forbidden (secrets would go to another server).
+// restoreWebhook puts back secrets that were sent masked. Errors: Invalid; Forbidden (secrets would serve another request).
 func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 	secrets := was.Token != "" && p.keepsSecret("token", is.Token)
+	shown := *was // what is sent is compared with masks, or the response would tell whether a guess is right
+	if model.Sends(p.body, "headers") {
+		shown.Headers = maskedPairs(was.Headers)
+	}
+	if model.Sends(p.body, "parameters") {
+		shown.Parameters = maskedPairs(was.Parameters)
+	}
+	// The signature vouches for the body, also to a server that takes no other secret.
+	signs := was.SigningSecret != "" && p.keepsSecret("signingSecret", is.SigningSecret) && was.Body != is.Body
+	sameRequest := bytes.Equal(requestOf(shown), requestOf(*is))
 	is.Token = unmask(was.Token, is.Token)
 	is.SigningSecret = unmask(was.SigningSecret, is.SigningSecret)
 	for field, pairs := range map[string][2][]model.Pair{"headers": {was.Headers, is.Headers}, "parameters": {was.Parameters, is.Parameters}} {
@@ -196,11 +207,17 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool { return w.Hidden() && w.Value != "" })
 		secrets = secrets || !p.seesSecrets && (masked || unsent)
 	}
-	samePort := was.Port == is.Port || was.Port != nil && is.Port != nil && *was.Port == *is.Port
-	if secrets && (was.Protocol != is.Protocol || was.ServerName != is.ServerName || !samePort) {
-		return p.errOtherServer("webhook", was.Name)
+	if signs || secrets && !sameRequest {
+		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: send new or empty ones, or ask somebody who may see them", was.Name)
 	}
 	return nil
+}
+
+// requestOf returns all that decides what a webhook sends and what is read from the response. It names the fields that do not, so a new one counts.
+func requestOf(w model.Webhook) []byte {
+	w.UUID, w.Version, w.Organization, w.Name, w.Description, w.Paused, w.Token, w.SigningSecret = "", 0, "", "", "", false, "", ""
+	w.Normalize()
+	return model.ToJSON(w)
 }
 
 // owner checks that the owner belongs to the organization and, for a change, that it is not locked. Errors: NotFound, Conflict.

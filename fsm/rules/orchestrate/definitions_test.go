@@ -57,6 +57,26 @@ func TestWebhookWithAnUnseenSecretCannotBePointedElsewhere(t *testing.T) {
 	w.Do(move(true))
 }
 
+func TestWebhookWithAnUnseenSecretCannotSendAnotherRequest(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	update := func(patch string, sees bool) func(tx *state.Tx) error {
+		return func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat", []byte(patch), sees))
+		}
+	}
+	hook(w)
+	w.Do(update(`{"headers": [], "method": "POST", "authenticationMethod": "BASIC_AUTH", "username": "u", "token": "t", "events": ["host.*"]}`, true))
+	for _, change := range []string{
+		`"path": "/admin"`, `"method": "PUT"`, `"username": "root"`, `"events": ["*"]`, `"headers": [{"name": "Host", "value": "x"}]`,
+		`"parameters": [{"name": "a", "value": "b"}]`, `"properties": [{"name": "all", "jsonPath": "$"}]`, `"token": "own", "body": "signed"`,
+	} {
+		w.Refused(model.Forbidden, "another request", update("{"+change+"}", false))
+	}
+	w.Do(update(`{"description": "d", "paused": true}`, false))
+	w.Do(update(`{"path": "/other", "body": "b", "token": "own", "signingSecret": ""}`, false))
+}
+
 func TestDefinitionOfAnotherOrganizationIsNotFound(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
