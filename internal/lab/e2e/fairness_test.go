@@ -50,7 +50,7 @@ type quiet struct {
 // but not so many that answering them takes all processors, which the three nodes share in this test. The test is about the turns that
 // Muster gives, not about those of the kernel.
 func TestHostileOrganizationDelaysNoOther(t *testing.T) {
-	q := newQuiet(t)
+	q := newQuiet(t, site.Config{Prefix: []string{"env", "GOGC=100"}})
 	before := q.measure()
 	for _, n := range q.site.Nodes {
 		t.Logf("%s took %d MiB on a quiet cluster", n.Name, resident(t, n.Pid())>>20)
@@ -74,8 +74,9 @@ func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 }
 
 // newQuiet starts the nodes, and an agent, an application and a webhook of the quiet organization.
-func newQuiet(t *testing.T) *quiet {
-	q := &quiet{events: make(chan struct{}, 100), rig: startSite(t, site.Config{Prefix: []string{"env", "GOGC=100"}, Args: []string{"--webhook-allow", "127.0.0.0/8", "--log-level", "warn"}}), port: 8000}
+func newQuiet(t *testing.T, cfg site.Config) *quiet {
+	cfg.Args = append(cfg.Args, "--webhook-allow", "127.0.0.0/8", "--log-level", "warn")
+	q := &quiet{events: make(chan struct{}, 100), rig: startSite(t, cfg), port: 8000}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -151,15 +152,22 @@ func (q *quiet) login(name string) {
 	}
 }
 
+// hostileOrganization creates an organization with a host and an administrator, and returns their path parameters.
+func (r *rig) hostileOrganization() map[string]string {
+	r.t.Helper()
+	org := map[string]string{"org": hostileOrg, "env": "e", "host": "h", "group": model.GroupAdmin}
+	r.call(client.Op{Name: "organizations.create", Body: map[string]string{"name": hostileOrg}}, nil)
+	r.call(client.Op{Name: "environments.create", Params: org, Body: map[string]string{"name": "e"}}, nil)
+	r.call(client.Op{Name: "hosts.create", Params: org, Body: map[string]string{"name": "h"}}, nil)
+	r.call(client.Op{Name: "users.create", Body: map[string]string{"username": hostileUser, "password": hostilePass}}, nil)
+	r.call(client.Op{Name: "groups.update", Params: org, Body: map[string]any{"users": []any{map[string]string{"username": hostileUser}, map[string]string{"username": "admin"}}}}, nil)
+	return org
+}
+
 // attack creates the hostile organization and starts its process. The returned function ends it, and checks that each attack took place.
 func (q *quiet) attack() (stop func()) {
 	q.t.Helper()
-	org := map[string]string{"org": hostileOrg, "env": "e", "host": "h", "group": model.GroupAdmin}
-	q.call(client.Op{Name: "organizations.create", Body: map[string]string{"name": hostileOrg}}, nil)
-	q.call(client.Op{Name: "environments.create", Params: org, Body: map[string]string{"name": "e"}}, nil)
-	q.call(client.Op{Name: "hosts.create", Params: org, Body: map[string]string{"name": "h"}}, nil)
-	q.call(client.Op{Name: "users.create", Body: map[string]string{"username": hostileUser, "password": hostilePass}}, nil)
-	q.call(client.Op{Name: "groups.update", Params: org, Body: map[string]any{"users": []any{map[string]string{"username": hostileUser}, map[string]string{"username": "admin"}}}}, nil)
+	org := q.hostileOrganization()
 	hanging, err := net.Listen("tcp", "127.0.0.1:0") // connections are made by the kernel, and nobody answers
 	if err != nil {
 		q.t.Fatal(err)
