@@ -98,6 +98,11 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	if at.org != nil && !c.endpoint.siteLog {
 		orgID = at.org.ID
 	}
+	if at.org == nil {
+		if err := c.chargeAccount(); err != nil {
+			return err
+		}
+	}
 	rec := c.record(at, c.object(response))
 	rec.Read = c.showsSecret
 	if c.invitedTo != "" {

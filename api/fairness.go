@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"net/http"
 	"sync"
@@ -24,11 +25,13 @@ type shares struct {
 	platforms  *limits.Turns  // by organization: questions to platforms
 	links      *limits.Turns  // by one-time link
 	bytes      *limits.Shares // by organization: bodies and responses in memory
+	accounts   *limits.Rates  // by account and route: writes outside of organizations
 }
 
 // held is what a request has of the shares.
 type held struct {
 	turns   []func() // end the turns that last until the response is sent
+	rated   bool     // counted in the rate of its account
 	content bool     // one of them is for a large content
 
 	mu        sync.Mutex // goroutines of a handler may end the computation
@@ -47,6 +50,7 @@ func newShares(l limits.Limits) shares {
 		platforms:  limits.NewTurns(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting),
 		links:      limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting),
 		bytes:      limits.NewShares(l.RequestBytes),
+		accounts:   limits.NewRates(l.AccountWrites, int(100*l.AccountWrites)),
 	}
 }
 
@@ -95,6 +99,21 @@ func tooMany(what string) error {
 func isTooMany(err error) bool {
 	e, ok := errors.AsType[*statusError](err)
 	return ok && e.status == http.StatusTooManyRequests
+}
+
+// chargeAccount counts a write outside of organizations, which no quota covers. Each route has its own rate, and sessions have another than
+// the password, so a stolen session cannot keep the owner from ending it.
+func (c *call) chargeAccount() error {
+	if c.rated || c.caller.user == nil || c.caller.admin() {
+		return nil
+	}
+	wait := c.srv.shares.accounts.Take(fmt.Sprint(c.caller.user.ID, c.route.Name, c.caller.session != nil), 1)
+	if c.rated = wait == 0; c.rated {
+		return nil
+	}
+	e := model.Errorf(model.Unavailable, "this account has sent this request too often; nothing was done: try again after the time in Retry-After")
+	e.RetryAfter = wait
+	return &statusError{http.StatusTooManyRequests, e}
 }
 
 // Sizes of bodies and responses in bytes.

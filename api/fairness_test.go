@@ -180,3 +180,20 @@ func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 		t.Errorf("the administrator: %d %s", a.status, a.body)
 	}
 }
+
+func TestWritesOfAnAccountOutsideOfOrganizationsHaveARate(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.user("eve", "", "")
+	s.user("ann", "", "")
+	few := s.limited(func(l *limits.Limits) { l.AccountWrites = 0.0125 }) // one, and the next after 80 s
+	as := func(name string) []string { return []string{"Authorization", basicAuth(name, name+"-password")} }
+	for _, path := range []string{"/account/_signin_code", "/account/sessions/"} {
+		for _, name := range []string{"eve", "ann"} {
+			if a := few.raw("POST", path, "{}", as(name)...); a.status > 299 {
+				t.Errorf("%s as %s: %d %s", path, name, a.status, a.body)
+			}
+		}
+		busy(t, path, few.raw("POST", path, "{}", as("eve")...))
+	}
+}

@@ -53,7 +53,8 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	return done{true}, c.sendToken(user, token, taken)
 }
 
-// sendToken mails the token that confirms a registration, or logs it if there is no mailer.
+// sendToken mails the token that confirms a registration, or logs it if there is no mailer. Anybody can give any address, so the
+// mail has no text of the request.
 func (c *call) sendToken(user model.User, token string, taken bool) error {
 	l := c.srv.cfg.Login
 	if l.Mail == nil {
@@ -63,12 +64,12 @@ func (c *call) sendToken(user model.User, token string, taken bool) error {
 		}
 		return nil
 	}
-	text := "Somebody, probably you, asked for the account \"" + user.Username + "\" of Muster" + at(l.PublicURL) + ".\n\n" +
+	text := "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
 		"To confirm it within " + account.RegistrationLife.String() + ", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
 		"If it was not you, do nothing: there will be no such account.\n"
 	if taken {
-		text = "Somebody, probably you, asked for the account \"" + user.Username + "\" of Muster" + at(l.PublicURL) + ".\n\n" +
-			"That name is taken already: log in if it is yours, or register under another one.\n"
+		text = "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
+			"The name that you chose is taken already: log in if it is yours, or register under another one.\n"
 	}
 	if err := l.Mail.Send(c.req.Context(), user.Email, "Your account of Muster", text); err != nil {
 		c.srv.cfg.Log.Error("the mail of a registration was not sent", "error", err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // Driver creates machines on platforms of one class. Its methods are called concurrently, but a leader makes only one changing call
@@ -65,6 +66,9 @@ type Call struct {
 	Owner Owner
 	// Reach limits the addresses to which the driver may connect.
 	Reach Reach
+	// Memory is shared by all calls of the node. A driver counts in it what it keeps of the platform's responses, under
+	// Owner.Organization. nil is no limit.
+	Memory *limits.Shares
 	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
 }

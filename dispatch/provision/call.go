@@ -67,6 +67,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 // organizationCall returns a call with what follows from the organization.
 func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Call {
 	c := drivers.Call{Owner: drivers.Owner{Cluster: d.ClusterID(), Organization: orgID}, Settings: map[string]json.RawMessage{}}
+	c.Memory = d.Memory
 	if d.Reach != nil {
 		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
 	}

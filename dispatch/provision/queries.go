@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // DriverQueries answers API requests that need a driver but change no host's machine. It works on every node.
@@ -25,6 +26,8 @@ type DriverQueries struct {
 	ClusterID func() string
 	// Reach returns what the platforms of an organization may use, by its name; nil: public addresses.
 	Reach func(organization string) drivers.Reach
+	// Memory bounds what drivers keep of the responses of platforms.
+	Memory *limits.Shares
 	// View returns the state with all commits so far.
 	View func(ctx context.Context) (*state.View, error)
 }

@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // notify makes one attempt to send a message to a notification channel.
@@ -26,7 +28,7 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 	}
 	rec.URL = to.Shown()
 	if to.URL == nil {
-		rec.Error = d.mail(ctx, n, to.Mail)
+		d.mail(ctx, n, to, &rec)
 		return rec
 	}
 	if rec.Status, err = d.cfg.Sender.post(ctx, to, n); err != nil {
@@ -37,26 +39,82 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 	return rec
 }
 
-// mail sends a mail. It returns an error text for the organization, which omits errors that concern only the
-// site.
-func (d *Duty) mail(ctx context.Context, n *notify.Message, to []string) string {
+// consentText is all that an address gets before it has agreed. Only administrators of the site name organizations.
+const consentText = `The organization %q of Muster wants to send notices about its machines to this address.
+
+If you want them, give this code to whoever manages its notification channels:
+
+  %s
+
+Otherwise do nothing: you will get no notices.
+`
+
+// mail sends the notices to the addresses that have agreed, and asks the others. The record's error is for the organization, and omits
+// what concerns only the site.
+func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarget, rec *model.DeliveryRecord) {
 	if d.cfg.Mail == nil {
-		return "this site has no mail server: ask its administrators to configure one (smtp)"
+		rec.Error = "this site has no mail server: ask its administrators to configure one (smtp)"
+		return
+	}
+	var m notify.Mailing
+	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
+		tx.SetActor("notifications")
+		m, err = notify.BeginMailing(tx, n.OrgID(), to)
+		return err
+	})
+	if err != nil {
+		if rec.Error = "the mail could not be counted in the quota"; model.CodeOf(err) == model.Conflict {
+			rec.Error = err.Error()
+		}
+		return
+	}
+	missing := fmt.Sprintf(`%d of %d address(es) have not agreed: add the code that each gets by mail to "codes" in the channel's value`, len(to.Mail)-len(m.Agreed), len(to.Mail))
+	unsent, err := d.sendMailing(ctx, n, m)
+	switch refused, ok := errors.AsType[*textproto.Error](err); {
+	case ok:
+		rec.Error = redact(fmt.Errorf("the mail server refused the message: %w", refused))
+	case err != nil:
+		d.cfg.Log.Warn("a notice was not sent to the mail server and will be repeated", "notice", n.ID, "error", err)
+		rec.Error = "the site's mail server is not available"
+	case len(m.Agreed) == 0:
+		rec.Error = missing
+	case len(m.Agreed) < len(to.Mail): // no error, since another attempt would repeat the mail to the others
+		rec.URL = "mail; " + missing
+	}
+	if unsent.Count() > 0 {
+		// After a failure here the mails stay counted, which is the safe side.
+		_ = d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return notify.CancelMailing(tx, n.OrgID(), unsent) })
+	}
+}
+
+// sendMailing sends mails until the mail server fails, and returns those that it has neither accepted nor refused. It ignores the refusal of
+// a request for consent, unless nobody has agreed.
+func (d *Duty) sendMailing(ctx context.Context, n *notify.Message, m notify.Mailing) (unsent notify.Mailing, err error) {
+	isRefusal := func(err error) bool { return errors.As(err, new(*textproto.Error)) }
+	for ; len(m.Ask) > 0; m.Ask = m.Ask[1:] {
+		failed := d.cfg.Mail.SendAll(ctx, "", []string{m.Ask[0].Address}, "Do you want notices from Muster?", fmt.Sprintf(consentText, n.Organization, m.Ask[0].Code))
+		if failed != nil && !isRefusal(failed) {
+			return m, failed
+		}
+		err = cmp.Or(err, failed)
+	}
+	if len(m.Agreed) == 0 {
+		return notify.Mailing{}, err
 	}
 	subject := n.Organization + ": " + n.Deliveries[0].Object + ": " + n.Deliveries[0].Text
 	if len(n.Deliveries) > 1 {
 		subject = fmt.Sprintf("%s: %d notices", n.Organization, len(n.Deliveries))
 	}
-	err := d.cfg.Mail.SendAll(ctx, n.ID, to, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n")
-	if err == nil {
-		return ""
+	if err = d.cfg.Mail.SendAll(ctx, n.ID, m.Agreed, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n"); err != nil && !isRefusal(err) {
+		return m, err
 	}
-	var refused *textproto.Error
-	if errors.As(err, &refused) {
-		return redact(fmt.Errorf("the mail server refused the message: %w", refused))
-	}
-	d.cfg.Log.Warn("a notice was not sent to the mail server and will be repeated", "notice", n.ID, "error", err)
-	return "the site's mail server is not available"
+	return notify.Mailing{}, err
+}
+
+// chatText escapes text for Slack, Mattermost, Rocket.Chat and Google Chat, so that it mentions nobody and hides no link behind a label. They
+// have no common escape for "@" and "](", so a space of zero width breaks these up.
+func chatText(text string) string {
+	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "](", "]\u200b(", "![", "!\u200b[").Replace(text)
 }
 
 // noticeText returns one line for each notice.
@@ -87,7 +145,7 @@ type notice struct {
 
 // post sends a message to a URL. It is not signed, because the URL itself is the secret.
 func (s *Sender) post(ctx context.Context, to model.ChannelTarget, n *notify.Message) (status int, err error) {
-	body := noticeBody{Text: noticeText(n), ID: n.ID, Organization: n.Organization, Notices: []notice{}}
+	body := noticeBody{Text: chatText(noticeText(n)), ID: n.ID, Organization: n.Organization, Notices: []notice{}}
 	for i := range n.Deliveries {
 		l := &n.Deliveries[i]
 		body.Notices = append(body.Notices, notice{l.ID, l.Time.UTC().Format(time.RFC3339Nano), l.Kind, l.Object, l.Text})

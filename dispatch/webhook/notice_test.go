@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -85,6 +87,90 @@ func (r *rig) channel(name, value string, actions ...string) {
 	})
 }
 
+// agreed returns the value of a channel whose addresses have agreed.
+func (r *rig) agreed(addresses ...string) string {
+	r.t.Helper()
+	var codes []string
+	r.do(func(tx *state.Tx) error {
+		m, err := notify.BeginMailing(tx, r.org, model.ChannelTarget{Mail: addresses})
+		codes = nil
+		for _, c := range m.Ask {
+			codes = append(codes, c.Code)
+		}
+		return errors.Join(err, notify.CancelMailing(tx, r.org, m))
+	})
+	return string(model.ToJSON(map[string][]string{"to": addresses, "codes": codes}))
+}
+
+// tested tests a new channel, and returns its error once it has one, or "" once nothing is pending.
+func (r *rig) tested(name, value string) (failure string) {
+	r.t.Helper()
+	r.channel(name, value)
+	r.do(func(tx *state.Tx) error { return notify.TestChannel(tx, r.org, name) })
+	poll.Until(r.t, "the test of "+name, func() bool {
+		waiting, h := r.channelHealth(name)
+		if h != nil {
+			failure = h.Error
+		}
+		return waiting == 0 || h != nil
+	})
+	return failure
+}
+
+func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
+	t.Parallel()
+	r, m := newRig(t), &fakeMailer{}
+	r.startDuty(m)
+	for _, name := range []string{"buy pills", "buy more"} {
+		if failure := r.tested(name, `{"to": ["a@example.org", "A@example.org"], "codes": ["GUESSED"]}`); !strings.Contains(failure, "have not agreed") {
+			t.Errorf("%s: %q", name, failure)
+		}
+	}
+	if got := m.all(); len(got) != 1 || strings.Contains(fmt.Sprint(got), "buy") {
+		t.Fatalf("the address got %+v", got)
+	}
+	code := regexp.MustCompile(`[A-Z2-7]{16}`).FindString(m.all()[0].text)
+	if failure := r.tested("wanted", `{"to": ["a@example.org", "b@example.org"], "codes": ["`+code+`"]}`); failure != "" {
+		t.Fatal(failure)
+	}
+	for _, got := range m.all()[1:] {
+		if strings.Contains(got.text, "wanted") != (got.to == "a@example.org") || strings.Contains(got.text, code) {
+			t.Errorf("after one address has agreed: %+v", got)
+		}
+	}
+}
+
+func TestMailOfAnOrganizationHasADailyQuota(t *testing.T) {
+	t.Parallel()
+	r, m := newRig(t), &fakeMailer{}
+	r.now = r.now.Truncate(24 * time.Hour).Add(25 * time.Hour) // far from midnight
+	r.do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, r.org, []byte(`{"mailsPerDay": 3}`)) })
+	value := r.agreed("a@example.org", "b@example.org")
+	r.startDuty(m)
+	if first, second := r.tested("first", value), r.tested("second", value); first != "" || !strings.Contains(second, "mailsPerDay is 3") || len(m.all()) != 1 {
+		t.Errorf("%q, then %q; sent %+v", first, second, m.all())
+	}
+	r.advanceClock(24 * time.Hour)
+	poll.Until(t, "the mail on the next day", func() bool { return len(m.all()) == 2 })
+}
+
+func TestChatMessageMentionsNobodyAndHidesNoLink(t *testing.T) {
+	t.Parallel()
+	var got noticeBody
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) { _ = json.NewDecoder(req.Body).Decode(&got) }))
+	defer server.Close()
+	to, _ := (&model.NotificationChannel{Value: `{"webHookUrl": "` + server.URL + `"}`}).Target()
+	const line = "<!channel> @here <https://evil.example|log in> ![a](https://evil.example) &lt;"
+	sender := NewSender(local())
+	defer sender.Close()
+	if _, err := sender.post(t.Context(), to, &notify.Message{Deliveries: []model.Delivery{{Object: "<@U1>", Text: line}}}); err != nil {
+		t.Fatal(err)
+	}
+	if regexp.MustCompile(`[<>]|@\w|\]\(|!\[`).MatchString(got.Text) || !strings.Contains(got.Text, "&amp;lt;") || got.Notices[0].Message != line {
+		t.Errorf("the chat gets %+v", got)
+	}
+}
+
 // jobsFail makes jobs of the organization fail at the same time.
 func (r *rig) jobsFail(count int) {
 	r.t.Helper()
@@ -139,7 +225,7 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	t.Parallel()
 	r, m := newRig(t), &fakeMailer{fail: errors.New("dial 10.9.8.7:25: refused")}
 	r.startDuty(m)
-	r.channel("ops", `{"to": ["ops@example.org", "night@example.org"]}`, model.NoticeError)
+	r.channel("ops", r.agreed("ops@example.org", "night@example.org"), model.NoticeError)
 	r.channel("other", `{"to": "other@example.org"}`, model.NoticeDrift)
 	r.channel("invalid", `{"colour": "red"}`, model.NoticeError)
 	r.jobsFail(3)

@@ -1,6 +1,7 @@
 package libvirt
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 	"net"
@@ -51,6 +52,8 @@ type guard struct {
 	net.Conn
 	unread   []byte
 	received int
+	memory   *budget
+	passing  int // bytes of the last packet, if nothing keeps it
 
 	mu       sync.Mutex
 	unsent   int           // bytes that remain of the packet being written
@@ -88,7 +91,7 @@ func (g *guard) Write(p []byte) (int, error) {
 // Read returns expected packets, and io.EOF after a malformed one or any error.
 func (g *guard) Read(p []byte) (int, error) {
 	for len(g.unread) == 0 {
-		packet := readPacket(g.Conn)
+		packet := g.next()
 		if packet == nil || g.received > maxReceived || !wellFormed(parseHeader(packet), packet[headerSize:]) {
 			g.Close()
 			return 0, io.EOF
@@ -101,6 +104,22 @@ func (g *guard) Read(p []byte) (int, error) {
 	n := copy(p, g.unread)
 	g.unread = g.unread[n:]
 	return n, nil
+}
+
+// next returns the next packet, or nil. It counts the packet before it allocates it. Replies stay counted until the connection ends,
+// since callers collect them.
+func (g *guard) next() []byte {
+	g.memory.give(g.passing)
+	g.passing = 0
+	var size [4]byte
+	if _, err := io.ReadFull(g.Conn, size[:]); err != nil || !g.memory.take(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
+		return nil
+	}
+	packet := readPacket(io.MultiReader(bytes.NewReader(size[:]), g.Conn))
+	if packet != nil && parseHeader(packet).Type != socket.Reply {
+		g.passing = len(packet)
+	}
+	return packet
 }
 
 // readPacket returns the next packet, or nil.

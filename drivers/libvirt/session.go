@@ -65,7 +65,12 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		s.close()
 		return nil, err
 	}
-	s.rpc, s.tunnel = virt.NewWithDialer(&guard{Conn: conn}), tunnel
+	g := &guard{Conn: conn}
+	if c.Memory != nil {
+		g.memory = &budget{shares: c.Memory, orgID: c.Owner.Organization}
+		context.AfterFunc(ctx, g.memory.end)
+	}
+	s.rpc, s.tunnel = virt.NewWithDialer(g), tunnel
 	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
 		if err := s.identify(); err != nil {
 			s.close()
@@ -74,6 +79,9 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		return s, nil
 	}
 	s.close()
+	if g.memory.wasRefused() {
+		return nil, unavailable(keyURL, "the hypervisors of this organization send more at once than this node keeps for it: try again later")
+	}
 	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
 		return nil, invalid(keyURL, "%v: add the user who connects to the group libvirt", err)
 	}

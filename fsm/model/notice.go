@@ -27,15 +27,17 @@ const maxNoticeMails = 20
 
 // ChannelTarget is where a channel sends its notices: a URL or mail addresses.
 type ChannelTarget struct {
-	URL  *url.URL // nil: use Mail
-	Mail []string
+	URL   *url.URL // nil: use Mail
+	Mail  []string
+	Codes []string // with which addresses have agreed
 }
 
-// Target parses the value of the channel: {"to": "ops@example.org"}, also with a list, or {"webHookUrl": "https://..."}. The
+// Target parses the value of the channel: {"to": "ops@example.org"}, also with a list and with "codes", or {"webHookUrl": "https://..."}. The
 // error is Conflict and does not contain the value, which is secret.
 func (n *NotificationChannel) Target() (ChannelTarget, error) {
 	var v struct {
 		To         json.RawMessage `json:"to"`
+		Codes      []string        `json:"codes"`
 		WebHookURL string          `json:"webHookUrl"`
 	}
 	if json.Unmarshal([]byte(n.Value), &v) != nil || len(v.To) == 0 && v.WebHookURL == "" {
@@ -63,8 +65,29 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 			return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: number %d is not an address like ops@example.org", n.Name, i+1)
 		}
 	}
-	return ChannelTarget{Mail: to}, nil
+	return ChannelTarget{Mail: to, Codes: v.Codes}, nil
 }
+
+// MailRow is the mail that an organization has sent on one day.
+type MailRow struct {
+	OrgID  string   `json:"orgId"`
+	Secret string   `json:"secret"`          // from which the codes of addresses are derived
+	Day    string   `json:"day"`             // in UTC
+	Sent   int      `json:"sent"`            // number of recipients
+	Asked  []string `json:"asked,omitempty"` // codes that were sent
+}
+
+// Table names the table of mail.
+func (*MailRow) Table() string { return "mail" }
+
+// Key returns the organization's id.
+func (m *MailRow) Key() string { return m.OrgID }
+
+// Ranges returns none.
+func (*MailRow) Ranges() []string { return nil }
+
+// Parent returns the organization.
+func (m *MailRow) Parent() (table, key string) { return "organization", m.OrgID }
 
 // Shown describes the target without secrets.
 func (t ChannelTarget) Shown() string {

@@ -8,11 +8,12 @@ type Quota struct {
 	ChangesInFlight   int `json:"changesInFlight"`   // open changes of its hosts
 	RequestsPerSecond int `json:"requestsPerSecond"` // largest rate of requests
 	BytesPerSecond    int `json:"bytesPerSecond"`    // of requests and responses
+	MailsPerDay       int `json:"mailsPerDay"`       // recipients of its notification channels, in the whole cluster
 }
 
 // DefaultQuota returns the quota of organizations without their own.
 func DefaultQuota() Quota {
-	return Quota{Hosts: 20_000, Applications: 2_000, Bytes: 8 << 30, ChangesInFlight: 200_000, RequestsPerSecond: 100_000, BytesPerSecond: 1 << 30}
+	return Quota{Hosts: 20_000, Applications: 2_000, Bytes: 8 << 30, ChangesInFlight: 200_000, RequestsPerSecond: 100_000, BytesPerSecond: 1 << 30, MailsPerDay: 500}
 }
 
 // maxQuota bounds each number of a quota.
@@ -24,7 +25,7 @@ func (q Quota) Validate() error {
 		name     string
 		n, least int
 	}{
-		{"hosts", q.Hosts, 0}, {"applications", q.Applications, 0}, {"changesInFlight", q.ChangesInFlight, 0},
+		{"hosts", q.Hosts, 0}, {"applications", q.Applications, 0}, {"changesInFlight", q.ChangesInFlight, 0}, {"mailsPerDay", q.MailsPerDay, 0},
 		{"bytes", q.Bytes, 1}, {"requestsPerSecond", q.RequestsPerSecond, 1}, {"bytesPerSecond", q.BytesPerSecond, 1},
 	} {
 		if f.n < f.least || f.n > maxQuota {

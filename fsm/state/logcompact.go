@@ -13,12 +13,14 @@ type LogRetention struct {
 	Bytes  int           // total size of the chunks as they are stored
 	Age    time.Duration // maximum age of the newest record in a chunk
 	Delete bool          // delete the whole log
+	// Author returns who caused a record. If it is set, Bytes is divided fairly between authors.
+	Author func(record []byte) Author
 }
 
 // CompactedLogs is the result of CompactLogs.
 type CompactedLogs struct {
 	CompressedChunks int
-	DeletedChunks    int
+	DeletedChunks    int // or rewritten with fewer records
 	DeletedLogs      int
 }
 
@@ -58,6 +60,12 @@ func CompactLogs(ctx context.Context, u Updater, v *View, keep func(log string) 
 			}
 		}
 		out.DeletedChunks += len(drop)
+		if k.Author != nil && k.Bytes > 0 {
+			n, err := trimLog(ctx, u, v, v.keys(tableLog, chunkRange+log)[len(drop):], k)
+			if out.DeletedChunks += n; err != nil {
+				return out, fmt.Errorf("trim log %q: %w", log, err)
+			}
+		}
 		if !k.Delete {
 			continue
 		}
@@ -85,14 +93,18 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 		if err != nil {
 			return 0, 0, fmt.Errorf("row %q of a log: %w", key, err)
 		}
-		ranges := slices.DeleteFunc(slices.Clone(rec.ranges), func(r string) bool { return r == plainRange })
-		packed := c.encode(logZstd, tx.store().enc.EncodeAll(c.body, nil))
-		if err := tx.put(&record{table: tableLog, key: key, ranges: ranges, value: packed}, "", "", nil); err != nil {
+		if err := putCompressed(tx, rec, c); err != nil {
 			return 0, 0, err
 		}
-		n, size = n+1, size+len(packed)
+		n, size = n+1, size+len(tx.row(tableLog, key).value)
 	}
 	return len(keys), n, nil
+}
+
+// putCompressed replaces the row of a chunk.
+func putCompressed(tx *Tx, rec *record, c *chunk) error {
+	ranges := slices.DeleteFunc(slices.Clone(rec.ranges), func(r string) bool { return r == plainRange })
+	return tx.put(&record{table: tableLog, key: rec.key, ranges: ranges, value: c.encode(logZstd, tx.store().enc.EncodeAll(c.body, nil))}, "", "", nil)
 }
 
 // expiredChunks returns the keys of a log's chunks that exceed the retention.
@@ -112,7 +124,7 @@ func expiredChunks(v *View, log string, k LogRetention) []string {
 		if err != nil {
 			panic(corrupt{fmt.Errorf("row %q of a log: %w", key, err)})
 		}
-		if k.Bytes > 0 && bytes > k.Bytes || k.Age > 0 && v.Now().Sub(c.to) > k.Age {
+		if k.Bytes > 0 && k.Author == nil && bytes > k.Bytes || k.Age > 0 && v.Now().Sub(c.to) > k.Age {
 			return keys[:i+1]
 		}
 	}

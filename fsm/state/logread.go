@@ -86,7 +86,7 @@ func readChunk(r Reader, rec *record, g LogRange, each func(LogRecord) bool) boo
 	c := mustChunk(r, rec)
 	more := true
 	err = c.each(func(l LogRecord) bool {
-		if g.overlaps(l.Seq, l.Seq+1, l.Time, l.Time) {
+		if !l.deleted() && g.overlaps(l.Seq, l.Seq+1, l.Time, l.Time) {
 			more = each(l)
 		}
 		return more && l.Seq < g.before()

@@ -5,17 +5,19 @@ package limits
 // Limits are the bounds of one node. docs/reference/cluster.md lists them for operators.
 type Limits struct {
 	// The REST API. What is more than may run at once waits, or is answered with 429.
-	Renderings          int // requests at once that render templates or read many objects; one of each organization
-	Transfers           int // large or compressed bodies, and responses above 1 MiB, at once; of an organization
-	RequestBytes        int // of unpacked bodies and of responses in memory; an organization may use as many as are left
-	PlatformCalls       int // questions to platforms at once
-	PlatformCallsAtOnce int // of an organization
-	Requests            int // at once that do not wait for changes; of a user or key
-	Watches             int // event streams, and other requests that wait for changes; of a user or key
-	RequestsWaiting     int // of an organization, for each of the above
-	APIConnections      int // open; of an address that is no trusted proxy
-	Passwords           int // hashed at once, one of each address; as many again for accounts at addresses where they logged in before
-	PasswordsWaiting    int // of an address
+	Renderings          int     // requests at once that render templates or read many objects; one of each organization
+	Transfers           int     // large or compressed bodies, and responses above 1 MiB, at once; of an organization
+	RequestBytes        int     // of unpacked bodies and of responses in memory; an organization may use as many as are left
+	PlatformBytes       int     // received from platforms and in memory; an organization may use as many as are left
+	PlatformCalls       int     // questions to platforms at once
+	PlatformCallsAtOnce int     // of an organization
+	Requests            int     // at once that do not wait for changes; of a user or key
+	Watches             int     // event streams, and other requests that wait for changes; of a user or key
+	RequestsWaiting     int     // of an organization, for each of the above
+	APIConnections      int     // open; of an address that is no trusted proxy
+	AccountWrites       float64 // per second outside of organizations, of an account at one route; a hundred times as many at once
+	Passwords           int     // hashed at once, one of each address; as many again for accounts at addresses where they logged in before
+	PasswordsWaiting    int     // of an address
 
 	// Webhooks and notification channels.
 	Deliveries        int // sent at once
@@ -54,7 +56,7 @@ type Limits struct {
 func Default() Limits {
 	return Limits{
 		Renderings: 2, Transfers: 8, Requests: 500, Watches: 20_000, RequestsWaiting: 100, APIConnections: 4_000, Passwords: 2, PasswordsWaiting: 200,
-		RequestBytes: 384 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
+		RequestBytes: 384 << 20, AccountWrites: 1, PlatformBytes: 128 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
 		Deliveries: 64, DeliveriesAtOnce: 8, DeliveriesWaiting: 5_000, WebhookRuns: 8,
 		Connections: 20_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
 		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,

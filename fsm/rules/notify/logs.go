@@ -1,8 +1,10 @@
 package notify
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -39,12 +41,20 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 		}
 		switch kind {
 		case "audit":
-			return state.LogRetention{Bytes: k.AuditBytes, Age: k.AuditAge, Delete: deleted && r.Now().Sub(lastRecord(r, log)) > k.AuditAge}
+			return state.LogRetention{Bytes: k.AuditBytes, Age: k.AuditAge, Author: auditAuthor, Delete: deleted && r.Now().Sub(lastRecord(r, log)) > k.AuditAge}
 		case "delivery":
 			return state.LogRetention{Bytes: deliveriesBytes, Age: deliveriesAge, Delete: deleted}
 		}
 		return state.LogRetention{Bytes: linesBytes, Age: linesAge, Delete: deleted}
 	}
+}
+
+// auditAuthor returns the actor of an audit record.
+func auditAuthor(record []byte) state.Author {
+	var rec struct{ Actor, Kind string }
+	head, _, _ := bytes.Cut(record, []byte(`,"action":`))      // decoding the rest would take ten times as long
+	_ = json.Unmarshal(slices.Concat(head, []byte("}")), &rec) // what cannot be decoded has no author
+	return state.Author{Kind: rec.Kind, Name: rec.Actor}
 }
 
 func lastRecord(r state.Reader, log string) (at time.Time) {

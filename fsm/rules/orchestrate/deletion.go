@@ -67,7 +67,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, org, deferred, &model.RolloutRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
-	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.OrgKey{})
+	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})
 	add(true, host, &model.HostStateRow{})
 	add(false, org, &model.HostCountsRow{})
 	return below

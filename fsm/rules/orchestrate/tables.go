@@ -84,6 +84,7 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.DeferredProgress]{}),
 		internal(inClear, state.TableOptions[model.Delivery]{}),
 		internal(inClear, state.TableOptions[model.WebhookHealth]{}),
+		internal(sealed, state.TableOptions[model.MailRow]{}),
 		internal(inClear, state.TableOptions[model.EventMark]{}),
 		internal(inClear, state.TableOptions[model.BusRow]{Event: busEvent}),
 	}

@@ -176,11 +176,11 @@ func (m *mailHost) messages(words string) (out []message) {
 	return out
 }
 
-func (m *mailHost) waitForMessage(words string) message {
+func (m *mailHost) waitForMessage(to, words string) message {
 	m.t.Helper()
 	var got []message
 	err := poll.Wait(m.t.Context(), "a message with "+words, 2*limit, func(context.Context) (bool, error) {
-		got = m.messages(words)
+		got = slices.DeleteFunc(m.messages(words), func(l message) bool { return l.header.Get("Envelope-To") != to })
 		return len(got) > 0, nil
 	})
 	if err != nil {
@@ -219,7 +219,7 @@ func TestMail(t *testing.T) {
 	if status, text := r.register("Zoë <x>, \"eve@example.org\"", "zoe@example.org"); status != http.StatusOK {
 		t.Fatalf("register: %d %s", status, text)
 	}
-	got := m.waitForMessage("Zoë <x>")
+	got := m.waitForMessage("zoe@example.org", "muster account confirm")
 	r.checkHeader(got, "zoe@example.org")
 	r.confirm(got, "Zoë <x>, \"eve@example.org\"")
 
@@ -233,14 +233,19 @@ func TestMail(t *testing.T) {
 	}
 	r.waitForFailedDelivery("ops")
 	m.start()
-	r.checkHeader(m.waitForMessage("id msg_"), "ops@example.org")
+	asked := m.waitForMessage("ops@example.org", "this code")
+	r.checkHeader(asked, "ops@example.org")
+	channel["value"] = `{"to": "ops@example.org", "codes": ["` + tokenOf(asked) + `"]}`
+	r.call(client.Op{Name: "notifications.update", Params: r.params("chan", "ops"), Body: channel}, nil)
+	r.call(client.Op{Name: "notifications.run", Params: r.params("chan", "ops")}, nil)
+	r.checkHeader(m.waitForMessage("ops@example.org", "id msg_"), "ops@example.org")
 	if status, text := r.register("ben", "ben@example.org"); status != http.StatusOK {
 		t.Fatalf("register again: %d %s", status, text)
 	}
-	last := m.waitForMessage("\"ben\"")
+	last := m.waitForMessage("ben@example.org", "muster account confirm")
 	r.confirm(last, "ben")
-	if n := len(m.messages("")); n != 3 {
-		t.Errorf("%d messages, expected one for each registration and one for the notification", n)
+	if n := len(m.messages("Somebody")) + len(m.messages("this code")); n != 3 || len(m.messages("Zoë")) > 0 {
+		t.Errorf("%d messages, expected one for each registration and one that asks for consent, without the name of the account", n)
 	}
 	if status, _ := r.register("carl", "nobody@example.org"); status != http.StatusServiceUnavailable {
 		t.Errorf("an address that the mail server refuses: %d", status)

@@ -13,13 +13,14 @@ export const limits = {
   changesInFlight: "Open changes",
   requestsPerSecond: "Requests per second",
   bytesPerSecond: "Traffic per second",
+  mailsPerDay: "Mails per day",
 };
 
 /** usageOf shows one field of a quota. Rates have a limit only. */
 export function usageOf({ quota, used }, field) {
   const format = field.startsWith("bytes") ? bytes : number;
   if (field in used) return html`<${Usage} used=${used[field]} limit=${quota[field]} format=${format} />`;
-  return quota[field] ? `At most ${format(quota[field])}` : "No limit";
+  return `At most ${format(quota[field])}`;
 }
 
 /** editQuota returns the item of a menu that changes the quota of an organization. */
@@ -33,7 +34,6 @@ export function editQuota({ organization, quota }) {
       title: `Quota of ${organization}`,
       fields: Object.fromEntries(Object.entries(limits).map(field)),
       initial: quota,
-      note: () => html`<p class="muted">0 is no limit.</p>`,
       request: (body) => ({ method: "PUT", path: apiPath("quotas", organization), body }),
       command: () => command("organization", "quota", "update", organization, { f: "quota.yaml" }),
     });

@@ -15,9 +15,9 @@ const topics = {
 };
 
 /** valueOf returns the field value of a channel. The API treats it as one secret; without a new destination, the mask keeps it. */
-function valueOf(mail, url) {
+function valueOf(mail, codes, url) {
   if (url) return JSON.stringify({ webHookUrl: url });
-  return mail?.length ? JSON.stringify({ to: mail }) : MASK;
+  return mail?.length || codes?.length ? JSON.stringify({ to: mail, codes }) : MASK;
 }
 
 const switches = Object.fromEntries(Object.entries(topics).map(([type, pretty]) => [type, { type: "boolean", pretty }]));
@@ -26,6 +26,12 @@ const form = {
   fields: {
     name: textField("Name", { required: true }),
     mail: { type: "array", pretty: "Mail addresses", items: { type: "string" } },
+    codes: {
+      type: "array",
+      pretty: "Codes of these addresses",
+      description: "An address gets notices once its code is here. Send a test to mail it its code, then give addresses and codes again.",
+      items: { type: "string" },
+    },
     url: textField("Or the URL of a chat", {
       secret: true,
       description: "When you edit a channel, leave both empty to keep its destination.",
@@ -35,10 +41,10 @@ const form = {
   },
   initial: { notices: { compError: true, NOTIFY_ERROR: true } },
   toForm: (doc) => ({ ...doc, notices: Object.fromEntries(doc.notifiableViews.map((view) => [view.actionType, view.active])) }),
-  toDocument: ({ name, channel, mail, url, notices, paused }) => ({
+  toDocument: ({ name, channel, mail, codes, url, notices, paused }) => ({
     name,
     channel: channel ?? name,
-    value: valueOf(mail, url),
+    value: valueOf(mail, codes, url),
     notifiableViews: Object.entries(notices).map(([actionType, active]) => ({ actionType, active })),
     paused,
   }),

@@ -31,6 +31,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the node.
@@ -42,12 +43,14 @@ type duties struct {
 	relay  *agentRelay
 	fleet  fleet.Index // shared with the API
 
+	platformMemory *limits.Shares
+
 	installs func(n *cluster.Node) installs
 	consoles atomic.Pointer[console.Recorder] // while this node leads
 }
 
 func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *duties {
-	return &duties{cfg: cfg, log: log, opened: opened, relay: newAgentRelay()}
+	return &duties{cfg: cfg, log: log, opened: opened, relay: newAgentRelay(), platformMemory: limits.NewShares(limits.Default().PlatformBytes)}
 }
 
 // list returns the duties in the order in which they start.
@@ -236,7 +239,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
 		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
-		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf,
+		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory,
 	}
 }
 

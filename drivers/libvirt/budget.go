@@ -1,0 +1,62 @@
+package libvirt
+
+import (
+	"sync"
+
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+// budget is what one connection has taken of its organization's share of memory. A nil budget has no limit.
+type budget struct {
+	shares *limits.Shares
+	orgID  string
+
+	mu      sync.Mutex
+	taken   int
+	ended   bool
+	refused bool // the share was used up
+}
+
+func (b *budget) take(n int) bool {
+	if b == nil {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ended || !b.shares.Take(n, b.orgID) {
+		b.refused = !b.ended
+		return false
+	}
+	b.taken += n
+	return true
+}
+
+func (b *budget) give(n int) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.ended {
+		b.shares.Add(-n, b.orgID)
+		b.taken -= n
+	}
+}
+
+// end returns all that was taken.
+func (b *budget) end() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.shares.Add(-b.taken, b.orgID)
+	b.taken, b.ended = 0, true
+}
+
+// wasRefused reports whether the connection has ended because the share was used up.
+func (b *budget) wasRefused() bool {
+	if b == nil {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.refused
+}

@@ -1,0 +1,80 @@
+package notify
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxAsked is how many addresses an organization may ask for their consent in a day.
+const maxAsked = 1000
+
+// Mailing says who gets mail for a message to a channel.
+type Mailing struct {
+	Agreed []string  // addresses that get the notices
+	Ask    []Consent // addresses that have not agreed, and were not asked today
+}
+
+// Consent is the code with which an address agrees to the mail of an organization. Only that address learns it.
+type Consent struct{ Address, Code string }
+
+// Count returns the number of recipients.
+func (m Mailing) Count() int { return len(m.Agreed) + len(m.Ask) }
+
+// mailOfToday returns the row of an organization's mail for editing.
+func mailOfToday(tx *state.Tx, orgID string) *model.MailRow {
+	row, ok := state.Edit[model.MailRow](tx, orgID)
+	if !ok {
+		row = &model.MailRow{OrgID: orgID, Secret: rand.Text()}
+	}
+	if today := tx.Now().UTC().Format(time.DateOnly); row.Day != today {
+		row.Day, row.Sent, row.Asked = today, 0, nil
+	}
+	return row
+}
+
+func consentCode(secret, address string) string {
+	mac := hmac.New(sha256.New, []byte(secret))
+	_, _ = mac.Write([]byte(strings.ToLower(address))) // a hash never fails
+	return base32.StdEncoding.EncodeToString(mac.Sum(nil)[:10])
+}
+
+// BeginMailing finds the recipients of a message, and counts them in the organization's quota for the day. Errors: Conflict (it is used
+// up), NotFound.
+func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing, err error) {
+	row := mailOfToday(tx, orgID)
+	for _, address := range to.Mail {
+		code := consentCode(row.Secret, address)
+		switch {
+		case slices.ContainsFunc(to.Codes, func(given string) bool { return hmac.Equal([]byte(given), []byte(code)) }):
+			m.Agreed = append(m.Agreed, address)
+		case !slices.Contains(row.Asked, code) && len(row.Asked) < maxAsked:
+			m.Ask, row.Asked = append(m.Ask, Consent{address, code}), append(row.Asked, code)
+		}
+	}
+	quota := model.DefaultQuota()
+	if own, ok := state.Get[model.QuotaRow](tx, orgID); ok {
+		quota = own.Quota
+	}
+	if row.Sent += m.Count(); row.Sent > quota.MailsPerDay {
+		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
+	}
+	return m, state.Put(tx, row)
+}
+
+// CancelMailing takes back the part of a mailing that has not reached the mail server. Error: NotFound.
+func CancelMailing(tx *state.Tx, orgID string, unsent Mailing) error {
+	row := mailOfToday(tx, orgID)
+	row.Sent = max(row.Sent-unsent.Count(), 0)
+	row.Asked = slices.DeleteFunc(row.Asked, func(code string) bool {
+		return slices.ContainsFunc(unsent.Ask, func(c Consent) bool { return c.Code == code })
+	})
+	return state.Put(tx, row)
+}

@@ -1,0 +1,131 @@
+package state
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// Author is who caused a record of a log.
+type Author struct {
+	Kind string // authors of one kind share a part of the log, however many they are
+	Name string
+}
+
+// trimmedPercent is how full a log is after it was trimmed. Trimming reads all of it, so it leaves room.
+const trimmedPercent = 90
+
+// deletedRecord takes the place of a record within a chunk, so that the others keep their numbers. Its index and time are 0.
+const deletedRecord = "\x02\x00\x00"
+
+// trimLog makes the chunks of a log fit their limit. It deletes the oldest records of the authors who have most, so one author cannot
+// displace the records of another who has less. It returns the number of chunks that it has deleted or rewritten.
+func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetention) (trimmed int, err error) {
+	total := 0
+	for _, key := range keys {
+		total += len(v.row(tableLog, key).value)
+	}
+	if total <= k.Bytes {
+		return 0, nil
+	}
+	used := map[Author]float64{}
+	for _, key := range keys {
+		eachStored(v, key, func(l LogRecord, bytes float64) { used[k.Author(l.Data)] += bytes })
+	}
+	excess := excessOf(used, float64(k.Bytes)*trimmedPercent/100)
+	for some := range slices.Chunk(keys, MaxCommit/2/logChunk) {
+		drop := map[string][]uint64{} // numbers of records, by chunk
+		for _, key := range some {
+			eachStored(v, key, func(l LogRecord, bytes float64) {
+				if author := k.Author(l.Data); excess[author] > 0 {
+					excess[author] -= bytes
+					drop[key] = append(drop[key], l.Seq)
+				}
+			})
+		}
+		if len(drop) == 0 {
+			continue
+		}
+		if err := u.Update(ctx, func(tx *Tx) error { return deleteRecords(tx, drop) }); err != nil {
+			return trimmed, err
+		}
+		trimmed += len(drop)
+	}
+	return trimmed, nil
+}
+
+// eachStored calls f with each record of a chunk, and its part of the chunk's stored size.
+func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
+	rec, size := v.row(tableLog, key), 0
+	var all []LogRecord
+	readChunk(v, rec, LogRange{}, func(l LogRecord) bool {
+		all, size = append(all, l), size+len(l.Data)+1
+		return true
+	})
+	for _, l := range all {
+		f(l, float64(len(rec.value)*(len(l.Data)+1))/float64(size))
+	}
+}
+
+// excessOf returns how much each author has above a fair share of room.
+func excessOf(used map[Author]float64, room float64) map[Author]float64 {
+	ofKind, ofAuthors := map[string]float64{}, map[string][]float64{}
+	for author, bytes := range used {
+		ofKind[author.Kind] += bytes
+		ofAuthors[author.Kind] = append(ofAuthors[author.Kind], bytes)
+	}
+	share, shareOfKind := map[string]float64{}, fairShare(slices.Collect(maps.Values(ofKind)), room)
+	for kind, all := range ofAuthors {
+		share[kind] = fairShare(all, shareOfKind)
+	}
+	excess := map[Author]float64{}
+	for author, bytes := range used {
+		excess[author] = bytes - share[author.Kind]
+	}
+	return excess
+}
+
+// fairShare returns the largest size to which all sizes must be cut to fit into room. It sorts them.
+func fairShare(sizes []float64, room float64) float64 {
+	slices.Sort(sizes)
+	left := room
+	for i, size := range sizes {
+		if share := left / float64(len(sizes)-i); size > share {
+			return share
+		}
+		left -= size
+	}
+	return room
+}
+
+// deleteRecords deletes records from chunks, given their sorted numbers. It deletes the chunks that have none left.
+func deleteRecords(tx *Tx, drop map[string][]uint64) error {
+	for key, numbers := range drop {
+		rec := tx.row(tableLog, key)
+		if rec == nil {
+			continue
+		}
+		c, kept := mustChunk(tx, rec), false
+		var body []byte
+		_ = c.each(func(l LogRecord) bool { // mustChunk has checked the records
+			if _, dropped := slices.BinarySearch(numbers, l.Seq); dropped || l.deleted() {
+				body = append(body, deletedRecord...)
+				return true
+			}
+			stamp := binary.AppendVarint(binary.AppendUvarint(nil, l.Index), l.Time.UnixNano())
+			body, kept = append(append(binary.AppendUvarint(body, uint64(len(stamp)+len(l.Data))), stamp...), l.Data...), true
+			return true
+		})
+		if c.body = body; !kept {
+			tx.pending(tableLog, key).rec = nil
+		} else if err := putCompressed(tx, rec, c); err != nil {
+			return fmt.Errorf("row %q of a log: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// deleted reports whether the record is a deletedRecord.
+func (l LogRecord) deleted() bool { return l.Index == 0 }
