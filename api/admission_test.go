@@ -62,7 +62,7 @@ func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedN
 	withMachines(&cfg)
 	withConsoles(&cfg)
 	withAgents(&fakeAgents{})(&cfg)
-	cfg.Limits.RequestsWaiting = 0
+	cfg.Limits.RequestsWaiting, cfg.Limits.ErrorsPerSecond = 0, 1e6
 	if change(&cfg.Limits); cfg.Limits.Renderings == 0 {
 		cfg.Views = views.Runner{Command: []string{"/no/program"}} // starting it is an internal error
 	}

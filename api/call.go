@@ -79,6 +79,7 @@ func (s *Server) serve(g *gin.Context) {
 		if model.CodeOf(err) == model.Internal && c.req.Context().Err() == nil {
 			s.cfg.Log.Error("a request failed", "id", c.id, "route", c.route.Name, "error", err)
 		}
+		c.delayError()
 		writeError(g.Writer, c.req, err, c.id)
 	}
 	c.log(g.Writer.Status())

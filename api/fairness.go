@@ -26,6 +26,7 @@ type shares struct {
 	links      *limits.Turns  // by one-time link
 	bytes      *limits.Shares // by organization: bodies and responses in memory
 	accounts   *limits.Rates  // by account and route: writes outside of organizations
+	errors     *limits.Rates  // by caller: responses with errors
 }
 
 // held is what a request has of the shares.
@@ -51,6 +52,7 @@ func newShares(l limits.Limits) shares {
 		links:      limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting),
 		bytes:      limits.NewShares(l.RequestBytes),
 		accounts:   limits.NewRates(l.AccountWrites, int(100*l.AccountWrites)),
+		errors:     limits.NewRates(l.ErrorsPerSecond, int(2*l.ErrorsPerSecond)),
 	}
 }
 
@@ -124,13 +126,35 @@ const (
 
 // party returns whose shares the request uses: those of its organization, or else of its caller, or else of its address.
 func (c *call) party() string {
-	switch {
-	case c.charged != "":
+	if c.charged != "" {
 		return c.charged
-	case c.caller.user != nil || c.caller.key != nil:
+	}
+	return c.sender()
+}
+
+// sender returns the name of the caller for turns, or else that of its address.
+func (c *call) sender() string {
+	if c.caller.user != nil || c.caller.key != nil {
 		return c.caller.party()
 	}
 	return auth.Network(c.address)
+}
+
+// errorDelay is how long an error waits if its sender causes too many.
+const errorDelay = time.Second
+
+// delayError waits before an error is sent, if its sender causes too many. A refusal is cheap, but hundreds of clients that repeat their
+// requests at once would still take all processors.
+func (c *call) delayError() {
+	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
+		return
+	}
+	c.body, c.tree, c.fetched = nil, nil, nil
+	c.endTurns()
+	select {
+	case <-time.After(errorDelay):
+	case <-c.conn.Done():
+	}
 }
 
 // holdContent waits until the request may hold a large content in memory.

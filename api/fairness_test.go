@@ -197,3 +197,12 @@ func TestWritesOfAnAccountOutsideOfOrganizationsHaveARate(t *testing.T) {
 		busy(t, path, few.raw("POST", path, "{}", as("eve")...))
 	}
 }
+
+func TestErrorsAreDelayedForACallerWhoCausesMany(t *testing.T) {
+	t.Parallel()
+	few := newSite(t).limited(func(l *limits.Limits) { l.ErrorsPerSecond = 0.5 })
+	poll.Until(t, "a delayed error", func() bool {
+		began := time.Now()
+		return few.raw("GET", "/organizations/none", "").status == http.StatusNotFound && time.Since(began) >= time.Second
+	})
+}

@@ -26,6 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 const adminPassword = "correct horse"
@@ -77,6 +78,8 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	log := slog.New(slog.NewJSONHandler(s.log, nil))
 	cfg := api.Config{Store: s.db, Hasher: cheapHasher(), Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
 	cfg.Views = views.Runner{Command: views.OwnProgram().Command, Timeout: time.Minute}
+	cfg.Limits = limits.Default()
+	cfg.Limits.ErrorsPerSecond = 1e6 // tests over all routes cause thousands
 	for _, f := range change {
 		f(&cfg)
 	}

@@ -16,6 +16,7 @@ type Limits struct {
 	RequestsWaiting     int     // of an organization, for each of the above
 	APIConnections      int     // open; of an address that is no trusted proxy
 	AccountWrites       float64 // per second outside of organizations, of an account at one route; a hundred times as many at once
+	ErrorsPerSecond     float64 // responses with errors that are sent at once, twice as many in a burst; to a user, a key or an address
 	Passwords           int     // hashed at once, one of each address; as many again for accounts at addresses where they logged in before
 	PasswordsWaiting    int     // of an address
 
@@ -56,7 +57,7 @@ type Limits struct {
 func Default() Limits {
 	return Limits{
 		Renderings: 2, Transfers: 8, Requests: 500, Watches: 20_000, RequestsWaiting: 100, APIConnections: 4_000, Passwords: 2, PasswordsWaiting: 200,
-		RequestBytes: 384 << 20, AccountWrites: 1, PlatformBytes: 128 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
+		RequestBytes: 384 << 20, AccountWrites: 1, ErrorsPerSecond: 200, PlatformBytes: 128 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
 		Deliveries: 64, DeliveriesAtOnce: 8, DeliveriesWaiting: 5_000, WebhookRuns: 8,
 		Connections: 20_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
 		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,30 +26,40 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/site"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 const (
-	exhaustFor   = 25 * time.Second
-	inHostile    = "/organizations/" + hostileOrg
-	hostileHost  = inHostile + "/environments/e/hosts/h"
-	usedKey      = "a-key-that-was-used-before"
-	largeFailure = `<#assign all = []><#list 1..30 as i><#assign all = all + [i?c?left_pad(1000000)]></#list>${missing}`
+	aloneFor        = 3 * time.Second
+	togetherFor     = 12 * time.Second
+	inHostile       = "/organizations/" + hostileOrg
+	hostileHost     = inHostile + "/environments/e/hosts/h"
+	usesOfLinks     = "one-time addresses"
+	listsOfPlatform = "lists of a platform" // the status 100 counts the unfinished packets
+	usedKey         = "a-key-that-was-used-before"
+	largeFailure    = `<#assign all = []><#list 1..30 as i><#assign all = all + [i?c?left_pad(1000000)]></#list>${missing}`
 )
 
-// TestOneAccountCannotExhaustANode lets one account send the most expensive requests of each kind, all at once and without pauses. The node
-// must stay under 1 GiB, and each change and event of another organization must arrive within a second.
+// TestOneAccountCannotExhaustANode lets one account send the most expensive requests of each kind without pauses: each kind alone, then all
+// at once. The node must stay under 1 GiB, and each change and event of another organization must arrive within a second.
 func TestOneAccountCannotExhaustANode(t *testing.T) {
 	q := newQuiet(t, site.Config{Nodes: 1, Args: []string{"--platform-allow", "local"}})
 	states := q.hostStates()
 	e := newExhauster(q.rig)
-	stop := e.start()
+	var attacks sync.WaitGroup
+	defer attacks.Wait()
+	var ended atomic.Bool
+	attacks.Go(func() {
+		defer ended.Store(true)
+		e.run()
+	})
 	slowest, rounds := map[string]time.Duration{}, 0
 	timed := func(what string, f func()) {
 		began := time.Now()
 		f()
 		slowest[what] = max(slowest[what], time.Since(began))
 	}
-	for end := time.Now().Add(exhaustFor); time.Now().Before(end); rounds++ {
+	for ; !ended.Load(); rounds++ {
 		timed("a change on a host, and its event at a webhook", func() {
 			q.port++
 			q.set("host", q.settingOp(), q.params("host", "web1", "key", "port"), "port", fmt.Sprint(q.port))
@@ -62,7 +73,6 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 			}
 		})
 	}
-	stop()
 	for what, took := range slowest {
 		if t.Logf("%s: at most %s in %d rounds", what, took.Round(time.Millisecond), rounds); took > time.Second {
 			t.Errorf("%s took too long", what)
@@ -141,7 +151,7 @@ func (e *exhauster) hypervisor() string {
 			go func() {
 				defer conn.Close()
 				if _, err := conn.Write(packet); err == nil {
-					e.count("unfinished packets", http.StatusOK)
+					e.count(listsOfPlatform, http.StatusContinue)
 				}
 				_, _ = io.Copy(io.Discard, conn)
 			}()
@@ -191,60 +201,84 @@ func (e *exhauster) useLink(ctx context.Context) int {
 	for range 40 {
 		wg.Go(func() {
 			status, _ := e.send(ctx, "GET", link.URL[strings.Index(link.URL, "/links/"):], "")
-			e.count("uses of one-time addresses", status)
+			e.count(usesOfLinks, status)
 		})
 	}
 	wg.Wait()
 	return status
 }
 
-// start starts all attacks. The returned function ends them, and checks that each has reached what it attacks.
-func (e *exhauster) start() (stop func()) {
-	ctx, cancel := context.WithCancel(e.ctx)
-	e.t.Cleanup(cancel)
+// attack is a request that many clients repeat.
+type attack struct {
+	what    string
+	clients int
+	status  int // shows that it has reached what it attacks
+	send    func(ctx context.Context) int
+}
+
+func (e *exhauster) attacks() []attack {
 	var bomb bytes.Buffer
 	zip := gzip.NewWriter(&bomb)
 	_, _ = io.WriteString(zip, `{"name": "", "description": "`+strings.Repeat("x", 4<<20-100)+`"}`) // a buffer does not fail
 	_ = zip.Close()
-	request := func(method, path, body string, headers ...string) func() int {
-		return func() int { status, _ := e.send(ctx, method, path, body, headers...); return status }
+	request := func(method, path, body string, headers ...string) func(context.Context) int {
+		return func(ctx context.Context) int {
+			status, _ := e.send(ctx, method, path, strings.Replace(body, "RANDOM", rand.Text(), 1), headers...)
+			return status
+		}
 	}
 	selector := url.QueryEscape(`{name matches "(?:` + strings.Repeat("a", 950) + `){1000}"}`)
 	design := `{"designs": [{"name": "d", "views": {"v": {"map": "(function() { for (;;); })()"}}}]}`
-	want := map[string]int{"unfinished packets": http.StatusOK, "uses of one-time addresses": http.StatusBadRequest}
-	var wg sync.WaitGroup
-	for _, a := range []struct {
-		what            string
-		clients, status int
-		send            func() int
-	}{
+	return []attack{
 		{"large regular expressions", 40, 400, request("GET", inHostile+"/hosts/?q="+selector, "")},
 		{"slow label rules", 4, 400, request("POST", inHostile+"/selectors/", labelRule("slow", "(?i)"+strings.Repeat("[B-\U0001e942]", 120), 4))},
-		{"writes that evaluate the rules", 4, 200, func() int { return request("PUT", hostileHost, `{"description": "`+rand.Text()+`"}`)() }},
-		{"one-time addresses", 16, 200, func() int { return e.useLink(ctx) }},
-		{"lists of a platform", 250, 0, request("GET", inHostile+"/platforms/p/machines", "")},
+		{"writes that evaluate the rules", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
+		{usesOfLinks, 4, 400, e.useLink},
+		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},
 		{"designs with a used key", 4, 422, request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
 		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(), "Content-Encoding", "gzip", spec.HeaderIdempotencyKey, usedKey)},
-		{"gzip with rights", 100, 400, request("POST", inHostile+"/applications/", bomb.String(), "Content-Encoding", "gzip")},
-	} {
-		want[a.what] = a.status
+		{"gzip with rights", 400, 400, request("POST", inHostile+"/applications/", bomb.String(), "Content-Encoding", "gzip")},
+	}
+}
+
+// run makes each attack alone, and then all at once.
+func (e *exhauster) run() {
+	all := e.attacks()
+	for _, a := range all {
+		e.repeat(aloneFor, a)
+	}
+	e.repeat(togetherFor, all...)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for what, seen := range e.seen {
+		if e.t.Logf("%s: %v", what, seen); seen[http.StatusInternalServerError] > 0 {
+			e.t.Errorf("%s caused internal errors", what)
+		}
+	}
+}
+
+// repeat makes attacks for a time, and at least until the first has ever had its status.
+func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(e.ctx)
+	defer cancel()
+	for _, a := range attacks {
 		for range a.clients {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					e.count(a.what, a.send())
+					e.count(a.what, a.send(ctx))
 				}
 			})
 		}
 	}
-	return func() {
-		cancel()
-		wg.Wait()
+	began, first := time.Now(), attacks[0]
+	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status), limit, func(context.Context) (bool, error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		for what, status := range want {
-			if e.t.Logf("%s: %v", what, e.seen[what]); e.seen[what][status] == 0 || e.seen[what][http.StatusInternalServerError] > 0 {
-				e.t.Errorf("%s: expected the status %d, and no internal error", what, status)
-			}
-		}
+		return e.seen[first.what][first.status] > 0 && time.Since(began) > least, nil
+	})
+	if err != nil {
+		e.t.Error(err)
 	}
 }
