@@ -178,7 +178,9 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 		{hook, `{"serverName": "evil.example.org", "token": "********", "headers": []}`, 403},
 		{hook, `{"serverName": "evil.example.org", "token": "mine"}`, 403},
 		{hook, `{"serverName": "evil.example.org", "token": "mine", "headers": [{"name": "A", "value": "********", "secret": true}]}`, 403},
-		{hook, `{"path": "/other", "description": "same server"}`, 200},
+		{hook, `{"path": "/other"}`, 403},
+		{hook, `{"headers": [{"name": "A", "value": "s3cret", "secret": true}]}`, 403}, // a right guess is refused like a wrong one
+		{hook, `{"description": "same request", "headers": [{"name": "A", "value": "********", "secret": true}]}`, 200},
 		{git, `{"endpoint": "https://evil.example.org/x.git"}`, 403},
 		{git, `{"branch": "other"}`, 200},
 		{git, `{"endpoint": "https://evil.example.org/x.git", "token": "mine"}`, 200},
