@@ -59,14 +59,25 @@ func parseJSON(output string) (value any, err error) {
 	return value, nil
 }
 
-// parseYAML parses the first document. It ignores tags such as Facter's !ruby/sym.
+// parseYAML parses one document, and refuses a second one. It ignores tags such as Facter's !ruby/sym.
 func parseYAML(output string) (any, error) {
 	var root yaml.Node
-	if err := yaml.Unmarshal([]byte(output), &root); err != nil {
+	d := yaml.NewDecoder(strings.NewReader(output))
+	if err := d.Decode(&root); errors.Is(err, io.EOF) {
+		return nil, errors.New("it is empty")
+	} else if err != nil {
 		return nil, err
 	}
-	if len(root.Content) == 0 {
-		return nil, errors.New("it is empty")
+	for {
+		var next yaml.Node
+		if err := d.Decode(&next); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return nil, err
+		}
+		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" { // a final --- begins no document
+			return nil, fmt.Errorf("a second document begins in line %d: print one document, such as a list", first.Line)
+		}
 	}
 	c := yamlConverter{bytesLeft: wire.MaxDocument}
 	value := c.convert(root.Content[0], 0)
