@@ -83,7 +83,11 @@ func parameterEndpoints() map[string]endpoint {
 			return list(params), err
 		})),
 		"parameters.create": creating(auth.Design, marksSecrets, withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.Parameter) (any, error) {
-			return orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
+			doc, err := orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
+			if err != nil || !of.show.Obfuscate {
+				return doc, err
+			}
+			return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
 		}))),
 		"parameters.show": reading(auth.Read, marksSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
 			return document.Parameter(r, of.orgID, of.ofID, c.params["param"], of.show)

@@ -117,9 +117,9 @@ func (c *call) readBody() error {
 	case err != nil || want.isUpload() || want == textBody:
 		return err
 	case want == listBody:
-		return checkJSON(c.body, '[')
+		return c.checkDocument('[')
 	}
-	return checkJSON(c.body, '{')
+	return c.checkDocument('{')
 }
 
 // readWithin reads a body of at most limit bytes.

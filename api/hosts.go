@@ -132,7 +132,7 @@ func contextEndpoints() map[string]endpoint {
 			case !from.Secret:
 			case see(from.Owner, true):
 				c.showsSecret = true
-			case o.Secrecy.Whole():
+			case o.Secrecy.Whole() && !c.flag("obfuscate", false):
 				return nil, forbidden()
 			default:
 				o.Value = o.Secrecy.Mask(o.Value)

@@ -111,6 +111,9 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	if !ok {
 		return nil
 	}
+	if c.isRead() && c.params["host"] != "" && c.query.Has("host_id") {
+		return c.hostScopeByID(r, at)
+	}
 	at.env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
 	if err == nil {
 		at.role, at.owner = at.grants.role(at.env.ID, ""), lookup.OwnerOf(at.env)
@@ -128,6 +131,22 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 		return nil
 	}
 	return checkVisible(err, at.role, "there is no host %q in environment %q", name, at.env.Name)
+}
+
+// hostScopeByID adds the host of the parameter host_id, and its environment. The path has their earlier names.
+func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
+	id := c.query.Get("host_id")
+	if at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id); err == nil {
+		at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
+	}
+	if err == nil {
+		at.role, at.owner = at.grants.role(at.env.ID, at.host.ID), lookup.OwnerOf(at.host)
+	}
+	if err := checkVisible(err, at.role, "there is no host with the id %.40q", id); err != nil {
+		return err
+	}
+	c.params["env"], c.params["host"] = at.env.Name, at.host.Name
+	return nil
 }
 
 // needed returns the action that the caller must be allowed. Changing settings of a platform or distribution is changing the object itself.

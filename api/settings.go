@@ -70,11 +70,11 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
 	}
-	sees, sent := at.role.May(auth.ReadSecret), model.Sends(c.body, "value")
+	sees, sent := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false), model.Sends(c.body, "value")
 	if sees && sent {
 		return doc, nil
 	}
-	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{NoSecret: true}) // its value is empty if all of it is secret
+	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{NoSecret: !at.role.May(auth.ReadSecret), Obfuscate: true})
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}

@@ -170,6 +170,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if value, err = write(c, tx, at); err != nil {
 		return at, nil, c.namingHosts(tx, at, err)
 	}
+	if err := c.checkIgnoredFields(value); err != nil {
+		return at, nil, err
+	}
 	if err := c.checkSecrecy(tx, at); err != nil {
 		return at, nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"unicode/utf8"
 
@@ -87,10 +88,10 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 
 // toJSON returns an object that is written as JSON or YAML as JSON.
 func toJSON(text []byte) ([]byte, error) {
-	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+	if json.Valid(text) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		return text, nil
 	}
-	v, err := ordered.DecodeYAML(text)
+	v, err := ordered.DecodeText(text)
 	if err != nil {
 		return nil, err
 	}
@@ -106,6 +107,9 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 	}
 	if doc, err = model.Decode[model.Application](text); err != nil {
 		return doc, err
+	}
+	if unused := model.UnusedParts(reflect.TypeOf(doc), text); unused != nil {
+		return doc, errors.New(strings.Join(unused, "; "))
 	}
 	for _, u := range doc.Users {
 		if u.Password == archive.Mask {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -11,11 +12,30 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
+// pinnedHost is the key of a host's id among path parameters.
+const pinnedHost = "host_id"
+
+// PinHost returns path parameters with which reads find the same host after it was renamed or moved. If the host does not exist, they
+// are those given.
+func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[string]string, error) {
+	var host struct {
+		UUID string `json:"uuid"`
+	}
+	err := c.Call(ctx, Op{Name: "hosts.show", Params: params, Query: url.Values{"obfuscate": {"true"}}}, &host)
+	if err != nil && model.CodeOf(err) != model.NotFound {
+		return nil, err
+	}
+	if params = maps.Clone(params); host.UUID != "" {
+		params[pinnedHost] = host.UUID
+	}
+	return params, nil
+}
+
 // LastChange returns the number of a host's newest change, -1 if there is none.
 func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, error) {
-	all, err := c.ListChanges(ctx, host["org"], host["env"], host["host"], WithShowProcessed(true), WithLast(1))
+	all, err := List[model.ChangeView](ctx, c, Op{Name: "host.changes.list", Params: host, Query: url.Values{"show_processed": {"true"}, "last": {"1"}}})
 	last := -1
-	for _, ch := range all.Items {
+	for _, ch := range all {
 		last = max(last, ch.OrderNum)
 	}
 	return last, err

@@ -3,7 +3,7 @@
 // Each route has a typed method, such as [Client.ListHosts], which is generated from the route table in api/spec. Query parameters
 // are options, such as [WithQ]. A method that returns a slice returns all pages, unless it is given [WithLimit].
 //
-// An update replaces the fields that its body has, and a struct also sends most of its empty fields. So get the object, change it,
+// An update replaces the fields that its body has, and a struct also sends its empty fields. So get the object, change it,
 // and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose the route
 // at run time, use [Client.Call].
 //
@@ -101,6 +101,7 @@ type Op struct {
 	// model.Changed, and nothing is written. "" matches any version.
 	IfMatch string
 	Code    string // one-time code, for operations that need one; "" sends Config.Code
+	Strict  bool   // refuse a body of which a part would have no effect, instead of warning
 
 	header http.Header // additional headers
 }
@@ -109,6 +110,13 @@ type Op struct {
 type response struct {
 	body   []byte
 	header http.Header
+}
+
+// Trying returns a client like c whose writes are dry runs. It reports no warnings.
+func (c *Client) Trying() *Client {
+	out := *c
+	out.cfg.DryRun, out.cfg.Warn, out.rollout = true, nil, nil
+	return &out
 }
 
 // URL returns the root of the API.
@@ -226,6 +234,8 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 	query := url.Values{}
 	if route.Method != spec.GET {
 		maps.Copy(query, c.cfg.Waves)
+	} else if id := op.Params[pinnedHost]; id != "" {
+		query.Set(pinnedHost, id)
 	}
 	maps.Copy(query, op.Query)
 	if c.cfg.DryRun {
@@ -252,9 +262,9 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	}
 	if err == nil {
 		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
-		if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
-			c.cfg.Warn(warnings)
-		}
+	}
+	if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
+		c.cfg.Warn(warnings)
 	}
 	return a, err
 }
@@ -289,6 +299,9 @@ func (c *Client) do(ctx context.Context, with *http.Client, method, path string,
 	req.Header.Set("Content-Type", contentType)
 	if op.IfMatch != "" {
 		req.Header.Set("If-Match", op.IfMatch)
+	}
+	if op.Strict {
+		req.Header.Set("Prefer", spec.PreferStrict)
 	}
 	c.authorize(req, op.Code)
 	for name, values := range op.header {

@@ -844,6 +844,9 @@ func (c *Client) GetSettingTree(ctx context.Context, org string, opts ...Option)
 // GetOriginSetting returns the value that a setting has for an application on a host, and where it comes from.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/applications/{app}/origin-settings/{key}
+//
+// Options:
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) GetOriginSetting(ctx context.Context, org string, env string, host string, app string, key string, opts ...Option) (model.OriginSetting, error) {
 	return result[model.OriginSetting](ctx, c.request("host.applications.origin-settings.show", "", opts, org, env, host, app, key))
 }
@@ -4084,6 +4087,9 @@ func WithGroupLevel(value int) Option { return withQuery("group_level", value) }
 
 // WithHost sets the query parameter host.
 func WithHost(value string) Option { return withQuery("host", value) }
+
+// WithHostId sets the query parameter host_id.
+func WithHostId(value string) Option { return withQuery("host_id", value) }
 
 // WithIndex sets the query parameter index.
 func WithIndex(value string) Option { return withQuery("index", value) }

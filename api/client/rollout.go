@@ -35,6 +35,13 @@ func (c *Client) TrackRollout() (*Client, *Rollout) {
 // Add tracks the rollout with an id, too.
 func (f *Rollout) Add(org, id string) { f.note(org, id, false) }
 
+// HasChanges reports whether a write has caused changes of hosts.
+func (f *Rollout) HasChanges() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.writes) > 0
+}
+
 // InWaves returns the ids of the writes that reach their hosts in waves.
 func (f *Rollout) InWaves() (ids []string) {
 	f.mu.Lock()
@@ -69,7 +76,9 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	for _, p := range writes {
 		one, err := f.progressOf(ctx, p)
 		if model.CodeOf(err) == model.NotFound {
-			continue // the changes were deleted, or concern hosts that the caller may not read
+			if _, err = f.c.GetOrganization(ctx, p.org, WithObfuscate(true)); err == nil { // else it was renamed, and the outcome is unknown
+				continue // the changes were deleted, or concern hosts that the caller may not read
+			}
 		}
 		if err != nil {
 			return all, err

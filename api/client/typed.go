@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -23,6 +24,9 @@ func IfMatch(tag string) Option { return func(r *request) { r.op.IfMatch = tag }
 
 // SaveTag stores the tag (ETag) of the response in tag. Only reads without query parameters have a tag that fits IfMatch.
 func SaveTag(tag *string) Option { return func(r *request) { r.tag = tag } }
+
+// Strict makes a write fail with code model.Invalid if a part of its body would have no effect. Without it, Config.Warn gets a warning.
+func Strict() Option { return func(r *request) { r.op.Strict = true } }
 
 // OneTimeCode sends a one-time code in place of Config.Code.
 func OneTimeCode(code string) Option { return func(r *request) { r.op.Code = code } }
@@ -80,10 +84,22 @@ func (c *Client) request(name, level string, opts []Option, values ...any) *requ
 
 func (r *request) json(body any) *request {
 	var err error
-	if r.body, err = json.Marshal(body); err != nil {
+	if r.body, err = json.Marshal(body); err == nil && r.route.IsUpdate() {
+		r.body, err = withEmptyFields(r.body, r.route.Body.Type)
+	}
+	if err != nil {
 		r.err = fmt.Errorf("encoding the body of %s: %w", r.op.Name, err)
 	}
 	return r
+}
+
+// withEmptyFields adds the fields that the encoding of a struct leaves out when they are empty. An update would keep their values.
+func withEmptyFields(body []byte, t reflect.Type) ([]byte, error) {
+	fields := spec.EmptyFields(t)
+	if err := json.Unmarshal(body, &fields); err != nil {
+		return nil, err
+	}
+	return json.Marshal(fields)
 }
 
 func (r *request) form(content []byte) *request {

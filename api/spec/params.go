@@ -35,6 +35,18 @@ func (r Row) HasQuery(name string) bool {
 	return slices.ContainsFunc(r.Query, func(p Param) bool { return p.Name == name })
 }
 
+// MasksSecrets reports whether a route takes the parameter obfuscate. Every route does that responds with settings or parameters.
+func (r Row) MasksSecrets() bool {
+	holds := func(t reflect.Type) bool {
+		return t == reflect.TypeFor[model.Setting]() || t == reflect.TypeFor[model.Parameter]()
+	}
+	t := r.Response.Type
+	if t == nil || t.Kind() != reflect.Struct || holds(t) || r.HasQuery("obfuscate") {
+		return holds(t) || r.HasQuery("obfuscate")
+	}
+	return slices.ContainsFunc(fieldsOf(t), func(f field) bool { return f.typ.Kind() == reflect.Slice && holds(f.typ.Elem()) })
+}
+
 // Params returns all query parameters of a route: its own, then those that all such routes have.
 func (r Route) Params() []Param {
 	var common []Param
@@ -46,12 +58,18 @@ func (r Route) Params() []Param {
 			param[time.Duration]("wait", "With index: wait up to this long for a response that differs."),
 			param[string]("consistency", "With stale, the node responds at once from its own state, which may be old.", "linearizable", "stale"),
 		}
+		if strings.HasPrefix(r.Pattern, hostPath) {
+			common = append(common, param[string]("host_id", "Read the host with this ID, even if it no longer has the name and environment in the path."))
+		}
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
 		}
 	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
 		common = waveParams(param[time.Duration]("wait",
 			"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
+	}
+	if r.MasksSecrets() {
+		common = append(common, obfuscateParam())
 	}
 	if r.Method != GET || r.Writes {
 		common = append(common, param[bool]("dry_run", "Change nothing, and return the Plan of the write."))

@@ -103,12 +103,16 @@ const (
 	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
 	HeaderRollout   = "X-Muster-Rollout"  // of a write that causes changes: their id in GET {O}/rollouts/{rollout}
 	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its response: "under way"
-	HeaderWarning   = "X-Muster-Warning"  // of a write whose changes have warnings: one for each
+	HeaderWarning   = "X-Muster-Warning"  // of a write whose body or changes have warnings: one for each
 	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"
 )
 
 // HeaderIdempotencyKey identifies a write, which is done once even if it is sent again with the same key.
 const HeaderIdempotencyKey = "Idempotency-Key"
+
+// PreferStrict is the value of the header Prefer (RFC 7240) that refuses a body of which a part would have no effect. Without it,
+// the response has a HeaderWarning for each such part.
+const PreferStrict = "handling=strict"
 
 // HeaderUnseal has the passphrase or age identity for the secrets in an organization's file, in Base64.
 const HeaderUnseal = "X-Muster-Unseal"

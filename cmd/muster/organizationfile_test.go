@@ -85,7 +85,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 			t.Fatalf("%s was\n%s\nand is\n%s", name, was[name], is[name])
 		}
 	}
-	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host", "host 023", "-o", "json")
+	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host", "host 023", "-o", "json", "--show-secrets")
 	if !strings.Contains(shown, "s3cret-23") {
 		t.Errorf("a secret after the import: %s", shown)
 	}

@@ -12,19 +12,19 @@ type Application struct {
 	Name          string          `json:"name"`        // unique in the organization; required
 	Description   string          `json:"description"` // for people
 	Organization  string          `json:"organization"`
-	Locked        bool            `json:"locked" readonly:"true"` // it cannot be changed
-	Packages      []Package       `json:"packages"`               // packages to install
-	Services      []Service       `json:"services"`               // services to run, or to stop
-	Files         []File          `json:"files"`                  // files to write; their contents are uploaded with `muster file upload`
-	Directories   []Directory     `json:"directories"`            // directories to create
-	Trees         []Tree          `json:"trees"`                  // directories with everything in them; their contents are uploaded with `muster application tree upload`
-	Users         []UserResource  `json:"users"`                  // users of the machine
-	Groups        []GroupResource `json:"groups"`                 // groups of the machine
-	Repositories  []Repository    `json:"repositories"`           // sources of packages
-	Entries       []Entry         `json:"resources"`              // resources of all other collections and of plugins, applied in this order
-	Parameters    []Parameter     `json:"parameters"`             // settings that the templates use
-	Handlers      []Handler       `json:"handlers"`               // what to do when a setting changes, and when the application is installed or uninstalled
-	Compatibility []Compatibility `json:"compatibility"`          // operating systems that the application is made for; not enforced
+	Locked        bool            `json:"locked" readonly:"true"`                   // it cannot be changed
+	Packages      []Package       `json:"packages"`                                 // packages to install
+	Services      []Service       `json:"services"`                                 // services to run, or to stop
+	Files         []File          `json:"files" createonly:"muster file"`           // files to write; their contents are uploaded with `muster file upload`
+	Directories   []Directory     `json:"directories"`                              // directories to create
+	Trees         []Tree          `json:"trees"`                                    // directories with everything in them; their contents are uploaded with `muster application tree upload`
+	Users         []UserResource  `json:"users"`                                    // users of the machine
+	Groups        []GroupResource `json:"groups"`                                   // groups of the machine
+	Repositories  []Repository    `json:"repositories"`                             // sources of packages
+	Entries       []Entry         `json:"resources"`                                // resources of all other collections and of plugins, applied in this order
+	Parameters    []Parameter     `json:"parameters" createonly:"muster parameter"` // settings that the templates use
+	Handlers      []Handler       `json:"handlers"`                                 // what to do when a setting changes, and when the application is installed or uninstalled
+	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; not enforced
 	Handling
 
 	preserved

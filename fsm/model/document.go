@@ -185,8 +185,9 @@ func jsonValue(v reflect.Value) any {
 
 // field is a field of a struct with its JSON name.
 type field struct {
-	name  string
-	value reflect.Value
+	name     string
+	value    reflect.Value
+	readOnly bool
 }
 
 // fieldsOf appends the fields of a struct and of its embedded structs to list.
@@ -199,9 +200,9 @@ func fieldsOf(list []field, s reflect.Value) []field {
 			list = fieldsOf(list, s.Field(i))
 		case !f.IsExported() || name == "-":
 		case name == "":
-			list = append(list, field{f.Name, s.Field(i)})
+			list = append(list, field{f.Name, s.Field(i), false})
 		default:
-			list = append(list, field{name, s.Field(i)})
+			list = append(list, field{name, s.Field(i), strings.Contains(string(f.Tag), `readonly:"true"`)})
 		}
 	}
 	return list

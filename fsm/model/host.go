@@ -22,12 +22,12 @@ type Host struct {
 	Description  string    `json:"description"`
 	Organization string    `json:"organization"`
 	Environment  string    `json:"environment"`
-	Platform     *string   `json:"platform"`
-	Distribution *string   `json:"distribution"`
-	Labels       Labels    `json:"labels,omitempty"`                     // for selectors
-	RuleLabels   Labels    `json:"ruleLabels,omitempty" readonly:"true"` // labels that rules add
-	Applications []string  `json:"applications"`                         // names of its applications; an update ignores them
-	Settings     []Setting `json:"settings"`
+	Platform     *string   `json:"platform" createonly:"muster host platform set"`
+	Distribution *string   `json:"distribution" createonly:"muster host distribution set"`
+	Labels       Labels    `json:"labels,omitempty"`                                            // for selectors
+	RuleLabels   Labels    `json:"ruleLabels,omitempty" readonly:"true"`                        // labels that rules add
+	Applications []string  `json:"applications" createonly:"muster host install and uninstall"` // names of its applications; an update ignores them
+	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	State        HostState `json:"state,omitempty" readonly:"true"`
 	Sync         Sync      `json:"sync,omitempty" readonly:"true"`          // absent without a machine
 	Reason       string    `json:"reason,omitempty" readonly:"true"`        // why it is in this state, or READY but without its agent; "" if there is nothing to say
@@ -80,7 +80,7 @@ type ApplicationContext struct {
 	Application  string          `json:"application"`
 	Enabled      json.RawMessage `json:"enabled,omitempty"` // a string or boolean, stored as given
 	Services     []ServiceSwitch `json:"services"`          // overrides for the application's services
-	Settings     []Setting       `json:"settings"`
+	Settings     []Setting       `json:"settings" createonly:"muster setting"`
 	Organization string          `json:"organization"`
 	Environment  string          `json:"environment" readonly:"true"`
 	Host         string          `json:"host" readonly:"true"`

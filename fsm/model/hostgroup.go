@@ -17,7 +17,7 @@ type Hostgroup struct {
 	Description  string        `json:"description"`
 	Organization string        `json:"organization"`
 	Hosts        []GroupedHost `json:"hosts"` // its members
-	Settings     []Setting     `json:"settings"`
+	Settings     []Setting     `json:"settings" createonly:"muster setting"`
 }
 
 // HostgroupRow is the row of a host group.

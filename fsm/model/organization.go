@@ -17,7 +17,7 @@ type Organization struct {
 	Access       *Access   `json:"access,omitempty" readonly:"true"` // nil for callers without the right
 	Environments []string  `json:"environments" readonly:"true"`     // names of its environments
 	Groups       []string  `json:"groups" readonly:"true"`           // names of its groups
-	Settings     []Setting `json:"settings"`
+	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
 	DriftRule
 }
@@ -97,7 +97,7 @@ type Environment struct {
 	Description  string    `json:"description"`
 	Organization string    `json:"organization"`
 	Hosts        []string  `json:"hosts" readonly:"true"` // names of its hosts
-	Settings     []Setting `json:"settings"`
+	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	DriftRule
 }
 

@@ -18,9 +18,9 @@ type Platform struct {
 	Description  string      `json:"description"`
 	Organization string      `json:"organization"`
 	Driver       Driver      `json:"driver"`
-	Settings     []Setting   `json:"settings"`
-	Parameters   []Parameter `json:"parameters"` // the settings that its hosts can have
-	Files        []File      `json:"files"`      // its templates
+	Settings     []Setting   `json:"settings" createonly:"muster setting"`
+	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
+	Files        []File      `json:"files" createonly:"muster file"`           // its templates
 
 	preserved
 }
@@ -84,9 +84,9 @@ type Distribution struct {
 	Description  string      `json:"description"`
 	Organization string      `json:"organization"`
 	Locked       bool        `json:"locked" readonly:"true"` // it cannot be changed
-	Settings     []Setting   `json:"settings"`
-	Parameters   []Parameter `json:"parameters"` // the settings that its hosts can have
-	Files        []File      `json:"files"`      // its templates
+	Settings     []Setting   `json:"settings" createonly:"muster setting"`
+	Parameters   []Parameter `json:"parameters" createonly:"muster parameter"` // the settings that its hosts can have
+	Files        []File      `json:"files" createonly:"muster file"`           // its templates
 
 	preserved // url, documentation, license, price and others
 }

@@ -40,6 +40,23 @@ func DecodeYAML(text []byte) (any, error) {
 	return fromYAML(&doc, &left, 0)
 }
 
+// DecodeText decodes JSON or YAML. For text that is neither, the error is that of the format which it looks like.
+func DecodeText(text []byte) (any, error) {
+	rest, braced := bytes.CutPrefix(bytes.TrimSpace(text), []byte("{"))
+	if !braced {
+		return DecodeYAML(text)
+	}
+	v, notJSON := Decode(text)
+	if notJSON == nil {
+		return v, nil
+	}
+	v, err := DecodeYAML(text)
+	if err != nil && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) {
+		return nil, notJSON
+	}
+	return v, err
+}
+
 // jsonNumber matches a JSON number.
 func jsonNumber() *regexp.Regexp {
 	return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?$`)

@@ -2,7 +2,6 @@ package folder
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,10 +14,9 @@ import (
 
 // ApplyOptions are the options of Apply. The functions may be nil.
 type ApplyOptions struct {
-	Prune   bool                                     // delete objects and items that only the server has
-	Between func() error                             // called between two differences; an error ends Apply
-	Before  func(d *Difference)                      // called before each difference is applied
-	Plan    func(d *Difference, p *client.PlanError) // called for each write of a client with DryRun
+	Prune   bool                // delete objects and items that only the server has
+	Between func() error        // called between two differences; an error ends Apply
+	Before  func(d *Difference) // called before each difference is applied
 }
 
 // Apply applies the differences in order, and returns how many were applied. It stops at the first error, which names the object.
@@ -53,6 +51,8 @@ type applier struct {
 	how ApplyOptions
 	d   *Difference
 	tag string // tag of the checked object; "" after the first write
+
+	trial *trial // nil unless the writes are dry runs
 }
 
 func (a *applier) apply(ctx context.Context) error {
@@ -73,7 +73,7 @@ func (a *applier) apply(ctx context.Context) error {
 // checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the write.
 func (a *applier) checkUnchanged(ctx context.Context) error {
 	was := a.d.server
-	if was == nil || a.d.Action == Delete && (was.Type.Name == "hostgroup" || was.Type.Name == "orchestration") {
+	if was == nil || a.trial != nil || a.d.Action == Delete && (was.Type.Name == "hostgroup" || was.Type.Name == "orchestration") {
 		return nil // creating fails if the name is taken
 	}
 	now := newObject(was.Type, was.owner, was.name)
@@ -98,15 +98,12 @@ func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 	return a.tried(a.c.Call(ctx, op, nil))
 }
 
+// tried returns the error of a write, unless it belongs to a trial.
 func (a *applier) tried(err error) error {
-	var plan *client.PlanError
-	if !errors.As(err, &plan) {
+	if a.trial == nil {
 		return err
 	}
-	if a.how.Plan != nil {
-		a.how.Plan(a.d, plan)
-	}
-	return nil
+	return a.trial.judge(a.d, err)
 }
 
 // upload uploads a file or a picture.
@@ -124,7 +121,7 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	if o.Type.Single {
 		verb = ".set"
 	}
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.newDoc(a.org)); err != nil {
+	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.newDoc(a.org)); err != nil || a.trial != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -176,6 +173,9 @@ func (a *applier) update(ctx context.Context) error {
 		switch {
 		case f.extra, f.list == "", f.list == contentPart, f.list == treePart:
 		case f.list == "settings":
+			if was := items(a.d.server.Doc, f.list)[f.item]; was != nil && isUnknownSecret(item) {
+				item.SetValueForKey("value", was.Get("value")) // a mask keeps the value, too
+			}
 			settings = append(settings, item)
 		case items(a.d.server.Doc, f.list)[f.item] == nil:
 			err = a.call(ctx, o.op(f.list+".create", a.org), archive.WithoutMasks(item))

@@ -7,11 +7,13 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/aymanbagabas/go-udiff"
 
 	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/ordered"
 )
@@ -31,6 +33,7 @@ type Difference struct {
 	Fields []Field `json:"fields,omitempty"` // of an update
 
 	local, server *Object
+	all           []*Object // of the server, also outside of the compared part
 }
 
 // Field is one difference in an object. It never contains a secret.
@@ -87,7 +90,7 @@ func Compare(local, server *Tree) []Difference {
 		}
 		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
 		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
-			last = append(last, Difference{Action: Delete, Kind: o.Type.Title, Path: o.home, server: o})
+			last = append(last, Difference{Action: Delete, Kind: o.Type.Title, Path: o.home, server: o, all: server.all().Objects})
 		}
 	}
 	slices.Reverse(last)
@@ -98,6 +101,20 @@ func Compare(local, server *Tree) []Difference {
 func serverFields() []string {
 	return []string{"uuid", "version", "organization", "canonicalName", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs", "locked",
 		"nextRun", "lastRun", "lastError", "lastRollout", "lastResult"}
+}
+
+// isServerField reports whether the server sets a field of an item. The version of a package is a string, and is not such a field.
+func isServerField(key string, value any) bool {
+	_, text := value.(string)
+	return slices.Contains(serverFields(), key) && !(key == "version" && text)
+}
+
+// optionalFields are those for which false or 0 differs from no value.
+var optionalFields = sync.OnceValue(spec.OptionalFields)
+
+// isSetOnOneSide reports whether only one of two values of an optional field is set.
+func isSetOnOneSide(key string, a, b any) bool {
+	return (a == nil) != (b == nil) && optionalFields()[key]
 }
 
 // sent reports whether a field is compared and sent as a whole.
@@ -122,7 +139,7 @@ func fields(local, server *Object) []Field {
 			if !equal(a, b) && (a != nil || !isEmpty(b)) {
 				out = append(out, newField(Field{Name: key}, a, b))
 			}
-		case local.sent(key) && !matches(a, b):
+		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b)):
 			shownA, shownB := local.withoutSecrets(key, a), local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
 		}
@@ -191,7 +208,7 @@ func itemFields(list string, server, local *ordered.Object) []Field {
 		a, b := was[name], is[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		switch {
-		case list == "settings" && (isUnknownSecret(b) || a != nil && isUnknownSecret(a)):
+		case list == "settings" && a == nil && isUnknownSecret(b):
 		case a == nil:
 			out = append(out, newField(f, nil, withoutSecrets(b)))
 		case !matches(a, b):
@@ -214,7 +231,7 @@ func isSecret(item *ordered.Object) bool {
 // isUnknownSecret reports whether a setting is a secret without its value.
 func isUnknownSecret(setting *ordered.Object) bool {
 	v, ok := setting.ValueForKey("value")
-	return v == archive.Mask || isSecret(setting) && !ok
+	return v == archive.Mask || isSecret(setting) && !ok && isEmpty(setting.Get("link")) && isEmpty(setting.Get("property"))
 }
 
 // withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its value.
@@ -237,7 +254,7 @@ func withoutSecrets(v any) any {
 		out := ordered.New()
 		for _, key := range v.Keys() {
 			switch item := v.Get(key); {
-			case slices.Contains(serverFields(), key):
+			case isServerField(key, item):
 			case !isEmpty(item) && (isCredential(key) || key == "value" && (isSecret(v) || hiddenPair(v))):
 				out.SetValueForKey(key, archive.Mask)
 			default:
@@ -293,10 +310,10 @@ func matches(server, local any) bool {
 				return false
 			case isEntry, key == "risky":
 				return !equal(was, is)
-			case slices.Contains(serverFields(), key):
+			case isServerField(key, is) && isServerField(key, was):
 				return false
-			case key == "schema" && was == nil && !b.Has("name"): // a setting can have the schema of its parameter
-				return false
+			case isSetOnOneSide(key, was, is):
+				return true
 			case key == "value" || key == "schema":
 				return was != archive.Mask && is != archive.Mask && !equal(was, is)
 			}

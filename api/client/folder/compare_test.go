@@ -29,7 +29,7 @@ func TestFieldsThatDiffer(t *testing.T) {
 	for name, c := range map[string]struct{ kind, server, local, want string }{
 		"the same":              {"environment", `{"name":"x","description":"a","uuid":"1","version":3}`, `{"name":"x","description":"a","uuid":"2"}`, ""},
 		"absent stays":          {"environment", `{"name":"x","description":"a"}`, `{"name":"x"}`, ""},
-		"empty is nothing":      {"webhook", `{"name":"x","headers":[],"body":""}`, `{"name":"x","headers":null,"port":0}`, ""},
+		"empty is nothing":      {"webhook", `{"name":"x","headers":[],"body":""}`, `{"name":"x","headers":null,"paused":false}`, ""},
 		"another text":          {"environment", `{"description":"a"}`, `{"description":"b"}`, "description"},
 		"numbers by worth":      {"environment", `{"settings":[{"key":"a","value":1.50}]}`, `{"settings":[{"key":"a","value":1.5}]}`, ""},
 		"numbers beyond 2^53":   {"environment", `{"settings":[{"key":"a","value":9007199254740993}]}`, `{"settings":[{"key":"a","value":9007199254740992}]}`, "settings/a"},
@@ -40,7 +40,7 @@ func TestFieldsThatDiffer(t *testing.T) {
 		"a setting more":        {"environment", `{"settings":[{"key":"a","value":1}]}`, `{"settings":[]}`, "settings/a"},
 		"no settings given":     {"environment", `{"settings":[{"key":"a","value":1}]}`, `{}`, ""},
 		"a masked secret":       {"environment", `{"settings":[{"key":"a","value":"x","schema":{"secret":true}}]}`, `{"settings":[{"key":"a","value":"********"}]}`, ""},
-		"a secret left out":     {"environment", `{"settings":[{"key":"a","value":"x"}]}`, `{"settings":[{"key":"a","schema":{"secret":true}}]}`, ""},
+		"a secret left out":     {"environment", `{"settings":[{"key":"a","value":"x","schema":{"secret":true}}]}`, `{"settings":[{"key":"a","schema":{"secret":true}}]}`, ""},
 		"a file's mode":         {"application", `{"files":[{"name":"f","mode":"644","owner":"root"}]}`, `{"files":[{"name":"f","mode":"600"}]}`, "files/f"},
 		"a parameter's default": {"application", `{"parameters":[{"name":"p","key":"k","value":1}]}`, `{"parameters":[{"name":"p","key":"k","value":2}]}`, "parameters/p"},
 		"a list within":         {"application", `{"packages":[{"name":"a"},{"name":"b"}]}`, `{"packages":[{"name":"a"}]}`, "packages"},

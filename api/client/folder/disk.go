@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,7 +35,7 @@ func Read(dir string) (*Tree, error) {
 	if err = r.object(nil, org, archive.Definition, ""); errors.Is(err, fs.ErrNotExist) { // the folder has a part of an organization
 		part := newObject(org, nil, "")
 		part.Doc = ordered.New()
-		err = r.below(part, "")
+		err = cmp.Or(r.below(part, ""), r.noteIgnored(part, ""))
 	}
 	if err != nil {
 		return nil, err
@@ -97,7 +98,52 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 	if err := r.contents(o, folder); err != nil {
 		return err
 	}
-	return r.below(o, folder)
+	return cmp.Or(r.below(o, folder), r.noteIgnored(o, folder))
+}
+
+// noteIgnored records the entries of an object's folder that the layout has no place for. Hidden files and documentation do not count.
+func (r *reader) noteIgnored(o *Object, folder string) error {
+	known := []string{archive.Definition, archive.GroupsFile}
+	for name, has := range map[string]bool{
+		archive.ManifestFile: o.owner == nil, archive.QuotaFile: o.owner == nil, archive.PictureFile: o.Type.Picture,
+		archive.FilesFolder: o.Type.Files, archive.TreesFolder: o.Type.Name == "application", "instance.json": o.Type.Name == "host",
+	} {
+		if has {
+			known = append(known, name)
+		}
+	}
+	for _, t := range r.layout.Children(o.Type) {
+		if known = append(known, t.Path); t.Single {
+			known[len(known)-1] += ".json"
+		}
+	}
+	entries, err := r.list(cmp.Or(folder, "."))
+	for _, e := range entries {
+		name := e.Name()
+		if !slices.Contains(known, name) && name[0] != '.' && !strings.HasPrefix(name, "README") && !strings.HasPrefix(name, "LICENSE") {
+			r.tree.Ignored = append(r.tree.Ignored, path.Join(folder, name))
+		}
+	}
+	return err
+}
+
+// named adds the applications, the platform or the distribution that a host's document names, if they have no files.
+func (r *reader) named(host *Object, t model.Type) error {
+	if host.Type.Name != "host" || host.Doc.Get(t.Path) == nil {
+		return nil
+	}
+	r.tree.complete[collection(host, t)] = true
+	for _, name := range names(host.Doc.Get(t.Path)) {
+		if err := model.CheckName(t.NameField, name); err != nil {
+			return r.errorf(host.file, "%s", err)
+		}
+		o := newObject(t, host, name)
+		if o.Doc = ordered.New(); !r.seen[o.home] {
+			o.Doc.SetValueForKey(t.NameField, name)
+			r.seen[o.home], r.tree.Objects = true, append(r.tree.Objects, o)
+		}
+	}
+	return nil
 }
 
 // checkList refuses a list with missing or duplicate names.
@@ -126,19 +172,22 @@ func (r *reader) below(owner *Object, folder string) error {
 			err := r.object(owner, t, at+".json", "")
 			if v, ok := owner.Doc.ValueForKey(t.NameField); errors.Is(err, fs.ErrNotExist) {
 				r.tree.complete[collection(owner, t)] = ok && (v == nil || v == "") // the owner's document says that there is none
-			} else if err != nil {
+				err = r.named(owner, t)
+			}
+			if err != nil {
 				return err
 			}
 			continue
 		}
 		entries, err := r.list(at)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue
+			err = r.named(owner, t)
+		} else if err == nil {
+			r.tree.complete[collection(owner, t)] = true
 		}
 		if err != nil {
 			return err
 		}
-		r.tree.complete[collection(owner, t)] = true
 		for _, e := range entries {
 			if err := r.entry(owner, t, path.Join(at, e.Name()), e); err != nil {
 				return err

@@ -1,13 +1,14 @@
 package folder
 
 import (
+	"cmp"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/filetree"
 	"github.com/muster-hq/muster/internal/ordered"
@@ -38,14 +39,14 @@ func newObject(t model.Type, owner *Object, name string) *Object {
 	return o
 }
 
-// MisspelledField returns a field of the document whose name differs slightly from a known field; "" if there is none. The server
-// would ignore it, and the folder would always differ.
-func (o *Object) MisspelledField() string {
-	verb := ".create"
-	if o.Type.Single {
-		verb = ".set"
-	}
-	return spec.MisspelledField(o.Type.Route+verb, o.Doc)
+// UnusedParts returns a message for each part of the document that would have no effect.
+func (o *Object) UnusedParts() []string {
+	return model.UnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(o.Doc))
+}
+
+// within reports whether the object is another one, or belongs to it.
+func (o *Object) within(other *Object) bool {
+	return o != nil && (o == other || o.owner.within(other))
 }
 
 // Path returns the object's path in the layout, like "environments/Dev/hosts/web1"; "" for the organization.
@@ -103,8 +104,13 @@ type Tree struct {
 	Organization string
 	Renamed      bool            // it was written of another organization
 	Objects      []*Object       // in the order of creation
+	Ignored      []string        // files in the folder that describe nothing
+	whole        *Tree           // of which Only has made this a part; nil if it is the whole
 	complete     map[string]bool // the collections of which the tree has all objects
 }
+
+// all returns the tree with what Only has left out.
+func (t *Tree) all() *Tree { return cmp.Or(t.whole, t) }
 
 // byPath returns the objects by path.
 func (t *Tree) byPath() map[string]*Object {
@@ -123,7 +129,12 @@ func (t *Tree) Only(paths ...string) *Tree {
 	within := func(path string) bool {
 		return slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/") })
 	}
-	out := &Tree{Organization: t.Organization, Renamed: t.Renamed, complete: maps.Clone(t.complete)}
+	out := &Tree{Organization: t.Organization, Renamed: t.Renamed, whole: t.all(), complete: maps.Clone(t.complete)}
+	for _, file := range t.Ignored {
+		if within(file) {
+			out.Ignored = append(out.Ignored, file)
+		}
+	}
 	for _, o := range t.Objects {
 		if within(o.home) {
 			out.Objects = append(out.Objects, o)
@@ -131,6 +142,11 @@ func (t *Tree) Only(paths ...string) *Tree {
 	}
 	maps.DeleteFunc(out.complete, func(path string, _ bool) bool { return !within(strings.Trim(path, "/")) })
 	return out
+}
+
+// HasCollection reports whether the tree has all objects of some collection, even if there are none.
+func (t *Tree) HasCollection() bool {
+	return slices.Contains(slices.Collect(maps.Values(t.complete)), true)
 }
 
 // Pause pauses the jobs, webhooks and notification channels, for a copy of the organization. It returns their paths.
@@ -154,18 +170,25 @@ func (t *Tree) Rename(org string) {
 	t.Renamed, t.Organization = t.Organization != "", org
 }
 
-// MayHoldSecrets reports whether a document has the value of a secret. Then it must be compared with an answer that has secrets, too.
-func (t *Tree) MayHoldSecrets() bool {
-	for _, o := range t.Objects {
-		for _, list := range []string{"settings", "parameters"} {
-			for _, item := range items(o.Doc, list) {
-				if v, ok := item.ValueForKey("value"); ok && isSecret(item) && v != archive.Mask {
-					return true
-				}
-			}
+// Concerns reports whether the tree describes a host, or something that the host uses.
+func (t *Tree) Concerns(h model.HostSummary) bool {
+	return slices.ContainsFunc(t.Objects, func(o *Object) bool {
+		hasSettings := !isEmpty(o.Doc.Get("settings"))
+		switch o.Type.Name {
+		case "organization":
+			return hasSettings
+		case "environment":
+			return hasSettings && o.name == h.Environment
+		case "application":
+			return slices.Contains(h.Applications, o.name)
+		case "hostgroup":
+			members, _ := o.Doc.Get("hosts").([]any)
+			return hasSettings && slices.ContainsFunc(members, func(m any) bool { return field(m, "environment") == h.Environment && field(m, "host") == h.Name })
+		case "context":
+			o = o.owner
 		}
-	}
-	return false
+		return o.Type.Name == "host" && o.name == h.Name && o.owner.name == h.Environment
+	})
 }
 
 // Masked returns the paths of the masked secrets, like "environments/Dev settings/password".

@@ -10,7 +10,7 @@ func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
 	r.install(daemonApplication, "conf", "described")
 	const corrections = `journalctl -o cat -u muster-agent | sed -n 's/.*a correction ended.*"collection":"\([a-z]*\).*/\1/p' | xargs`
 	show := []string{"host", "show", host, "-o", "wide"}
-	r.muster("drift", "mode", "enforce", "-E", "")
+	r.muster("drift", "mode", "enforce", "--no-environment")
 	r.muster("drift", "mode", "--application", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
 	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"), "77")
 	r.contains(r.musterFails("drift", "mode", "report", "--application", "daemon", "--resource", "conf"), "it has: packages/daemon, files/conf")
@@ -63,7 +63,7 @@ func TestDriftModesSurviveExportAndImport(t *testing.T) {
 	r := startNode(t)
 	r.muster("host", "create", host, "--drift", "report-only")
 	r.muster("drift", "mode", "--attempts", "77")
-	r.muster("drift", "mode", "--backoff", "88s", "-E", "")
+	r.muster("drift", "mode", "--backoff", "88s", "--no-environment")
 	r.contains(r.musterFails("drift", "mode", "enforce", "--host", ""), "--host is empty")
 	r.contains(r.musterFails("drift", "mode", host), "is no mode")
 	r.muster("organization", "export", r.site.Org, "--file", "all.muster")

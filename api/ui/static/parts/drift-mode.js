@@ -17,7 +17,7 @@ const fields = {
 
 /** Opens the form for the mode of the object at `path`. `flags` name it on the command line; with `org` alone it is the organization. */
 export function editDriftMode(name, path, flags) {
-  const noEnvironment = flags.env || flags.application ? "" : " -E ''";
+  const noEnvironment = flags.env || flags.application ? "" : " --no-environment";
   openEdit({
     title: `Drift mode of ${name}`,
     path,

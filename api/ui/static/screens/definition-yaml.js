@@ -12,6 +12,7 @@ import { SaveText } from "../parts/text-edit.js";
 
 const SET_BY_SERVER = ["uuid", "version", "organization", "locked", "canPull", "canPush"];
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
+const STRICT = { Prefer: "handling=strict" }; // the server refuses unknown fields
 
 const authored = (object) => Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
 
@@ -48,7 +49,7 @@ export default function DefinitionYAML({ org, kind, name, path, doc, source, wri
   const edit = useEdit(`${path} yaml`, current, { schemaOf: (text) => ({ secret: maySpill(text, shown) }) });
   const parsed = fromYAML(edit.value);
   const error = parsed.error ?? faultOf(parsed.value, shown);
-  const request = error ? null : { method: "PUT", path, body: bodyOf(parsed.value, shown) };
+  const request = error ? null : { method: "PUT", path, headers: STRICT, body: bodyOf(parsed.value, shown) };
   return html`
     <${Card} class="workbench" title="${name}.yaml" note=${edit.dirty && "Draft"} actions=${html`<${CopyButton} text=${edit.value} />`}>
       <div class="panes">

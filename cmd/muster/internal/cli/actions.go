@@ -75,7 +75,7 @@ func contextAction(s *session, a *model.HostAction) error {
 	if a.Action == "configure" && s.text("file") == "" {
 		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 	}
-	doc, err := s.readDocument()
+	doc, err := s.readDocument("host.applications.create")
 	if err != nil {
 		return err
 	}

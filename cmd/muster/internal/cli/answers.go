@@ -189,9 +189,6 @@ func waiverText(w *model.Waiver, exceeded bool) string {
 }
 
 func reapplyDrift(s *session) error {
-	if len(s.args) > 1 && s.args[1] == "" { // as from a variable that is not set
-		return usagef("RESOURCE is empty: name one, or leave it out for all")
-	}
 	c := command{route: "host.drift.reapply", extra: len(s.args) - 1, waits: waitsForHost}
 	c.request = func(s *session, op *client.Op) error {
 		op.Query.Set("resource", strings.Join(s.args[1:], ""))

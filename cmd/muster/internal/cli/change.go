@@ -39,7 +39,7 @@ func changeCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("skip-interrupted", false, "skip the interrupted task, as if it was done")
 			}},
-		{use: "wait", short: "Wait until no change of the host is pending", route: "host.changes.list", waits: waitsItself, send: waitForChanges,
+		{use: "wait", short: "Wait until no change of the host is pending", route: "host.changes.list", waits: waitsItself, run: waitForChanges,
 			flags: func(f *pflag.FlagSet) {
 				f.Int("after", 0, "wait for changes after this number, also if they are processed already")
 			}},
@@ -120,12 +120,20 @@ func showChange(s *session, op client.Op) error {
 }
 
 // waitForChanges waits for the changes after a number, or else from the first pending one, so that earlier failures do not count.
-func waitForChanges(s *session, op client.Op) error {
+func waitForChanges(s *session) error {
+	op := client.Op{Name: "host.changes.list"}
+	err := s.fill(&op, nil)
+	if err == nil {
+		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
+	}
+	if err != nil {
+		return err
+	}
 	after, err := s.cmd.Flags().GetInt("after")
 	if err == nil && !s.cmd.Flags().Changed("after") {
-		var pending spec.ChangeList
-		if pending, err = s.cl.ListChanges(s.ctx, op.Params["org"], op.Params["env"], op.Params["host"]); len(pending.Items) > 0 {
-			after = pending.Items[0].OrderNum - 1
+		var pending []model.ChangeView
+		if pending, err = client.List[model.ChangeView](s.ctx, s.cl, op); len(pending) > 0 {
+			after = pending[0].OrderNum - 1
 		} else if err == nil {
 			after, err = s.cl.LastChange(s.ctx, op.Params)
 		}

@@ -13,9 +13,9 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
 	stop := sh.agent("")
 	sh.ok("host install web1 web --wait")
-	sh.ok("setting set greeting hello --environment= --wait")
+	sh.ok("setting set greeting hello --no-environment --wait")
 	sh.ok("setting set greeting hi --wait")
-	sh.ok("setting set unrelated 1 --environment=")
+	sh.ok("setting set unrelated 1 --no-environment")
 	sh.ok("file upload motd " + sh.file("new.ftl", "now ${greeting!}\n") + " --application web")
 	sh.ok("change wait --host web1")
 	stop()

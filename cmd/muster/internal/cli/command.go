@@ -31,6 +31,7 @@ type command struct {
 	columns []model.Column                       // of the response; nil prints nothing
 	list    bool                                 // the response is a list
 	raw     bool                                 // print the response unchanged
+	secrets bool                                 // it prints secrets with --show-secrets, which follows from the route for most commands
 	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
 
 	run      func(s *session) error // instead of calling the route
@@ -112,6 +113,13 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 			pathFlag(cmd.PersistentFlags(), param)
 		}
 	}
+	if c.secrets || c.route != "" && routeNamed(c.route, "").MasksSecrets() {
+		showSecretsFlag(cmd.Flags())
+	}
+	if top && c.access == asUser {
+		connectionFlags(cmd.PersistentFlags())
+	}
+	watchFlags(cmd)
 	return cmd
 }
 
@@ -189,9 +197,15 @@ func (c command) execute(s *session) (err error) {
 	if err := s.checkForm(); err != nil {
 		return err
 	}
-	for name, values := range s.waves() {
-		if values[0] == "" { // as from a variable that is not set
-			return usagef("--%s is empty: give a value, or leave the flag out", name)
+	if err := s.checkInput(); err != nil {
+		return err
+	}
+	if !c.raw {
+		s.text("output") // only now it counts as read
+	}
+	if c.access == offline {
+		if err := s.refuseDryRun(); err != nil {
+			return err
 		}
 	}
 	host, err := c.takeHost(s)
@@ -221,11 +235,16 @@ func (c command) execute(s *session) (err error) {
 		err = c.call(s)
 	}
 	s.noteWaves()
-	all := s.on("wait") && (selects || c.waits == waitsForAll || c.waits == waitsForRollout)
+	all := (selects || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
 	if all && (err == nil || errors.Is(err, errDifferences)) {
-		if failed := s.waitForRollout(); failed != nil {
-			err = failed
+		failed := s.waitForRollout()
+		if failed == nil {
+			failed = s.waitForExpected()
 		}
+		err = cmp.Or(failed, err)
+	}
+	if err == nil || errors.Is(err, errDifferences) {
+		s.noteUnusedFlags()
 	}
 	return s.printPlan(s.proposeHost(host, err))
 }
@@ -235,6 +254,11 @@ func (c command) call(s *session) error {
 	op, err := c.operation(s)
 	if err != nil {
 		return err
+	}
+	if op.Params["host"] != "" && (s.peek("wait") == "true" || s.peek("follow") == "true" || op.Name == "hosts.pause") {
+		if op.Params, err = s.cl.PinHost(s.ctx, op.Params); err != nil {
+			return err
+		}
 	}
 	follow := c.waits == waitsForHost && s.on("wait")
 	newest := 0
@@ -254,6 +278,9 @@ func (c command) print(s *session, op client.Op) error {
 	answer, err := c.printAnswer(s, op)
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
+	}
+	if err == nil && strings.HasSuffix(op.Name, ".content.set") && !s.rollout.HasChanges() {
+		s.expectDescription(op) // the same content may have failed before
 	}
 	if op.Name == "jobs.run" {
 		s.noteSkippedJob(answer)
@@ -327,7 +354,10 @@ func (s *session) fill(op *client.Op, args []string) error {
 			op.Query.Set(p.Name, "false")
 		}
 	}
-	s.cmd.Flags().Visit(func(f *pflag.Flag) {
+	if route.MasksSecrets() && !s.on("show-secrets") {
+		op.Query.Set("obfuscate", "true")
+	}
+	s.eachGiven(func(f *pflag.Flag) {
 		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) {
 			op.Query.Set(name, f.Value.String())
 		}

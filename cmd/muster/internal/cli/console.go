@@ -22,7 +22,7 @@ func consoleCommands() []command {
 			example: "  muster machine provision web1 && muster machine console web1 --follow",
 			flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") }},
 		{use: "screen HOST PATH", short: "Write a screenshot of a host's machine to a path, as PNG (- writes standard output)",
-			route: "host.machine.screen.show", extra: 1, send: download, example: "  muster machine screen web1 web1.png -O acme -E Dev"},
+			route: "host.machine.screen.show", extra: 1, raw: true, send: download, example: "  muster machine screen web1 web1.png -O acme -E Dev"},
 	}
 }
 

@@ -227,3 +227,8 @@ func TestOtherNamesOfStandardOutputAreRecognized(t *testing.T) {
 		}
 	}
 }
+
+// write replaces the stored logins.
+func (c contexts) write(env func(string) string) error {
+	return updateContexts(env, func(all *contexts) error { *all = c; return nil })
+}

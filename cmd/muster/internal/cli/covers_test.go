@@ -135,6 +135,11 @@ func commandLines(file string) map[string]string {
 	}
 	lines["trees.content.show"] = "muster application tree download x -" + settingsAt("application")
 	lines["trees.content.set"] = "muster application tree upload x " + file + settingsAt("application")
+	for row, line := range lines {
+		if strings.Contains(line, " update x") {
+			lines[row] += " -f " + file
+		}
+	}
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)
@@ -280,7 +285,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
 		"MUSTER_ORGANIZATION": "o"}
-	file := sh.file("file", "name: x\n")
+	file := sh.file("file", "{}\n")
 	lines, without := commandLines(file), uncovered()
 	seen := 0
 	for _, route := range spec.Routes() {
@@ -318,7 +323,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
 		"MUSTER_ORGANIZATION": "o"}
-	lines, without := commandLines(sh.file("file", "name: x\n")), uncovered()
+	lines, without := commandLines(sh.file("file", "{}\n")), uncovered()
 	tried := map[string]bool{}
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")

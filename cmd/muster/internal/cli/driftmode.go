@@ -24,7 +24,7 @@ const driftModeHelp = `Show or set what agents do about drift. MODE is one of:
   inherit      state no mode on this level
 
 The most specific level wins: resource, application, host, environment, organization. The flags name the level; without any it is
-the current environment, and with -E '' the organization. Agents follow within seconds, and nothing is applied again.
+the current environment, and with --no-environment the organization. Agents follow within seconds, and nothing is applied again.
 
 With --host, the command shows the mode of each resource and where it comes from.`
 
@@ -35,6 +35,7 @@ func driftModeCommand() command {
 			"  muster drift mode --host web1",
 		flags: func(f *pflag.FlagSet) {
 			pathFlag(f, "host")
+			noEnvironmentFlag(f)
 			f.String("application", "", "the application, on all its hosts")
 			f.String("resource", "", "with --application: one of its resources, as COLLECTION/NAME")
 			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")
@@ -90,11 +91,6 @@ func (s *session) setDriftRule(level string, show client.Op, patch map[string]an
 }
 
 func driftLevel(s *session) (string, error) {
-	for _, name := range []string{"host", "application", "resource"} {
-		if s.cmd.Flags().Changed(name) && s.text(name) == "" { // as from a variable that is not set
-			return "", usagef("--%s is empty: give a value, or leave the flag out", name)
-		}
-	}
 	switch application := s.text("application") != ""; {
 	case application && s.text("host") != "":
 		return "", usagef("give --application or --host: the mode of an application applies on all its hosts")

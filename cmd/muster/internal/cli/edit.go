@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/ordered"
 )
@@ -25,7 +25,7 @@ at the top. If the object has changed on the server, nothing is done, the exit s
 // edit changes an object in an editor, until the server accepts it or the text is unchanged.
 func (n noun) edit(s *session) error {
 	show, update := client.Op{Name: n.Route + ".show"}, client.Op{Name: n.Route + ".update"}
-	if err := errors.Join(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
+	if err := cmp.Or(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
 		return err
 	}
 	var doc json.RawMessage
@@ -78,10 +78,7 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	if !ok {
 		return usagef("the text must be one object, with a line for each field")
 	}
-	if slip := spec.MisspelledField(op.Name, doc); slip != "" {
-		return usagef("%s", slip)
-	}
-	op.Body = doc
+	op.Body, op.Strict = doc, true
 	return command{columns: n.Command.Columns}.print(s, op)
 }
 

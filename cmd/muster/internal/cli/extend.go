@@ -35,7 +35,7 @@ func (n noun) extend(c *command) {
 	}
 	switch n.Name {
 	case "organization":
-		c.alias = "org"
+		c.alias, c.sub[create].waits = "org", waitsNot // a new one has no hosts
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
@@ -75,13 +75,13 @@ func (n noun) extend(c *command) {
 	case "file":
 		c.in = []string{"plat", "dist"}
 		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload, waits: waitsForAll},
-			command{use: "download FILE PATH", short: "Write a file's template to a path (- writes standard output)", route: "files.content.show", level: n.level, extra: 1, send: download})
+			command{use: "download FILE PATH", short: "Write a file's template to a path (- writes standard output)", route: "files.content.show", level: n.level, extra: 1, raw: true, send: download})
 	case "parameter":
 		c.in = []string{"plat", "dist"}
 	case "setting":
 		extendSetting(n, c)
 	case "group":
-		c.in = []string{"env", "host"}
+		c.in, c.flags = []string{"env", "host"}, noEnvironmentFlag
 		c.sub = append(groupCommands(n), c.sub[0], c.sub[1], typeCommand("invitation", "environment", "host"))
 	case "applicationkey":
 		c.sub = append(c.sub, command{use: "reset " + name, short: "Make a new token", route: "applicationkeys.reset", columns: cols})

@@ -28,7 +28,7 @@ left out. Links and devices are refused.`,
 				route:   "trees.content.set", extra: 1, send: uploadTree, waits: waitsForAll},
 			{use: "download TREE PATH", short: "Write a tree's content to a tar.gz archive (- writes standard output)",
 				example: "  muster application tree download site site.tar.gz --application web",
-				route:   "trees.content.show", extra: 1, send: download},
+				route:   "trees.content.show", extra: 1, raw: true, send: download},
 		}}
 }
 

@@ -19,7 +19,7 @@ import (
 // fleetHostCommands returns the subcommands of host that ask about many hosts.
 func fleetHostCommands() []command {
 	return []command{
-		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts,
+		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts, secrets: true,
 			long: "List the hosts that a selector matches in the whole organization, the most urgent first: see muster help selectors.\n" +
 				"Without a selector, list those of the current environment, or all if there is none. -o json and -o yaml then print\n" +
 				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.",

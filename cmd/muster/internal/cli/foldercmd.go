@@ -60,7 +60,7 @@ stays. One file that holds a whole organization, with sealed secrets: muster org
 published client. If an object exists and differs, nothing is done, unless --skip-conflicts is given. To change
 existing objects, use muster apply.
 
-Secrets whose values are not in the folder are not created.`,
+Secrets whose values are not in the folder are named, and not created.`,
 			example: "  muster import ./acme\n  muster import ./acme -O acme-copy\n  muster import ./demo-apps --only applications/wordpress -O acme",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("skip-conflicts", false, "skip objects that exist and differ")
@@ -76,10 +76,13 @@ only the server sets are ignored. Secrets are not shown.`,
 		{use: "apply -f DIR", short: "Apply a folder to the server", run: applyFolder, in: []string{"org"}, waits: waitsForAll,
 			long: `Apply a folder, in the layout of muster export, to the server: create missing objects, and update those that differ.
 With --prune also delete objects that only the server has, in collections that have a folder, and in lists that the documents
-have. For example, a folder without environments/ deletes no environment. Secrets that are not in the folder remain.
+have. For example, a folder without environments/ deletes no environment. Secrets and hosts with machines are never pruned.
 
+Before the first write, each step is tried, and nothing is done if one is known to fail, or if a masked secret is not on the server.
 --dry-run shows the differences and how each would change hosts, and writes nothing. It cannot show the effect of a step that
 depends on an earlier one, like a host in an environment that does not exist yet.
+
+With --wait the exit status is 0 only if the hosts have what the folder says, even if there was nothing to write.
 
 With --batch, --max-failures or --canary, each object must have reached its hosts before the next is written.
 
@@ -110,35 +113,63 @@ func (s *session) readFolder(dir string) (*folder.Tree, error) {
 	if org != tree.Organization {
 		tree.Rename(org)
 	}
+	if err := s.checkOnly(tree); err != nil {
+		return nil, err
+	}
 	tree = tree.Only(s.list("only")...)
 	for _, o := range tree.Objects {
-		if slip := o.MisspelledField(); slip != "" {
-			return nil, usagef("%s in %s: %s", o.Title(), dir, slip)
+		if unused := o.UnusedParts(); unused != nil {
+			return nil, usagef("%s in %s: %s", o.Title(), dir, strings.Join(unused, "; "))
 		}
 	}
 	return tree, nil
 }
 
-// differences compares a folder with the server, after prepare has changed the folder.
-func (s *session) differences(dir string, prepare ...func(local *folder.Tree)) (org string, all []folder.Difference, err error) {
-	local, err := s.readFolder(dir)
-	if err != nil {
-		return "", nil, err
+// comparison is a folder compared with the server.
+type comparison struct {
+	local   *folder.Tree
+	all     []folder.Difference
+	missing []string // secrets whose values neither has
+}
+
+// compare compares a folder with the server, after prepare has changed the folder. It warns of what has no effect.
+func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c comparison, err error) {
+	if c.local, err = s.readFolder(dir); err != nil {
+		return c, err
 	}
 	for _, f := range prepare {
-		f(local)
+		f(c.local)
 	}
-	server, err := s.fetchFolder(local.Organization, local.MayHoldSecrets())
-	if model.CodeOf(err) == model.NotFound {
-		server, err = nil, nil
+	server, err := s.fetchFolder(c.local.Organization, false)
+	if err == nil && folder.NeedsSecrets(c.local, server) {
+		server, err = s.fetchFolder(c.local.Organization, true)
 	}
-	if err != nil {
-		return "", nil, err
-	}
-	if server != nil {
+	switch {
+	case model.CodeOf(err) == model.NotFound:
+		server = nil
+	case err != nil:
+		return c, err
+	default:
 		server = server.Only(s.list("only")...)
 	}
-	return local.Organization, folder.Compare(local, server), nil
+	warnings, err := folder.Check(c.local, server)
+	if err != nil {
+		return c, usageError(err)
+	}
+	s.noteWarnings(warnings)
+	c.all, c.missing = folder.Compare(c.local, server), folder.MissingSecrets(c.local, server)
+	return c, nil
+}
+
+// checkOnly returns an error if a path in --only names nothing that the folder describes.
+func (s *session) checkOnly(tree *folder.Tree) error {
+	for _, path := range s.list("only") {
+		part := tree.Only(path)
+		if len(part.Objects) == 0 && !part.HasCollection() {
+			return usagef("--only %s: nothing is described there: give the path of an object or a collection, like applications/web", path)
+		}
+	}
+	return nil
 }
 
 func (s *session) fetchFolder(org string, secrets bool) (*folder.Tree, error) {
@@ -149,16 +180,19 @@ func (s *session) fetchFolder(org string, secrets bool) (*folder.Tree, error) {
 
 func exportFolder(s *session) error {
 	params := map[string]string{}
-	if err := s.named("org", params); err != nil {
+	if err := cmp.Or(s.refuseDryRun(), s.named("org", params)); err != nil {
 		return err
 	}
 	tree, err := s.fetchFolder(params["org"], s.on("with-secrets"))
 	if err != nil {
 		return err
 	}
-	if tree = tree.Only(s.list("only")...); len(tree.Objects) == 0 {
-		return model.Errorf(model.NotFound, "there is nothing at %s", strings.Join(s.list("only"), ", "))
+	for _, path := range s.list("only") {
+		if len(tree.Only(path).Objects) == 0 {
+			return model.Errorf(model.NotFound, "there is nothing at %s", path)
+		}
 	}
+	tree = tree.Only(s.list("only")...)
 	if err := tree.Write(s.args[0], s.on("force"), s.on("with-secrets")); err != nil {
 		return err
 	}
@@ -170,7 +204,7 @@ func exportFolder(s *session) error {
 
 func importFolder(s *session) error {
 	var pausable, paused, conflicts []string
-	org, all, err := s.differences(s.args[0], func(local *folder.Tree) {
+	c, err := s.compare(s.args[0], func(local *folder.Tree) {
 		if local.Renamed {
 			pausable = local.Pause()
 		}
@@ -179,7 +213,7 @@ func importFolder(s *session) error {
 		return err
 	}
 	var create []folder.Difference
-	for _, d := range all {
+	for _, d := range c.all {
 		if d.Action == folder.Create {
 			create = append(create, d)
 			if slices.Contains(pausable, d.Path) {
@@ -189,23 +223,31 @@ func importFolder(s *session) error {
 			conflicts = append(conflicts, d.Title())
 		}
 	}
-	if len(conflicts) > 0 && !s.on("skip-conflicts") {
+	if !s.on("skip-conflicts") && len(conflicts) > 0 {
 		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: see muster diff, and give --skip-conflicts to leave them unchanged, or use muster apply",
 			oneLine(strings.Join(conflicts, ", ")))
 	}
-	if err := s.apply(org, create); err != nil {
+	if err := s.apply(c.local.Organization, create); err != nil {
 		return err
 	}
+	s.noteMissing(c.missing)
 	s.notePaused(paused)
 	return nil
 }
 
-func diffFolder(s *session) error {
-	_, all, err := s.differences(s.args[0])
-	if err == nil {
-		err = s.printDifferences(all)
+func (s *session) noteMissing(secrets []string) {
+	for _, name := range secrets {
+		s.note("%s", oneLine("warning: neither the folder nor the server has the value of the secret "+name))
 	}
-	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
+}
+
+func diffFolder(s *session) error {
+	c, err := s.compare(s.args[0])
+	if err == nil {
+		s.noteMissing(c.missing)
+		err = s.printDifferences(c.all)
+	}
+	if err == nil && s.on("detailed-exitcode") && len(c.all) > 0 {
 		return errDifferences
 	}
 	return err
@@ -215,11 +257,21 @@ func applyFolder(s *session) error {
 	if s.text("file") == "" {
 		return usagef("which folder? give -f DIR")
 	}
-	org, all, err := s.differences(s.text("file"))
+	c, err := s.compare(s.text("file"))
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(d folder.Difference) bool { return d.Extra() && !s.on("prune") })
+	if c.missing != nil {
+		return model.Errorf(model.Conflict, "the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
+			"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
+	}
+	all, kept, err := folder.Deletable(c.all, s.on("prune"))
+	if err != nil {
+		return err
+	}
+	s.noteWarnings(kept)
+	org := c.local.Organization
+	s.expected = &expectation{org: org, concerns: c.local.Concerns, withDrift: true}
 	if s.on("dry-run") || s.whole() {
 		if err := s.printDifferences(all); err != nil {
 			return err
@@ -240,6 +292,11 @@ func (s *session) apply(org string, all []folder.Difference) error {
 		return s.tryApply(org, all)
 	}
 	line, n := newStatusLine(s.cmd.ErrOrStderr()), 0
+	line.set("trying each step")
+	err := folder.Try(s.ctx, s.cl, org, all, s.on("prune"), nil)
+	if line.clear(); err != nil {
+		return fmt.Errorf("%w; nothing was done", err)
+	}
 	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(&line), Before: func(d *folder.Difference) {
 		n++
 		line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
@@ -263,16 +320,21 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	return err
 }
 
-// tryApply prints the plans of the updates that would change hosts.
+// tryApply prints the plans of the steps that would change hosts.
 func (s *session) tryApply(org string, all []folder.Difference) error {
-	update := slices.DeleteFunc(all, func(d folder.Difference) bool { return d.Action == folder.Create })
 	var b strings.Builder
-	_, err := folder.Apply(s.ctx, s.cl, org, update, folder.ApplyOptions{Prune: s.on("prune"), Plan: func(d *folder.Difference, p *client.PlanError) {
-		if p.Plan.Count > 0 && s.tabular() {
+	var untried *folder.Difference
+	err := folder.Try(s.ctx, s.cl, org, all, s.on("prune"), func(d *folder.Difference, p *client.PlanError) {
+		switch {
+		case !s.tabular():
+		case p == nil && d != untried:
+			untried = d
+			fmt.Fprintf(&b, "\n%s depends on an earlier step, so its plan is not complete.\n", oneLine(d.Title()))
+		case p != nil && p.Plan.Count > 0:
 			fmt.Fprintf(&b, "\n%s. ", oneLine(d.Title()))
 			writePlan(&b, &p.Plan)
 		}
-	}})
+	})
 	if _, werr := io.WriteString(s.w, b.String()); werr != nil {
 		return werr
 	}

@@ -178,7 +178,7 @@ func TestApply(t *testing.T) {
 	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("afterwards: %d %s", code, got)
 	}
-	if got := sh.ok("setting show word -E Dev -o json"); !strings.Contains(got, "planted-secret") {
+	if got := sh.ok("setting show word -E Dev -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
 		t.Errorf("the secret that is not in the folder: %s", got)
 	}
 	if err := os.RemoveAll(filepath.Join(dir, "environments")); err != nil {
@@ -294,7 +294,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 		}
 	}
 	sh.ok("import " + out + " -O copy")
-	for _, line := range []string{"parameter show Password --application vault -O copy -o json", "notification webhook show hook -O copy -o json"} {
+	for _, line := range []string{"parameter show Password --application vault -O copy -o json --show-secrets", "notification webhook show hook -O copy -o json --show-secrets"} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
 			t.Errorf("%s: %s", line, got)
 		}
@@ -302,7 +302,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	if got := sh.ok("apply -f " + out); got != "" { // the masks leave what is there
 		t.Errorf("applying the export does %s", got)
 	}
-	if got := sh.ok("parameter show Password --application vault -o json"); !strings.Contains(got, "planted-other") {
+	if got := sh.ok("parameter show Password --application vault -o json --show-secrets"); !strings.Contains(got, "planted-other") {
 		t.Errorf("the default after all that: %s", got)
 	}
 }

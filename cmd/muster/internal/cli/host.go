@@ -25,7 +25,7 @@ func fileFlag(help string) func(f *pflag.FlagSet) {
 // name, and --file the rest.
 func attach(field string) func(s *session, op *client.Op) error {
 	return func(s *session, op *client.Op) error {
-		doc, err := s.readDocument()
+		doc, err := s.readDocument(op.Name)
 		if err == nil {
 			doc[field] = s.args[1]
 			op.Body = doc
@@ -79,7 +79,8 @@ func hostApplicationCommand() command {
 				if s.text("file") == "" {
 					return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 				}
-				op.Body, err = s.readDocument()
+				op.Strict = true
+				op.Body, err = s.readDocument(op.Name)
 				return err
 			}},
 	}}

@@ -22,7 +22,7 @@ func (c command) takeHost(s *session) (string, error) {
 	if flags.Lookup("environment") == nil || flags.Changed("query") {
 		return "", nil
 	}
-	given := s.text("host")
+	given := s.peek("host")
 	isArgument := c.route != "" && len(s.args) > 0 && takesHost(c.use)
 	if isArgument {
 		given = s.args[0]

@@ -76,6 +76,7 @@ func jobFlags(f *pflag.FlagSet) {
 	queryFlag(f)
 	waveFlags(f)
 	f.StringArray("arg", nil, "argument of the action, as NAME=VALUE; may be repeated, and replaces all earlier ones")
+	mayBeEmpty(f, "query", "batch", "canary", "arg")
 }
 
 // addJobSelection sets the fields of a job that jobFlags stand for.

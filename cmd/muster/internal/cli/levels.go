@@ -28,10 +28,14 @@ func settingLevel(s *session) (string, error) {
 }
 
 // scopeLevel returns host, environment or organization, whichever is innermost. As for hosts, the environment may come from a variable or
-// the login. An empty --environment means the organization.
+// the login. --no-environment means the organization.
 func scopeLevel(s *session) (string, error) {
 	level, err := flagLevel(s)
-	if level == "organization" && !s.cmd.Flags().Changed("environment") && s.environment(s.organization()) != "" {
+	if s.on("no-environment") {
+		if level != "organization" {
+			return "", usagef("give --no-environment or --%s, not both", level)
+		}
+	} else if level == "organization" && s.environment(s.organization()) != "" {
 		level = "environment"
 	}
 	return level, err
@@ -45,7 +49,7 @@ func flagLevel(s *session) (string, error) {
 // given returns the flags that have values.
 func (s *session) given(flags ...string) (names []string) {
 	for _, name := range flags {
-		if s.text(name) != "" {
+		if s.peek(name) != "" {
 			names = append(names, name)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // contexts is the file with the stored logins.
@@ -68,22 +69,28 @@ func decodeContexts(b []byte) (c contexts, err error) {
 	return c, err
 }
 
-func (c contexts) write(env func(string) string) error {
+// updateContexts changes the file. Other processes wait meanwhile, so that none loses its change.
+func updateContexts(env func(string) string, change func(all *contexts) error) error {
 	path := contextsFile(env)
 	if path == "" {
 		return usagef("there is no place for the login: set HOME or XDG_CONFIG_HOME")
 	}
-	b, err := yaml.Marshal(c)
-	if err != nil {
-		return err
-	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return writeFile(path, func(f *os.File) error {
-		_, err := f.Write(b)
+	lock, err := atomicfile.Lock(path)
+	if err != nil {
 		return err
-	})
+	}
+	defer lock.Close() //nolint:errcheck // it has no content
+	all, err := readContexts(env)
+	if err != nil {
+		return err
+	}
+	if err := change(&all); err != nil {
+		return err
+	}
+	return writeFile(path, func(f *os.File) error { return yaml.NewEncoder(f).Encode(all) })
 }
 
 // loginAt returns the current login if it is for this API, or for any API if root is "".
@@ -175,17 +182,16 @@ func logIn(s *session) error {
 		}
 		return err
 	}
-	all, err := readContexts(s.env)
+	err = updateContexts(s.env, func(all *contexts) error {
+		all.Current = s.text("context")
+		at := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
+		if old := all.Contexts[all.Current]; old.Server == at.Server {
+			at.Organization, at.Environment = old.Organization, old.Environment
+		}
+		all.Contexts[all.Current] = at
+		return nil
+	})
 	if err != nil {
-		return err
-	}
-	all.Current = s.text("context")
-	at := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
-	if old := all.Contexts[all.Current]; old.Server == at.Server {
-		at.Organization, at.Environment = old.Organization, old.Environment
-	}
-	all.Contexts[all.Current] = at
-	if err := all.write(s.env); err != nil {
 		return fmt.Errorf("keep the login: %w", err)
 	}
 	s.note("logged in as %s at %s until %s", cfg.User, cfg.URL, session.Expires)
@@ -206,17 +212,34 @@ func logoutCommand() command {
 		if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already
 			return err
 		}
-		return all.remove(name, s.env)
+		return updateContexts(s.env, func(all *contexts) error {
+			if all.Contexts[name].Token == at.Token { // else it is a newer login
+				all.remove(name)
+			}
+			return nil
+		})
 	}}
 }
 
 // remove deletes a login.
-func (c contexts) remove(name string, env func(string) string) error {
+func (c *contexts) remove(name string) {
 	delete(c.Contexts, name)
 	if c.Current == name {
 		c.Current = ""
 	}
-	return c.write(env)
+}
+
+// changeContext returns a command that changes the login in its argument, or the current one.
+func changeContext(change func(s *session, all *contexts, name string) error) func(s *session) error {
+	return func(s *session) error {
+		return updateContexts(s.env, func(all *contexts) error {
+			name, err := all.named(s.args)
+			if err != nil {
+				return err
+			}
+			return change(s, all, name)
+		})
+	}
 }
 
 func contextCommand(env func(string) string) *cobra.Command {
@@ -235,7 +258,7 @@ func contextCommand(env func(string) string) *cobra.Command {
 override them. The commands audit and events do not use these defaults, since they show the whole site without an organization. Commands for a
 folder use the organization in the folder.`,
 		example: "  muster context list\n  muster context set --organization acme --environment Prod\n  muster context use production",
-		flags:   outputFlag,
+		flags:   outputFlag, access: offline,
 		sub: []command{
 			{use: "list", short: "List the logins, and which is current", access: offline, run: func(s *session) error {
 				all, err := readContexts(s.env)
@@ -251,28 +274,18 @@ folder use the organization in the folder.`,
 				}
 				return s.printOne(list(s, all, []string{name})[0], cols)
 			}},
-			{use: "set [NAME]", short: "Set the organization and environment of a login, by default the current one", access: offline, run: setContext,
+			{use: "set [NAME]", short: "Set the organization and environment of a login, by default the current one", access: offline, run: changeContext(setContext),
 				long: `Set the default organization and environment of commands. A new organization removes the environment, unless one is
 given, too. An empty string removes a default: --environment=.`,
 				flags: func(f *pflag.FlagSet) {
 					f.StringP("organization", "O", "", "organization of commands that name none")
 					f.StringP("environment", "E", "", "environment of commands that name none")
+					mayBeEmpty(f, "organization", "environment")
 				}},
-			{use: "use NAME", short: "Switch to another login", access: offline, run: func(s *session) error {
-				all, name, err := namedContext(s)
-				if err != nil {
-					return err
-				}
-				all.Current = name
-				return all.write(s.env)
-			}},
-			{use: "delete NAME", short: "Delete a login; its session remains valid at the server until it expires", access: offline, run: func(s *session) error {
-				all, name, err := namedContext(s)
-				if err != nil {
-					return err
-				}
-				return all.remove(name, s.env)
-			}},
+			{use: "use NAME", short: "Switch to another login", access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error { all.Current = name; return nil })},
+			{use: "delete NAME", short: "Delete a login; its session remains valid at the server until it expires", access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error { all.remove(name); return nil })},
 		}}.build(env, true)
 	for _, sub := range cmd.Commands() {
 		sub.ValidArgsFunction = completeContext(env)
@@ -280,11 +293,7 @@ given, too. An empty string removes a default: --environment=.`,
 	return cmd
 }
 
-func setContext(s *session) error {
-	all, name, err := namedContext(s)
-	if err != nil {
-		return err
-	}
+func setContext(s *session, all *contexts, name string) error {
 	at, flags := all.Contexts[name], s.cmd.Flags()
 	if !flags.Changed("organization") && !flags.Changed("environment") {
 		return usagef("set what? give --organization, --environment, or both")
@@ -299,7 +308,7 @@ func setContext(s *session) error {
 		return usagef("environment %q of which organization? give --organization, too", at.Environment)
 	}
 	all.Contexts[name] = at
-	return all.write(s.env)
+	return nil
 }
 
 // namedContext returns all logins, and the name of the one in the argument, or of the current one.
@@ -308,14 +317,20 @@ func namedContext(s *session) (contexts, string, error) {
 	if err != nil {
 		return all, "", err
 	}
-	if len(s.args) == 0 {
-		if _, ok := all.Contexts[all.Current]; !ok {
-			return all, "", usagef("you are not logged in: use muster login, or choose a login with muster context use")
+	name, err := all.named(s.args)
+	return all, name, err
+}
+
+// named returns the name of the login in the arguments, or of the current one.
+func (c *contexts) named(args []string) (string, error) {
+	if len(args) == 0 {
+		if _, ok := c.Contexts[c.Current]; !ok {
+			return "", usagef("you are not logged in: use muster login, or choose a login with muster context use")
 		}
-		return all, all.Current, nil
+		return c.Current, nil
 	}
-	if _, ok := all.Contexts[s.args[0]]; !ok {
-		return all, "", usagef("there is no context %q: see muster context list", s.args[0])
+	if _, ok := c.Contexts[args[0]]; !ok {
+		return "", usagef("there is no context %q: see muster context list", args[0])
 	}
-	return all, s.args[0], nil
+	return args[0], nil
 }

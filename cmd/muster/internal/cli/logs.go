@@ -50,6 +50,9 @@ func auditFilter(s *session, op *client.Op) error {
 
 // timeNamed returns a time for the API: of yesterday and today, the time at which they began here; of a number of days, as of 7d, the hours.
 func timeNamed(text string, now time.Time) string {
+	if at, err := time.Parse(readableLayout, text); err == nil { // as tables print it
+		return at.Format(time.RFC3339)
+	}
 	year, month, day := now.Date()
 	switch text {
 	case "yesterday":
@@ -115,7 +118,7 @@ its applications, platform and distribution. The host's stored changes say what 
 "muster log audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the
 cursor of the last line.`,
 		example: "  muster log audit --host web1 -O acme -E Prod --since yesterday\n  muster log audit -O acme --since 24h\n  muster log audit -O acme --kind setting --text port -o yaml\n  muster log audit -O acme --secrets\n  muster log audit export -O acme > audit.jsonl",
-		sub: []command{{use: "export", short: "Write all stored records as JSON lines", route: "audit.export", without: []string{"environment", "host"}, flags: auditFlags, request: auditFilter,
+		sub: []command{{use: "export", short: "Write all stored records as JSON lines", route: "audit.export", raw: true, without: []string{"environment", "host"}, flags: auditFlags, request: auditFilter,
 			level: func(s *session) (string, error) {
 				if s.value("organization") == "" {
 					return "site", nil

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/ordered"
 )
@@ -67,7 +67,7 @@ func (n noun) verbs() []command {
 	one, many := n.words()
 	updateHelp := ""
 	if n.Files {
-		updateHelp = "Files, parameters and settings in the document only count when it is created. Afterwards use muster file,\n" +
+		updateHelp = "Files, parameters and settings in the document must be unchanged. To change them, use muster file,\n" +
 			"muster parameter and muster setting, or muster apply for a folder with everything."
 	}
 	all := []command{
@@ -90,7 +90,8 @@ func (n noun) verbs() []command {
 		kept = append(kept, c)
 	}
 	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
-		kept = append(kept, command{use: "edit " + name, short: "Change " + one + " in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits})
+		kept = append(kept, command{use: "edit " + name, short: "Change " + one + " in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits,
+			secrets: routeNamed(n.Route+".show", "").MasksSecrets()})
 	}
 	if n.Picture {
 		kept = append(kept, n.picture())
@@ -126,6 +127,9 @@ func (n noun) flags(f *pflag.FlagSet) {
 		default:
 			f.StringP(flag.Name, flag.Short, "", flag.Help)
 		}
+		if flag.Field != "environment" { // a host always has one
+			mayBeEmpty(f, flag.Name)
+		}
 		if t := typeWhere(func(t model.Type) bool { return flag.Field == t.Name || flag.Field == t.Path }); t.Name != "" {
 			_ = f.SetAnnotation(flag.Name, namesType, []string{t.Name}) // the flag is there
 		}
@@ -136,7 +140,7 @@ func (n noun) flags(f *pflag.FlagSet) {
 // argument is its name.
 func (n noun) write(verb string) func(s *session) error {
 	return func(s *session) error {
-		doc, err := n.document(s)
+		doc, err := n.document(s, verb)
 		if err != nil {
 			return err
 		}
@@ -145,9 +149,12 @@ func (n noun) write(verb string) func(s *session) error {
 				return err
 			}
 		}
-		op := client.Op{Name: n.Route + "." + verb, Body: doc}
-		if slip := spec.MisspelledField(op.Name, doc); slip != "" {
-			return usagef("%s: %s", s.text("file"), slip)
+		op := client.Op{Name: n.Route + "." + verb, Body: doc, Strict: true}
+		if verb == "update" && len(doc) == 0 && s.text("file") == "" {
+			return usagef("change what? give -f FILE or a flag: see %s --help", s.cmd.CommandPath())
+		}
+		if to, ok := doc["environment"]; ok && verb == "create" && s.cmd.Flags().Changed("move-to") {
+			return usagef("--move-to is for a host that exists: give --environment %s", to)
 		}
 		if len(s.args) == 1 && verb == "create" {
 			doc[n.NameField] = s.args[0]
@@ -165,6 +172,9 @@ func (n noun) write(verb string) func(s *session) error {
 		if err := n.fill(s, &op, path); err != nil {
 			return err
 		}
+		if verb == "update" && s.peek("wait") == "true" && slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
+			return n.updateAndExpect(s, op)
+		}
 		return command{columns: n.Command.Columns}.print(s, op)
 	}
 }
@@ -180,8 +190,8 @@ func (n noun) fill(s *session, op *client.Op, path []string) (err error) {
 }
 
 // document returns the document in the file, with the fields set by flags.
-func (n noun) document(s *session) (map[string]any, error) {
-	doc, err := s.readDocument()
+func (n noun) document(s *session, verb string) (map[string]any, error) {
+	doc, err := s.readDocument(n.Route + "." + verb)
 	if err != nil {
 		return nil, err
 	}
@@ -206,8 +216,9 @@ func (n noun) document(s *session) (map[string]any, error) {
 	return doc, err
 }
 
-// readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty.
-func (s *session) readDocument() (map[string]any, error) {
+// readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty. It refuses parts that
+// the route would not use, and masks that would become the secrets of a new object.
+func (s *session) readDocument(route string) (map[string]any, error) {
 	path := s.text("file")
 	if path == "" {
 		return map[string]any{}, nil
@@ -216,18 +227,20 @@ func (s *session) readDocument() (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var v any
-	if strings.HasPrefix(strings.TrimSpace(string(b)), "{") {
-		v, err = ordered.Decode(b)
-	} else {
-		v, err = ordered.DecodeYAML(b)
-	}
+	v, err := ordered.DecodeText(b)
 	if err != nil {
 		return nil, usagef("%s is neither JSON nor YAML of one object: %s", path, err)
 	}
 	doc, ok := v.(*ordered.Object)
 	if !ok {
 		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
+	}
+	row := routeNamed(route, "")
+	if unused := model.UnusedParts(row.Body.Type, model.ToJSON(doc)); unused != nil {
+		return nil, usagef("%s: %s", path, strings.Join(unused, "; "))
+	}
+	if masked := archive.MaskedFields("", doc); masked != nil && !row.IsUpdate() {
+		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets", path, strings.Join(masked, ", "))
 	}
 	return doc.Map(), nil
 }
@@ -238,7 +251,7 @@ func (n noun) picture() command {
 	one, _ := n.words()
 	return command{use: "thumb", short: "The picture of " + one, sub: []command{
 		{use: "upload " + n.Command.Argument + " PATH", short: "Upload its picture (- reads standard input)", route: "thumb.set", level: level, extra: 1, send: upload},
-		{use: "download " + n.Command.Argument + " PATH", short: "Write its picture to a path (- writes standard output)", route: "thumb.show", level: level, extra: 1, send: download},
+		{use: "download " + n.Command.Argument + " PATH", short: "Write its picture to a path (- writes standard output)", route: "thumb.show", level: level, extra: 1, raw: true, send: download},
 	}}
 }
 

@@ -337,7 +337,7 @@ func TestNewValueKeepsTheSchema(t *testing.T) {
 	sh.ok("organization create acme")
 	sh.ok("setting create word -f " + sh.file("word.yaml", "value: a\nschema: {type: string, secret: true}"))
 	sh.ok("setting set word 3.10")
-	if got := sh.ok("setting show word -o jsonpath={.schema.secret}{.value}"); got != "true3.10\n" {
+	if got := sh.ok("setting show word --show-secrets -o jsonpath={.schema.secret}{.value}"); got != "true3.10\n" {
 		t.Errorf("secret and value: %q", got)
 	}
 }
@@ -347,7 +347,7 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("setting create word --environment= -f " + sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}"))
+	sh.ok("setting create word --no-environment -f " + sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}"))
 	sh.ok("parameter create A -f " + sh.file("a.yaml", "key: a") + " --application web")
 	sh.ok("parameter create B -f " + sh.file("b.yaml", "key: b") + " --application web")
 	sh.ok("parameter create C -f " + sh.file("c.yaml", "key: c") + " --application web")
@@ -355,8 +355,8 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 		{"setting set a 1", "setting a of environment Dev: (none) -> 1"},
 		{"setting set a 2", "setting a of environment Dev: 1 -> 2"},
 		{"setting set b 1 --host web1", "setting b of host web1 of environment Dev: (none) -> 1"},
-		{"setting set c 1 --environment=", "setting c: (none) -> 1"},
-		{"setting set word hunter2 --environment=", "setting word: ********"},
+		{"setting set c 1 --no-environment", "setting c: (none) -> 1"},
+		{"setting set word hunter2 --no-environment", "setting word: ********"},
 		{"group add users anna", "updated group users of environment Dev"},
 		{"setting delete a", "deleted setting a of environment Dev"},
 	} {
@@ -364,7 +364,7 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
 		}
 	}
-	sh.ok("setting delete word --environment=")
+	sh.ok("setting delete word --no-environment")
 	delete(sh.env, "MUSTER_ENVIRONMENT")
 	if got := sh.ok("setting list -o name") + sh.ok("group show users -o jsonpath={.users}"); got != "c\n[]\n" {
 		t.Errorf("of the organization: %q", got)

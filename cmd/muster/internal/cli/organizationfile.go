@@ -19,7 +19,7 @@ import (
 )
 
 func organizationExport() command {
-	return command{use: "export ORGANIZATION", short: "Write an organization to one file", run: exportOrganization,
+	return command{use: "export ORGANIZATION", short: "Write an organization to one file", run: exportOrganization, raw: true,
 		long: `Write a consistent copy of an organization to one file: everything that describes it, with
 files, settings, and the members of its groups. Machines, changes, drift, application keys and tokens are not exported.
 The file is an archive of the folder of muster export: tar --zstd -xf unpacks it for muster diff and muster apply.

@@ -117,7 +117,7 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	if again := namesIn(t, copied); !slices.Equal(names, again) {
 		t.Errorf("files\n%q\nbecame\n%q", names, again)
 	}
-	if got := sh.ok("setting show word -E Dev -O copy -o json"); !strings.Contains(got, "planted-secret") {
+	if got := sh.ok("setting show word -E Dev -O copy -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
 		t.Errorf("a secret of the folder: %s", got)
 	}
 }

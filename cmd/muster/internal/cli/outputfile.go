@@ -15,6 +15,9 @@ import (
 // writeOutput writes the file that a command was asked for; see writeFile. What the command prints after writing to the standard output
 // goes to the standard error.
 func (s *session) writeOutput(path string, write func(f *os.File) error) error {
+	if err := s.refuseDryRun(); err != nil {
+		return err
+	}
 	if !s.isOutput(path) {
 		return writeFile(path, write)
 	}

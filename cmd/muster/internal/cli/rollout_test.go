@@ -150,6 +150,7 @@ func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
 	writes := make(chan string, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
+		case r.URL.Query().Has("dry_run"):
 		case r.Method != http.MethodGet:
 			writes <- r.URL.Path
 			w.Header().Set(spec.HeaderRollout, strings.Repeat("a", len(writes)))

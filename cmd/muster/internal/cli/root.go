@@ -76,9 +76,7 @@ func clientCommands(env func(string) string) []*cobra.Command {
 		accountCommand(), logCommand(), clusterCommand(), webCommand())
 	var cmds []*cobra.Command
 	for _, c := range append(all, folderCommands()...) {
-		cmd := c.build(env, true)
-		connectionFlags(cmd.PersistentFlags())
-		cmds = append(cmds, cmd)
+		cmds = append(cmds, c.build(env, true))
 	}
 	return append(cmds, loginCommand().build(env, true), logoutCommand().build(env, true), contextCommand(env))
 }

@@ -137,9 +137,6 @@ func (s *session) noteWarnings(warnings []string) {
 // confirmedSelector returns the selector of -q for an action. If it has bare words, or the action cannot be undone, the hosts are
 // shown and the user is asked; the result then selects exactly those.
 func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
-	if strings.TrimSpace(s.text("query")) == "" {
-		return "", usagef("-q is empty: give a selector, or '*' for all hosts")
-	}
 	query := s.selector(s.text("query"))
 	list, err := s.selectedHosts(query)
 	switch {

@@ -28,6 +28,8 @@ type session struct {
 	http    *http.Client        // nil means the client's default
 	rollout *client.Rollout     // changes that this command caused
 
+	expected *expectation // what --wait checks besides these changes; may be nil
+
 	namedRollout bool // the command has printed the id of its rollout
 	reported     bool // the command has printed what it wrote
 }
@@ -37,7 +39,7 @@ func newSession(cmd *cobra.Command, args []string, env func(string) string) *ses
 	if s.ctx == nil {
 		s.ctx = context.Background()
 	}
-	s.printer = printer{cmd.OutOrStdout(), s.text("output")}
+	s.printer = printer{cmd.OutOrStdout(), s.peek("output")}
 	return s
 }
 
@@ -137,10 +139,14 @@ func listens(root string) bool {
 
 // clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
 func (s *session) clientOf(root string) (*client.Client, error) {
-	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.on("dry-run"), Waves: s.waves(), Warn: s.noteWarnings, HTTP: s.http}
+	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: s.waves(), Warn: s.noteWarnings, HTTP: s.http}
 	appkey, password := s.value("appkey-file"), s.value("password-file")
 	var err error
-	switch {
+	switch given := s.cmd.Flags().Changed; {
+	case appkey != "" && (given("user") || given("password-file")):
+		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, or --appkey-file and MUSTER_APPKEY_FILE")
+	case cfg.User == "" && given("password-file"):
+		return nil, usagef("whose password is it? give --user")
 	case appkey != "":
 		cfg.AppKey, err = readSecret(appkey)
 	case cfg.User != "" && password == "":

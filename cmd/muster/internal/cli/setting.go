@@ -22,6 +22,7 @@ func extendSetting(n noun, c *command) {
 		f.String("platform", "", "platform; with --host, the platform of the host, for any value")
 		f.String("distribution", "", "distribution; with --host, the distribution of the host, for any value")
 		f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then not-applied")
+		noEnvironmentFlag(f)
 	}
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
@@ -87,10 +88,6 @@ func setSetting(s *session, op *client.Op) error {
 	}
 	op.Body = settingBody(s.args[0], value)
 	op.Query.Set("no_delete", "true")
-	if s.on("no-handlers") {
-		op.Query.Set("trigger_application_handler", "false")
-		op.Query.Set("trigger_orchestration_handler", "false")
-	}
 	return nil
 }
 
@@ -109,11 +106,17 @@ func sendSetting(s *session, op client.Op) error {
 			err = again
 		}
 	}
-	if err != nil || !s.tabular() {
+	if err != nil {
 		return err
 	}
-	s.reported = true
 	after := s.shownSetting(op)
+	if before == after && !s.rollout.HasChanges() {
+		s.expectDescription(op) // the same value may have failed before
+	}
+	if !s.tabular() {
+		return nil
+	}
+	s.reported = true
 	change := before + " -> " + after
 	if before == after {
 		change = after
@@ -146,10 +149,10 @@ const noSetting = "(none)"
 
 // shownSetting returns the value of the setting as text, masked if it is secret.
 func (s *session) shownSetting(bulk client.Op) string {
-	if !s.tabular() {
+	if !s.tabular() && !s.on("wait") {
 		return ""
 	}
-	op := client.Op{Name: "settings.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"obfuscate": {"true"}}}
+	op := client.Op{Name: "settings.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"obfuscate": bulk.Query["obfuscate"]}}
 	if strings.HasPrefix(bulk.Name, "hostgroups.") {
 		op.Name = "hostgroups.settings.show"
 	}

@@ -101,12 +101,14 @@ func wrap(text string, width, most int) (lines []string) {
 	return append(lines, text)
 }
 
-// readableTime returns a timestamp of the API without fractions of a second and the zone, which is always UTC. Other strings are
-// returned unchanged.
+// readableLayout is the format of times for people.
+const readableLayout = time.DateTime + " UTC"
+
+// readableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are returned unchanged.
 func readableTime(text string) string {
 	for _, layout := range []string{spec.TimeFormat, time.RFC3339} {
 		if at, err := time.Parse(layout, text); err == nil {
-			return at.UTC().Format(time.DateTime)
+			return at.UTC().Format(readableLayout)
 		}
 	}
 	return text

@@ -24,7 +24,7 @@ func templateCommand() command {
 	return command{use: "template", short: "Templates: try one, without a server or for a host",
 		example: "  muster template render --template nginx.conf --data settings.json\n  muster template preview web1 --template nginx.conf",
 		sub: []command{
-			{use: "render --template FILE --data FILE [--start S --end E]", short: "Render a template with the settings of a JSON file", access: offline, run: renderTemplate,
+			{use: "render --template FILE --data FILE [--start S --end E]", short: "Render a template with the settings of a JSON file", access: offline, run: renderTemplate, raw: true,
 				long: "Render a FreeMarker template with the settings of a JSON file, an object of name: value.\n" +
 					"The text is written to standard output unchanged. If the template or the data is invalid, nothing is\n" +
 					"written there; the error goes to standard error as \"line N, column N: ...\", and the status is 1.\n" +
@@ -52,8 +52,6 @@ func renderTemplate(s *session) error {
 		return usagef("give both files: --template FILE --data FILE")
 	case file == "-" && data == "-":
 		return usagef("only one of --template and --data may be -")
-	case s.cmd.Flags().Changed("start") && opts.Start == "" || s.cmd.Flags().Changed("end") && opts.End == "":
-		return usagef("a delimiter may not be empty: give --start and --end, or neither")
 	}
 	text, err := s.render(file, data, opts)
 	if wrong := new(freemarker.Error); errors.As(err, &wrong) {

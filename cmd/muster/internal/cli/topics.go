@@ -60,7 +60,7 @@ Errors are one line on standard error. Standard output has only the result.`},
   jsonpath=WHAT    what a JSONPath (RFC 9535) selects: strings unchanged, other values as JSON
 
 WHAT is one expression, which prints each value in a line, or a string with expressions in braces. Lists are printed as
-JSON arrays, so an expression for a list begins with [*]:`,
+JSON arrays, so an expression for a list begins with [*]. Secrets are masked, unless you give --show-secrets.`,
 			Example: `  muster host list -O acme -E Dev -o name
   muster host list -O acme -E Dev -o jsonpath='[*].name'
   muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
@@ -90,7 +90,7 @@ docs/how-to/access.md has examples.`,
 			Example: `  muster group add users anna -O acme
   muster group add readonly ben -O acme -E Prod`},
 		{Use: "fields", Short: "What to write in the files given with -f", Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
-or at the schemas that a server describes at /api/docs. Files are YAML or JSON.`,
+or at the schemas that a server describes at /api/docs. Files are YAML or JSON. An unknown field is an error.`,
 			Example: `  muster application show web -O acme -o yaml
   muster application create -f web.yaml -O acme --dry-run`},
 		{Use: "variables", Short: "The environment variables", Long: `Flags take precedence over variables, and variables over the stored login

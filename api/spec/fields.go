@@ -1,0 +1,67 @@
+package spec
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// IgnoredField is a field of a body that a write does not store.
+type IgnoredField struct {
+	Name   string
+	Remedy string // the commands that change it; "" if only the server sets it
+}
+
+// IgnoredFields returns the fields of its body that a route ignores, besides uuid, version and organization. They have the tag
+// readonly, or in an update the tag createonly.
+func (r Row) IgnoredFields() (all []IgnoredField) {
+	if r.Body.Type == nil || r.Body.Type.Kind() != reflect.Struct {
+		return nil
+	}
+	for _, f := range fieldsOf(r.Body.Type) {
+		if remedy := f.tag.Get("createonly"); remedy != "" && r.IsUpdate() {
+			all = append(all, IgnoredField{f.name, remedy})
+		} else if f.tag.Get("readonly") == "true" {
+			all = append(all, IgnoredField{Name: f.name})
+		}
+	}
+	return all
+}
+
+// IsUpdate reports whether a route replaces those fields of an object that its body has.
+func (r Row) IsUpdate() bool {
+	return r.Body.Type != nil && (strings.HasSuffix(r.Name, ".update") || strings.HasSuffix(r.Name, ".rename"))
+}
+
+// EmptyFields returns the empty value of each field of a type that an update can empty.
+func EmptyFields(t reflect.Type) map[string]json.RawMessage {
+	all := map[string]json.RawMessage{}
+	for _, f := range fieldsOf(t) {
+		empty := map[string]string{"string": `""`, "boolean": "false", "integer": "0", "array": "[]", "object": "{}"}[kindOf(f.typ)]
+		if f.typ.Kind() == reflect.Pointer {
+			empty = "null"
+		}
+		if empty != "" && !f.readOnly() && f.tag.Get("createonly") == "" && f.name != "name" {
+			all[f.name] = json.RawMessage(empty)
+		}
+	}
+	return all
+}
+
+// OptionalFields returns the names of the fields for which false or 0 is not the same as no value.
+func OptionalFields() map[string]bool {
+	all := map[string]bool{}
+	for _, t := range WireTypes() {
+		for _, f := range fieldsOf(t) {
+			if f.typ == reflect.TypeFor[*bool]() || f.typ == reflect.TypeFor[*int]() {
+				all[f.name] = true
+			}
+		}
+	}
+	return all
+}
+
+// Nearest returns the known word that is most similar to another one, or "" if none is similar.
+func Nearest(word string, known []string) string { return typo.Nearest(word, known) }

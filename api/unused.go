@@ -1,0 +1,109 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// isStrict reports whether the caller wants a body refused if a part of it has no effect.
+func (c *call) isStrict() bool {
+	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool { return strings.Contains(v, spec.PreferStrict) })
+}
+
+// checkDocument checks the JSON of the body. Parts that can have no effect are refused only if the caller is strict, since the
+// published client sends such fields.
+func (c *call) checkDocument(want jsontext.Kind) error {
+	if err := checkJSON(c.body, want); err != nil {
+		return err
+	}
+	unused := model.UnusedParts(c.route.Body.Type, c.body)
+	if len(unused) > 0 && c.isStrict() {
+		return &model.Error{Code: model.Invalid, Messages: unused}
+	}
+	c.addWarnings(unused)
+	return nil
+}
+
+// addWarnings adds a header for each warning that the response does not have yet.
+func (c *call) addWarnings(warnings []string) {
+	for _, warning := range warnings {
+		if !slices.Contains(c.header.Values(spec.HeaderWarning), warning) {
+			c.header.Add(spec.HeaderWarning, warning)
+		}
+	}
+}
+
+// checkIgnoredFields compares the fields of the body that a write ignores with its result. A document that is sent back unchanged
+// passes. Of a difference it warns, or it refuses the write if the caller is strict and another route could make the change.
+func (c *call) checkIgnoredFields(result any) error {
+	ignored := c.route.IgnoredFields()
+	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
+		return nil
+	}
+	var sent, stored map[string]json.RawMessage
+	_ = json.Unmarshal(c.body, &sent) // the write has decoded it
+	for _, f := range ignored {
+		if sent[f.Name] == nil {
+			continue
+		}
+		if stored == nil {
+			_ = json.Unmarshal(model.ToJSON(result), &stored) // it is an object
+		}
+		var given, have any
+		_, _ = json.Unmarshal(sent[f.Name], &given), json.Unmarshal(stored[f.Name], &have) // a missing field is nil
+		if describes(given, have) {
+			continue
+		}
+		text := fmt.Sprintf("only the server sets %q, so the value that you sent is ignored", f.Name)
+		if f.Remedy != "" {
+			text = fmt.Sprintf("an update does not change %q: leave the field out, and use %s, or muster apply", f.Name, f.Remedy)
+		}
+		if f.Remedy != "" && c.isStrict() {
+			return model.Errorf(model.Invalid, "%s", text)
+		}
+		c.addWarnings([]string{text})
+	}
+	return nil
+}
+
+// describes reports whether a stored JSON value has all that a given one says. The order of named items, ids and masks do not count.
+func describes(given, stored any) bool {
+	switch given := given.(type) {
+	case map[string]any:
+		have, _ := stored.(map[string]any)
+		for name, v := range given {
+			if name != "uuid" && name != "version" && !describes(v, have[name]) {
+				return false
+			}
+		}
+		return true
+	case []any:
+		have, _ := stored.([]any)
+		return slices.EqualFunc(sortedByName(given), sortedByName(have), describes)
+	}
+	isEmpty := func(v any) bool { return v == nil || reflect.ValueOf(v).IsZero() }
+	return given == model.MaskText || given == stored || isEmpty(given) && isEmpty(stored)
+}
+
+// sortedByName sorts a list of names, or of objects with names or keys.
+func sortedByName(list []any) []any {
+	nameOf := func(v any) string {
+		if o, ok := v.(map[string]any); ok && o["name"] != nil {
+			v = o["name"]
+		} else if ok {
+			v = o["key"]
+		}
+		name, _ := v.(string)
+		return name
+	}
+	slices.SortStableFunc(list, func(a, b any) int { return strings.Compare(nameOf(a), nameOf(b)) })
+	return list
+}

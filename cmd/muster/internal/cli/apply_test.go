@@ -1,0 +1,195 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+)
+
+// exported is a seeded organization with its folder.
+type exported struct {
+	*shell
+	folder string
+}
+
+// export runs command lines, and then exports the organization.
+func (sh *shell) export(lines ...string) exported {
+	for _, line := range lines {
+		sh.ok(line)
+	}
+	e := exported{sh, filepath.Join(sh.dir, "folder")}
+	sh.ok("export " + e.folder)
+	return e
+}
+
+// secretFile returns the flag for the document of a secret setting.
+func (sh *shell) secretFile() string {
+	return " -f " + sh.file("secret.yaml", "{value: planted, schema: {secret: true}}")
+}
+
+func (e exported) edit(file, old, now string) {
+	e.t.Helper()
+	edit(e.t, filepath.Join(e.folder, file), old, now)
+}
+
+func (e exported) remove(path string) {
+	if err := os.RemoveAll(filepath.Join(e.folder, path)); err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+// expect runs a command, and checks its exit status and standard error.
+func (sh *shell) expect(line string, status int, says string) {
+	sh.t.Helper()
+	if _, errs, code := sh.run(line); code != status || !strings.Contains(errs, says) {
+		sh.t.Errorf("muster %s: exit %d, %q; want %d, %q", line, code, errs, status, says)
+	}
+}
+
+// refuses checks that apply fails with and without --dry-run, and writes nothing.
+func (e exported) refuses(flags string, status int, says string) {
+	e.t.Helper()
+	before := e.db.Local().Index()
+	e.expect("apply --dry-run -f "+e.folder+flags, status, says)
+	e.expect("apply -f "+e.folder+flags, status, says)
+	if e.db.Local().Index() != before {
+		e.t.Errorf("apply%s was refused after a write", flags)
+	}
+}
+
+func TestApplyRefusesAMaskWithoutASource(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	e := sh.export("setting create word -E Dev" + sh.secretFile())
+	e.edit("environments/Dev/definition.json", `"word"`, `"renamed"`)
+	e.refuses(" --prune", exitConflict, "environments/Dev settings/renamed")
+	e.expect("diff "+e.folder, exitDone, "secret environments/Dev settings/renamed")
+	e.expect("setting create copy -f "+sh.file("shown.json", sh.ok("setting show word -E Dev -o json")), exitUsage, "has a mask")
+}
+
+func TestApplyChangesASecretWhoseSchemaTheFolderLacks(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	e := sh.export("setting set word before -E Dev", "parameter create W --key word --application web")
+	sh.ok("parameter update W --application web -f " + sh.file("p.yaml", "schema: {secret: true}"))
+	e.edit("environments/Dev/definition.json", "before", "after")
+	sh.ok("apply --only environments -f " + e.folder)
+	if got := sh.ok("setting show word -E Dev --show-secrets"); !strings.Contains(got, "after") {
+		t.Error(got)
+	}
+}
+
+func TestPruneKeepsSecretsAndHostsWithMachines(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	e := sh.export()
+	sh.ok("setting create word -E Dev" + sh.secretFile())
+	sh.ok("setting set plain 1 -E Dev")
+	e.remove("environments/Dev/hosts/web1")
+	_, errs, code := sh.run("apply --prune -f " + e.folder)
+	if code != exitDone || !strings.Contains(errs, "settings/word of environment Dev is not pruned") || !strings.Contains(errs, "host Dev/web1 has a machine") {
+		t.Errorf("exit %d, %s", code, errs)
+	}
+	if got := sh.ok("setting list -E Dev -o name") + sh.ok("host list -E Dev -o name"); got != "word\nweb1\n" {
+		t.Errorf("left are %q", got)
+	}
+	sh.ok("environment create New")
+	sh.ok("setting create word -E New" + sh.secretFile())
+	e.refuses(" --prune", exitConflict, "environment New would be deleted with the secret settings/word")
+}
+
+func TestApplyRefusesBeforeItsFirstWrite(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).seed().export("host create web2 --install web -E Dev", "host create web3 --install web -E Dev")
+	e.edit("environments/Dev/definition.json", `"description": "x"`, `"description": "y"`)
+	e.edit("environments/Dev/hosts/web3/definition.json", `"description": ""`, `"drift": "never"`)
+	e.refuses("", exitFailed, `host Dev/web3: drift is "never"`)
+	e.edit("environments/Dev/hosts/web3/definition.json", `"never"`, `""`)
+	e.remove("applications/web")
+	e.remove("environments/Dev/hosts/web2/applications/web.json")
+	e.refuses(" --prune", exitConflict, "is installed on")
+}
+
+func TestDryRunOfApplyConsidersEarlierSteps(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).seed().export("application create old", "host create web2 --install old -E Dev")
+	e.remove("applications/old")
+	e.remove("environments/Dev/hosts/web2/applications/old.json")
+	e.edit("applications/web/definition.json", `"files": [`, `"files": [{"name": "new", "path": "/new"},`)
+	e.edit("applications/web/definition.json", "file://motd", "file://wrong")
+	e.refuses(" --prune", exitFailed, `names the file "wrong"`)
+	e.edit("applications/web/definition.json", "file://wrong", "file://new")
+	if got := e.ok("apply --prune --dry-run -f " + e.folder); !strings.Contains(got, "application old depends on an earlier step") {
+		t.Error(got)
+	}
+	if got := e.ok("apply --prune -f " + e.folder); !strings.Contains(got, "application old deleted") {
+		t.Error(got)
+	}
+}
+
+func TestApplicationsOfAHostInAFolderCount(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).seed().export()
+	e.edit("environments/Dev/hosts/web1/definition.json", `"applications": []`, `"applications": ["web"]`)
+	e.refuses("", exitUsage, `"applications" is ["web"], but the files beside it describe []`)
+	e.remove("environments/Dev/hosts/web1/applications")
+	if got := e.ok("apply -f " + e.folder); !strings.Contains(got, "application on host Dev/web1/web created") {
+		t.Error(got)
+	}
+}
+
+func TestApplyNamesWhatHasNoEffect(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).seed().export()
+	e.refuses(" --only applications/web --only applications/aa", exitUsage, "--only applications/aa: nothing is described there")
+	e.file("folder/applications/web/definition.yaml", "")
+	e.expect("apply -f "+e.folder, exitDone, "applications/web/definition.yaml is ignored")
+	e.edit("applications/web/definition.json", `"mode"`, `"permissions"`)
+	e.refuses("", exitUsage, `files[0]: there is no field "permissions"`)
+}
+
+func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	world := &rulestest.World{T: t, DB: sh.db}
+	world.Org, world.Env = sh.ids()
+	site := world.EnrolHosts(2)
+	e := sh.export("setting set greeting hello")
+	site.Settle()
+	e.expect("apply --wait -f "+e.folder+" --only applications", exitDone, "")
+	e.edit("applications/web/files/motd", "hello", "broken")
+	sh.ok("apply --canary h00 -f " + e.folder)
+	site.Settle()
+	e.expect("apply --wait -f "+e.folder, exitTasksFailed, "hosts wait for rollout")
+	sh.ok("rollout cancel")
+	site.Settle()
+	e.expect("apply --wait -f "+e.folder, exitTasksFailed, "Dev/h00 is failed")
+	e.expect("file upload motd --application web --wait "+filepath.Join(e.folder, "applications/web/files/motd"), exitTasksFailed, "Dev/h00 is failed")
+	e.expect("application update web --description new --wait", exitDone, "")
+	e.expect("application update web --description new --wait", exitTasksFailed, "Dev/h00 is failed")
+	e.expect("setting set greeting hello --wait", exitTasksFailed, "Dev/h00 is failed")
+}
+
+// ids returns the ids of the organization and the environment of seed.
+func (sh *shell) ids() (org, env string) {
+	return strings.TrimSpace(sh.ok("organization show acme -o jsonpath={.uuid}")), strings.TrimSpace(sh.ok("environment show Dev -o jsonpath={.uuid}"))
+}
+
+func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	e := sh.export("setting set word planted -E Dev", "application update web -f "+sh.file("p.yaml", `packages: [{name: a, version: "1.1"}, {name: b}]`))
+	e.edit("environments/Dev/definition.json", `"key"`, `"schema": {"secret": true}, "key"`)
+	for _, change := range [][2]string{{`"1.1"`, `"1.2"`}, {`"name": "b"`, `"name": "b", "hold": false`}} {
+		e.edit("applications/web/definition.json", change[0], change[1])
+		if got := sh.ok("apply -f " + e.folder); !strings.Contains(got, "application web updated") {
+			t.Errorf("%s: %s", change[1], got)
+		}
+	}
+	if got := sh.ok("setting list -E Dev") + sh.ok("diff "+e.folder); strings.Contains(got, "planted") || strings.Contains(got, "~") {
+		t.Error(got)
+	}
+}

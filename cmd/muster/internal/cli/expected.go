@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// expectation names the hosts that must have their description when --wait ends. A command that is repeated writes nothing, so its
+// own changes do not tell.
+type expectation struct {
+	org       string
+	selector  string // "" for all hosts
+	concerns  func(h model.HostSummary) bool
+	withDrift bool // a drifted host does not have its description
+}
+
+// expectDescription makes --wait check the hosts below the object of a write.
+func (s *session) expectDescription(op client.Op) {
+	p := op.Params
+	s.expected = &expectation{org: p["org"], concerns: func(h model.HostSummary) bool {
+		is := func(param, name string) bool { return p[param] == "" || p[param] == name }
+		return is("env", h.Environment) && is("host", h.Name) && is("plat", h.Platform) && is("dist", h.Distribution) &&
+			(p["app"] == "" || slices.Contains(h.Applications, p["app"]))
+	}}
+	if p["hg"] != "" {
+		s.expected.selector = model.Term("hostgroup", p["hg"])
+	}
+}
+
+// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, since the same update may have failed before.
+func (n noun) updateAndExpect(s *session, op client.Op) error {
+	shown := func() string {
+		var doc []byte
+		show := client.Op{Name: strings.TrimSuffix(op.Name, "update") + "show", Level: op.Level, Params: op.Params, Query: url.Values{"obfuscate": {"true"}}}
+		_ = s.cl.Call(s.ctx, show, &doc) // the update reports it
+		return regexp.MustCompile(`"version":\d+`).ReplaceAllString(string(doc), "")
+	}
+	before := shown()
+	err := command{columns: n.Command.Columns}.print(s, op)
+	if err == nil && !s.rollout.HasChanges() && shown() == before {
+		s.expectDescription(op)
+	}
+	return err
+}
+
+// waitForExpected waits until no expected host is updating, and returns an error if one lacks its description.
+func (s *session) waitForExpected() error {
+	if s.expected == nil || s.on("dry-run") {
+		return nil
+	}
+	return s.wait(func(ctx context.Context) error {
+		for {
+			done, err := s.checkExpected(ctx)
+			if done || err != nil && ctx.Err() == nil && !isPassing(err) {
+				return err
+			}
+			select {
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			case <-time.After(pollInterval):
+			}
+		}
+	})
+}
+
+// expectedHosts returns the hosts of the expectation's selector.
+func (s *session) expectedHosts(ctx context.Context) (hosts []model.HostSummary, err error) {
+	op := client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"q": {s.expected.selector}, "limit": {fleetPage}, "sort": {"name"}}}
+	for {
+		var page spec.HostList
+		if err := s.cl.Call(ctx, op, &page); err != nil {
+			return nil, err
+		}
+		if hosts = append(hosts, page.Items...); page.Cursor == "" {
+			return hosts, nil
+		}
+		op.Query.Set("cursor", page.Cursor)
+	}
+}
+
+func (s *session) checkExpected(ctx context.Context) (done bool, err error) {
+	e := s.expected
+	hosts, err := s.expectedHosts(ctx)
+	if err != nil {
+		return false, err
+	}
+	var behind, offline []string
+	updating := map[string]bool{}
+	for _, h := range hosts {
+		name := h.Environment + "/" + h.Name
+		switch {
+		case !e.concerns(h):
+		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
+			updating[h.UUID] = true
+		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied, h.Status == model.StatusDrifted && e.withDrift:
+			behind = append(behind, strings.TrimSuffix(fmt.Sprintf("%s is %s: %s", name, h.Status, h.Reason), ": "))
+		case h.Status == model.StatusOffline:
+			offline = append(offline, name)
+		}
+	}
+	if len(updating) > 0 {
+		return false, s.checkNotStopped(ctx, updating)
+	}
+	if offline != nil {
+		s.note("warning: offline, so known only from their last report: %s", someHosts(offline))
+	}
+	if behind != nil {
+		return true, &statusError{status: exitTasksFailed, err: fmt.Errorf("not all hosts have their description: %s; see muster host show", someHosts(behind))}
+	}
+	return true, nil
+}
+
+// checkNotStopped returns an error if one of the hosts, given by id, waits for a rollout that has stopped.
+func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) error {
+	op := client.Op{Name: "rollouts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"state": {string(model.RolloutStopped)}}}
+	stopped, err := client.List[model.Rollout](ctx, s.cl, op)
+	if err != nil {
+		return err
+	}
+	for _, ro := range stopped {
+		in, err := s.cl.ListRolloutHosts(ctx, s.expected.org, ro.ID)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(in, func(h model.RolloutHost) bool { return h.State == model.RolloutPending && hosts[h.UUID] }) {
+			s.noteNextSteps(ro)
+			return &statusError{status: exitTasksFailed, err: fmt.Errorf("hosts wait for rollout %s: %s", ro.ID, progressText(ro))}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,153 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// watchedValue records how a flag is used, so that no value is dropped silently.
+type watchedValue struct {
+	pflag.Value
+	given []string // the different values on the command line
+	read  atomic.Bool
+}
+
+// Set implements pflag.Value.
+func (v *watchedValue) Set(text string) error {
+	if !slices.Contains(v.given, text) {
+		v.given = append(v.given, text)
+	}
+	v.read.Store(false)
+	return v.Value.Set(text)
+}
+
+// String implements pflag.Value. All getters of pflag call it.
+func (v *watchedValue) String() string {
+	v.read.Store(true)
+	return v.Value.String()
+}
+
+// isRepeatable reports whether a flag keeps all its values.
+func isRepeatable(v pflag.Value) bool {
+	_, list := v.(pflag.SliceValue)
+	_, query := v.(*queryValue)
+	return list || query
+}
+
+// watchFlags makes the flags of a command that take one value record all that they get.
+func watchFlags(cmd *cobra.Command) {
+	watch := func(f *pflag.Flag) {
+		if _, list := f.Value.(pflag.SliceValue); list || f.NoOptDefVal != "" { // the help depends on the types of these
+			return
+		}
+		if f.Value = (&watchedValue{Value: f.Value}); f.DefValue == "0s" {
+			f.DefValue = "0" // the help leaves this default out
+		}
+	}
+	cmd.Flags().VisitAll(watch)
+	cmd.PersistentFlags().VisitAll(watch)
+}
+
+// flagMayBeEmpty is the annotation of a flag whose empty value removes something.
+const flagMayBeEmpty = "mayBeEmpty"
+
+// mayBeEmpty allows an empty value for flags.
+func mayBeEmpty(f *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		_ = f.SetAnnotation(name, flagMayBeEmpty, []string{}) // the flag is there
+	}
+}
+
+// eachGiven calls visit for each flag on the command line.
+func (s *session) eachGiven(visit func(f *pflag.Flag)) {
+	s.cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Changed {
+			visit(f)
+		}
+	})
+}
+
+// checkInput refuses a command line of which a part would be dropped: a second value of a flag, or an empty value. That usually comes
+// from a variable that is not set, and would widen a write.
+func (s *session) checkInput() (err error) {
+	s.eachGiven(func(f *pflag.Flag) {
+		v, ok := f.Value.(*watchedValue)
+		if !ok {
+			v = &watchedValue{Value: f.Value, given: []string{f.Value.String()}}
+			if list, ok := f.Value.(pflag.SliceValue); ok {
+				v.given = list.GetSlice()
+			}
+			f.Value = v
+		}
+		if err == nil {
+			err = s.checkFlag(f, v)
+		}
+	})
+	for i, word := range argumentsOf(s.cmd.Use) {
+		if takesHost(s.cmd.Use) && s.cmd.Flags().Changed("query") {
+			i--
+		}
+		if err == nil && i >= 0 && i < len(s.args) && s.args[i] == "" && word != "VALUE" {
+			err = usagef("%s is empty: give a value", strings.TrimSuffix(word, "..."))
+		}
+	}
+	return err
+}
+
+func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
+	_, removes := f.Annotations[flagMayBeEmpty]
+	removes = removes && (s.cmd.Name() != "create" || f.Name == "description")
+	empty := len(v.given) == 0 || slices.ContainsFunc(v.given, func(text string) bool { return strings.TrimSpace(text) == "" })
+	switch {
+	case len(v.given) > 1 && !isRepeatable(v.Value):
+		return usagef("--%s is given more than once, and takes one value: give it once", f.Name)
+	case !empty || removes:
+		return nil
+	case f.Name == "query":
+		return usagef("-q is empty: give a selector, or '*' for all hosts")
+	case f.Name == "environment" && s.cmd.Flags().Lookup("no-environment") != nil:
+		return usagef("--environment is empty: give a value, or --no-environment for the organization")
+	}
+	return usagef("--%s is empty: give a value, or leave the flag out", f.Name)
+}
+
+// peek is like text, for a value that may turn out to have no effect.
+func (s *session) peek(flag string) string {
+	if f := s.cmd.Flags().Lookup(flag); f != nil {
+		if v, ok := f.Value.(*watchedValue); ok {
+			return v.Value.String()
+		}
+	}
+	return s.text(flag)
+}
+
+// noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a question.
+func (s *session) noteUnusedFlags() {
+	s.eachGiven(func(f *pflag.Flag) {
+		if v, ok := f.Value.(*watchedValue); ok && !v.read.Load() && f.Name != "yes" {
+			s.note("warning: --%s has no effect here", f.Name)
+		}
+	})
+}
+
+// refuseDryRun returns an error if --dry-run is given to a command that writes without the API.
+func (s *session) refuseDryRun() error {
+	if s.on("dry-run") {
+		return usagef("%s has no dry run: leave out --dry-run", s.cmd.CommandPath())
+	}
+	return nil
+}
+
+// noEnvironmentFlag adds the flag that scopeLevel reads.
+func noEnvironmentFlag(f *pflag.FlagSet) {
+	f.Bool("no-environment", false, "mean the organization, although there is a default environment")
+}
+
+// showSecretsFlag adds the flag without which responses have masks.
+func showSecretsFlag(f *pflag.FlagSet) {
+	f.Bool("show-secrets", false, "print secrets instead of masks; the audit log records it")
+}

@@ -1,0 +1,212 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// flagsThatNeedData returns the flags whose effect does not show on the canned responses of a flagProbe, with the reason. A key is a
+// flag, or a command and a flag.
+func flagsThatNeedData() map[string]string {
+	const connection = "all commands read it in one place: TestCredentialsThatWouldBeIgnoredAreRefused"
+	const responses = "it needs a run with responses"
+	return map[string]string{
+		"api": connection, "user": connection, "password-file": connection, "appkey-file": connection, "server": connection,
+		"help": "cobra handles it", "yes": "it answers a question, if there is one",
+		"no-environment": "it needs a default environment: TestEnvironmentOfAVariableCounts", "setting set --json": "1 is JSON without it, too",
+		"login --code": "it is sent in a header", "login --context": "it names the login in a file", "export --force": "it needs an earlier export: TestFolderRoundTrip",
+		"full": responses, "summary": responses, "inventory run --wait": responses, "inventory run --timeout": responses,
+		"inventory runs show --wait": responses, "inventory runs show --timeout": responses, "inventory runs show --output": responses,
+	}
+}
+
+// flagProbe runs command lines with a server that accepts everything, and returns all that can be observed of them.
+type flagProbe struct {
+	t     *testing.T
+	root  *cobra.Command
+	match *spec.Matcher
+
+	mu       sync.Mutex
+	requests []string
+	usual    []string // requests of the line without the flag
+	stop     context.CancelFunc
+}
+
+// ServeHTTP records a request without the parameters that its route does not have. It ends the command at the first unusual one.
+func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	route, _, _, _ := p.match.Match(r.Method, strings.FieldsFunc(strings.TrimPrefix(r.URL.Path, "/api"), func(c rune) bool { return c == '/' }))
+	query, params := r.URL.Query(), route.Params()
+	maps.DeleteFunc(query, func(name string, _ []string) bool {
+		return !slices.ContainsFunc(params, func(p spec.Param) bool { return p.Name == name })
+	})
+	if route.Body.Media != "" { // the boundary of a form is random
+		body = nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.requests = append(p.requests, fmt.Sprintf("%s %s?%s %s", r.Method, r.URL.Path, query.Encode(), body))
+	if n := len(p.requests); n > 20 || p.usual != nil && (n > len(p.usual) || p.usual[n-1] != p.requests[n-1]) {
+		p.stop()
+	}
+	if r.Method != http.MethodGet {
+		w.Header().Set(spec.HeaderRollout, "r")
+	}
+	_, _ = io.WriteString(w, `{"count":0,"items":[],"name":"x","token":"t","line":"l","state":"READY"}`)
+}
+
+// run returns the requests and the output of a command line.
+func (p *flagProbe) run(cmd *cobra.Command, usual []string, args ...string) (requests []string, output string) {
+	ctx, cancel := context.WithCancel(p.t.Context())
+	defer cancel()
+	p.mu.Lock()
+	p.requests, p.usual, p.stop = []string{}, usual, cancel
+	p.mu.Unlock()
+	var out strings.Builder
+	p.root.SetArgs(args)
+	p.root.SetIn(strings.NewReader("123456\n"))
+	p.root.SetOut(&out)
+	p.root.SetErr(&out)
+	cmd.SetContext(ctx)
+	err := p.root.Execute()
+	cmd.Flags().VisitAll(resetFlag) // building all commands again would take a minute
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.requests, fmt.Sprint(out.String(), err)
+}
+
+func resetFlag(f *pflag.Flag) {
+	if !f.Changed {
+		return
+	}
+	f.Changed = false
+	value := f.Value
+	if w, ok := value.(*watchedValue); ok {
+		value, f.Value = w.Value, &watchedValue{Value: w.Value}
+	}
+	switch v := value.(type) {
+	case pflag.SliceValue:
+		_, f.Value = v.Replace(nil), value
+	case *queryValue:
+		*v = ""
+	default:
+		if _ = v.Set(f.DefValue); f.NoOptDefVal != "" {
+			f.Value = value
+		}
+	}
+}
+
+// probeLines returns the lines of commandLines, and one for each other client command.
+func probeLines(root *cobra.Command, file string) (lines [][]string) {
+	covered := map[*cobra.Command]bool{}
+	for _, line := range slices.Compact(slices.Sorted(maps.Values(commandLines(file)))) {
+		args := strings.Fields(strings.TrimPrefix(line, "muster "))
+		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root && (len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
+			covered[cmd], lines = true, append(lines, args)
+		}
+	}
+	for queue := slices.Clone(root.Commands()); len(queue) > 0; queue = queue[1:] {
+		cmd := queue[0]
+		if queue = append(queue, cmd.Commands()...); covered[cmd] || cmd.ValidArgsFunction == nil || cmd.Name() == "help" {
+			continue
+		}
+		required, _, _ := strings.Cut(cmd.Use, "[")
+		args := strings.Fields(cmd.CommandPath())[1:]
+		for _, word := range argumentsOf(required) {
+			args = append(args, map[string]string{"HOST": "e/h", "LABELS": "a=b", "FILE": file, "DIR": file + ".d"}[word])
+			if args[len(args)-1] == "" {
+				args[len(args)-1] = "x"
+			}
+		}
+		lines = append(lines, args)
+	}
+	return lines
+}
+
+// sampleValues returns two values for a flag that differ from its default.
+func sampleValues(f *pflag.Flag) (a, b string) {
+	switch {
+	case f.Value.Type() == "bool":
+		return fmt.Sprint(f.DefValue != "true"), ""
+	case strings.Contains(f.Value.Type(), "int"):
+		return "7", "8"
+	case f.Value.Type() == "duration":
+		return "7s", "8s"
+	case f.Name == "output":
+		return "yaml", "json"
+	}
+	return "a=1", "b=2"
+}
+
+// TestEveryFlagHasAnEffect gives each flag to each command. The requests or the output must differ from those without it, so a
+// warning or an error counts, too. The same holds for an empty value, and for the first of two values.
+func TestEveryFlagHasAnEffect(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: it runs every command with every flag")
+	}
+	t.Parallel()
+	p := &flagProbe{t: t, match: spec.NewMatcher(spec.Routes())}
+	server := httptest.NewServer(p)
+	t.Cleanup(server.Close)
+	sh := &shell{t: t, dir: t.TempDir()}
+	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
+		"MUSTER_ORGANIZATION": "o", "EDITOR": "echo 'description: y' >>"}
+	p.root = Root("dev", func(k string) string { return sh.env[k] })
+	exempt, seen, tried := flagsThatNeedData(), map[string]bool{}, 0
+	for _, line := range probeLines(p.root, sh.file("file", "{}\n")) {
+		cmd, _, _ := p.root.Find(line)
+		usual, output := p.run(cmd, nil, line...)
+		path := strings.TrimPrefix(cmd.CommandPath(), "muster ")
+		failed := !strings.HasSuffix(output, "<nil>")
+		if failed {
+			t.Logf("muster %s fails, so only empty and repeated values are judged", strings.Join(line, " "))
+		}
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			name, key := "--"+f.Name, path+" --"+f.Name
+			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) || seen[key] && f.Value.Type() != "bool" {
+				return
+			}
+			a, b := sampleValues(f)
+			differs := func(usual []string, output string, flags ...string) bool {
+				tried++
+				requests, got := p.run(cmd, usual, slices.Concat(line, flags)...)
+				return !slices.Equal(requests, usual) || got != output
+			}
+			if !differs(usual, output, name+"="+a) && !failed {
+				t.Errorf("muster %s: %s=%s has no effect: use it, refuse it, or give the reason in flagsThatNeedData", strings.Join(line, " "), name, a)
+			}
+			if _, removes := f.Annotations[flagMayBeEmpty]; seen[key] || b == "" || failed && removes || f.Hidden {
+				return
+			}
+			seen[key] = true
+			if !differs(usual, output, name+"=") {
+				t.Errorf("muster %s: an empty %s is ignored", strings.Join(line, " "), name)
+			}
+			_, got := p.run(cmd, usual, slices.Concat(line, []string{name + "=" + a, name + "=" + b})...)
+			if !strings.Contains(got, "more than once") && !strings.Contains(got, "not both") && !isRepeatable(unwatched(f)) {
+				t.Errorf("muster %s: the first of two values of %s is dropped", strings.Join(line, " "), name)
+			}
+		})
+	}
+	t.Logf("%d command lines", tried)
+}
+
+func unwatched(f *pflag.Flag) pflag.Value {
+	if w, ok := f.Value.(*watchedValue); ok {
+		return w.Value
+	}
+	return f.Value
+}

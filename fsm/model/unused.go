@@ -1,0 +1,170 @@
+package model
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// maxUnused is how many parts of a document UnusedParts names.
+const maxUnused = 5
+
+// UnusedParts returns a message for each of the first parts of a JSON document that can have no effect: unknown fields, and values
+// that never apply. t is the type of the document. Invalid JSON and values of the wrong type are left to the decoder.
+func UnusedParts(t reflect.Type, doc []byte) []string {
+	w := unusedFinder{dec: jsontext.NewDecoder(bytes.NewBuffer(doc)), fields: map[reflect.Type][]field{}}
+	if t != nil {
+		_ = w.value(t) // the decoder reports it
+	}
+	return w.found
+}
+
+// unusedFinder reads a document as a stream, so that a large one needs no memory.
+type unusedFinder struct {
+	dec    *jsontext.Decoder
+	fields map[reflect.Type][]field
+	found  []string
+}
+
+func (w *unusedFinder) report(at jsontext.Pointer, text string) {
+	if at != "" {
+		text = JSONPlace(at) + ": " + text
+	}
+	if len(w.found) < maxUnused {
+		w.found = append(w.found, text)
+	}
+}
+
+func (w *unusedFinder) value(t reflect.Type) error {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	switch kind := w.dec.PeekKind(); {
+	case len(w.found) == maxUnused:
+	case kind == '{' && t.Kind() == reflect.Struct:
+		return w.object(t)
+	case kind == '[' && t.Kind() == reflect.Slice:
+		_, err := w.dec.ReadToken()
+		for err == nil && w.dec.PeekKind() != ']' {
+			err = w.value(t.Elem())
+		}
+		if err == nil {
+			_, err = w.dec.ReadToken()
+		}
+		return err
+	}
+	return w.dec.SkipValue()
+}
+
+func (w *unusedFinder) object(t reflect.Type) error {
+	if w.fields[t] == nil {
+		w.fields[t] = fieldsOf(nil, reflect.New(t).Elem())
+	}
+	known, sources := w.fields[t], 0
+	_, err := w.dec.ReadToken()
+	for err == nil && w.dec.PeekKind() != '}' {
+		var token jsontext.Token
+		if token, err = w.dec.ReadToken(); err != nil {
+			return err
+		}
+		name := token.String()
+		at := slices.IndexFunc(known, func(f field) bool { return f.name == name })
+		switch {
+		case at < 0:
+			if len(w.found) < maxUnused && !isStoreField(t, name) {
+				w.report(w.dec.StackPointer().Parent(), unknownField(name, known))
+			}
+			err = w.dec.SkipValue()
+		case t == reflect.TypeFor[Handler]() && name == "on":
+			err = w.triggers()
+		case name == "schema" && w.dec.PeekKind() == '{':
+			err = w.schema()
+		case t == reflect.TypeFor[Setting]() && (name == "link" || name == "property") && w.dec.PeekKind() == '"':
+			if token, err = w.dec.ReadToken(); err == nil && token.String() != "" {
+				sources++
+			}
+		default:
+			err = w.value(known[at].value.Type())
+		}
+	}
+	if err == nil {
+		_, err = w.dec.ReadToken()
+	}
+	if sources == 2 {
+		w.report(w.dec.StackPointer(), "with both link and property, neither counts: give one")
+	}
+	return err
+}
+
+// isStoreField reports whether a field describes an object in ComodIT's store. Exports have them, and the server keeps them.
+func isStoreField(t reflect.Type, name string) bool {
+	return slices.Contains([]reflect.Type{reflect.TypeFor[Application](), reflect.TypeFor[Distribution](), reflect.TypeFor[Platform]()}, t) &&
+		slices.Contains([]string{"url", "documentation", "license", "price", "canPull", "canPush", "publishedAs", "purchasedAs"}, name)
+}
+
+// unknownField returns the message for a field, with a similar one, or else with all that can be given.
+func unknownField(name string, known []field) string {
+	var names []string
+	for _, f := range known {
+		if !f.readOnly && f.name != "uuid" && f.name != "organization" && (f.name != "version" || f.value.Kind() == reflect.String) {
+			names = append(names, f.name)
+		}
+	}
+	if near := typo.Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
+		return fmt.Sprintf("there is no field %.40q: is %q meant?", name, near)
+	}
+	return fmt.Sprintf("there is no field %.40q: remove it, or use one of %s", name, strings.Join(names, ", "))
+}
+
+// triggers checks the list on of a handler.
+func (w *unusedFinder) triggers() error {
+	if w.dec.PeekKind() != '[' {
+		return w.dec.SkipValue()
+	}
+	_, err := w.dec.ReadToken()
+	for err == nil && w.dec.PeekKind() == '"' {
+		var token jsontext.Token
+		if token, err = w.dec.ReadToken(); err != nil {
+			return err
+		}
+		switch key := token.String(); {
+		case len(w.found) == maxUnused:
+		case strings.ContainsAny(key, "*?"):
+			w.report(w.dec.StackPointer(), fmt.Sprintf("%.40q is no pattern, so the handler would not run: list each key", key))
+		case strings.HasPrefix(key, "_") && key != "_install" && key != "_uninstall" && !strings.HasPrefix(key, "_application["):
+			w.report(w.dec.StackPointer(), fmt.Sprintf("no setting is named %.40q, so the handler would not run: give a key, _install or _uninstall", key))
+		}
+	}
+	if err == nil {
+		_, err = w.dec.ReadToken()
+	}
+	return err
+}
+
+// schema checks a JSON schema, which may have any keywords, for misspellings of those that protect a value.
+func (w *unusedFinder) schema() error {
+	_, err := w.dec.ReadToken()
+	for err == nil && w.dec.PeekKind() != '}' {
+		var token jsontext.Token
+		if token, err = w.dec.ReadToken(); err != nil {
+			return err
+		}
+		name := token.String()
+		for _, keyword := range []string{"secret", "final"} {
+			if len(name) <= len(keyword)+1 && len(w.found) < maxUnused && typo.Likely(name, keyword) {
+				w.report(w.dec.StackPointer().Parent(), fmt.Sprintf("there is no keyword %q: is %q meant?", name, keyword))
+			}
+		}
+		err = w.dec.SkipValue()
+	}
+	if err == nil {
+		_, err = w.dec.ReadToken()
+	}
+	return err
+}
