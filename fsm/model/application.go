@@ -9,8 +9,9 @@ import (
 type Application struct {
 	UUID          string          `json:"uuid"`
 	Version       int             `json:"version"`
-	Name          string          `json:"name"`        // unique in the organization; required
-	Description   string          `json:"description"` // for people
+	Format        int             `json:"format,omitempty"` // 2: strings are templates, and resources may have `when` and `each`; default 1
+	Name          string          `json:"name"`             // unique in the organization; required
+	Description   string          `json:"description"`      // for people
 	Organization  string          `json:"organization"`
 	Locked        bool            `json:"locked" readonly:"true"`                   // it cannot be changed
 	Packages      []Package       `json:"packages"`                                 // packages to install
@@ -27,6 +28,7 @@ type Application struct {
 	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; not enforced
 	Handling
 
+	expanded bool // it is the result of Expand
 	preserved
 }
 

@@ -35,6 +35,10 @@ type File struct {
 	Template  *Template  `json:"template"`  // how to render the content
 	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in a file of a platform or distribution, which has no template
 	Handling
+	Declaration
+
+	Content *string `json:"content,omitempty"`  // format 2: the template; it is stored as an upload, and not returned here
+	Literal bool    `json:"verbatim,omitempty"` // format 2: write the content as it is, not as a template; default false
 
 	verbatim bool
 	preserved
@@ -54,6 +58,7 @@ type Package struct {
 	Version string            `json:"version,omitempty"` // as the package manager writes it; another version is upgraded or downgraded; default any
 	Hold    *bool             `json:"hold,omitempty"`    // true: upgrades of the machine skip the package; false: they do not; default left as it is
 	Handling
+	Declaration
 
 	preserved
 }
@@ -63,6 +68,7 @@ type Service struct {
 	Name    string `json:"name"`    // name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
 	Handling
+	Declaration
 
 	preserved
 }
@@ -75,6 +81,7 @@ type Directory struct {
 	Group string `json:"group"` // name or number; default root for new directories
 	Mode  string `json:"mode"`  // octal digits as text, such as "755"; default 755 for new directories
 	Handling
+	Declaration
 
 	preserved
 }
@@ -93,6 +100,7 @@ type UserResource struct {
 	System     bool     `json:"system"`     // create a system user; default false
 	CreateHome *bool    `json:"createHome"` // create the home directory, and move it when home changes; default true, unless system
 	Handling
+	Declaration
 
 	preserved
 }
@@ -102,6 +110,7 @@ type GroupResource struct {
 	Name string `json:"name"` // name of the group; required
 	GID  *int   `json:"gid"`  // number; default chosen by the machine
 	Handling
+	Declaration
 
 	preserved
 }
@@ -113,6 +122,7 @@ type Repository struct {
 	Components []string `json:"components"`         // components in addition to those of location
 	Managers   []string `json:"managers,omitempty"` // machines with another package manager skip the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`; default all
 	Handling
+	Declaration
 
 	preserved
 }
@@ -132,6 +142,8 @@ type Handler struct {
 	Do   []Action `json:"do"`   // actions, done in this order
 
 	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
+
+	When json.RawMessage `json:"when,omitempty"` // format 2: the handler is declared only if this gives true
 
 	preserved
 }

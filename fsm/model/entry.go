@@ -25,6 +25,7 @@ type Entry struct {
 	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
 	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git
 	Handling
+	Declaration
 
 	preserved
 }

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path"
@@ -23,6 +24,8 @@ type Tree struct {
 	Templates     []string   `json:"templates"`     // patterns of the files to render, such as `*.conf` (any directory) or `etc/*.ini`; default none
 	Delimiter     *Delimiter `json:"delimiter"`     // what encloses interpolations in the templates
 	Handling
+
+	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this gives true
 
 	directories []Directory
 	files       []File
@@ -89,7 +92,7 @@ func (t *Tree) Resources() []Resource {
 }
 
 // Verbatim reports whether a file is written as it was uploaded, even if it is text.
-func (f *File) Verbatim() bool { return f.verbatim }
+func (f *File) Verbatim() bool { return f.verbatim || f.Literal }
 
 func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
 
