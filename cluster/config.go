@@ -46,12 +46,14 @@ type Config struct {
 	GossipKeyLife time.Duration // between rotations of the gossip key; 30 days
 	Listener      net.Listener  // serves the cluster port instead of binding ClusterAddr
 	Transport     transport.Options
-	Schema        int              // the highest supported schema; 0: state.Schema; for tests
-	Detail        func() string    // returns a string for Status; may be nil
-	Warnings      func() []string  // returns what an administrator should look after on this node; may be nil
-	Now           func() time.Time // the machine's clock; nil: time.Now
-	Disk          Disk             // when the disk counts as nearly full
-	BeforeWrite   func()           // called before each write to the raft log, from raft's goroutines; for tests
+	Schema        int             // the highest supported schema; 0: state.Schema; for tests
+	Detail        func() string   // returns a string for Status; may be nil
+	Warnings      func() []string // returns what an administrator should look after on this node; may be nil
+	// APICertExpires returns when the certificate of the API expires, for Status. It may be nil.
+	APICertExpires func() time.Time
+	Now            func() time.Time // the machine's clock; nil: time.Now
+	Disk           Disk             // when the disk counts as nearly full
+	BeforeWrite    func()           // called before each write to the raft log, from raft's goroutines; for tests
 }
 
 // Disk configures when a node's disk counts as nearly full.

@@ -24,25 +24,26 @@ type info struct {
 	Leader    string `json:"leader,omitempty"`
 	ContactMs int64  `json:"contactMs"` // since the last contact with a leader; -1: never
 
-	LastTerm      uint64    `json:"lastTerm,omitempty"` // of its last log entry
-	LastIndex     uint64    `json:"lastIndex,omitempty"`
-	LogStore      string    `json:"logStore,omitempty"`
-	SnapshotIndex uint64    `json:"snapshotIndex,omitempty"`
-	SnapshotAgeMs int64     `json:"snapshotAgeMs,omitempty"`
-	DiskFree      int64     `json:"diskFree,omitempty"` // bytes
-	DiskTotal     int64     `json:"diskTotal,omitempty"`
-	CertExpires   time.Time `json:"certExpires,omitzero"`
-	Clock         time.Time `json:"clock,omitzero"`        // of its machine
-	Time          time.Time `json:"time,omitzero"`         // of the cluster
-	Expect        int       `json:"expect,omitempty"`      // see Bootstrap
-	GossipKeys    []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
-	ClusterKeys   []string  `json:"clusterKeys,omitempty"` // ids
-	Detail        string    `json:"detail,omitempty"`
-	GoneLeader    string    `json:"goneLeader,omitempty"` // see Node
-	Elections     int       `json:"elections,omitempty"`
-	Warnings      []string  `json:"warnings,omitempty"`
-	Fault         string    `json:"fault,omitempty"` // why it is not ready
-	Disk          string    `json:"disk,omitempty"`  // why it should not lead
+	LastTerm       uint64    `json:"lastTerm,omitempty"` // of its last log entry
+	LastIndex      uint64    `json:"lastIndex,omitempty"`
+	LogStore       string    `json:"logStore,omitempty"`
+	SnapshotIndex  uint64    `json:"snapshotIndex,omitempty"`
+	SnapshotAgeMs  int64     `json:"snapshotAgeMs,omitempty"`
+	DiskFree       int64     `json:"diskFree,omitempty"` // bytes
+	DiskTotal      int64     `json:"diskTotal,omitempty"`
+	CertExpires    time.Time `json:"certExpires,omitzero"`
+	Clock          time.Time `json:"clock,omitzero"`   // of its machine
+	Time           time.Time `json:"time,omitzero"`    // of the cluster
+	Expect         int       `json:"expect,omitempty"` // see Bootstrap
+	APICertExpires time.Time `json:"apiCertExpires,omitzero"`
+	GossipKeys     []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
+	ClusterKeys    []string  `json:"clusterKeys,omitempty"` // ids
+	Detail         string    `json:"detail,omitempty"`
+	GoneLeader     string    `json:"goneLeader,omitempty"` // see Node
+	Elections      int       `json:"elections,omitempty"`
+	Warnings       []string  `json:"warnings,omitempty"`
+	Fault          string    `json:"fault,omitempty"` // why it is not ready
+	Disk           string    `json:"disk,omitempty"`  // why it should not lead
 }
 
 func (n *Node) info() info {
@@ -76,6 +77,9 @@ func (n *Node) info() info {
 	}
 	if ids := n.gossipKeys.Load(); ids != nil {
 		in.GossipKeys = *ids
+	}
+	if n.cfg.APICertExpires != nil {
+		in.APICertExpires = n.cfg.APICertExpires()
 	}
 	if n.cfg.Detail != nil {
 		in.Detail = n.cfg.Detail()
@@ -172,27 +176,28 @@ type Status struct {
 // MemberStatus describes one member. If Alive is false, it did not answer, Error says why, and the other fields
 // are from its row.
 type MemberStatus struct {
-	Name          string        `json:"name"`
-	ClusterAddr   string        `json:"clusterAddr"`
-	APIAddr       string        `json:"apiAddr,omitempty"`
-	Version       string        `json:"version,omitempty"`
-	Schema        int           `json:"schema,omitempty"` // the highest that it supports
-	Voter         bool          `json:"voter"`
-	Leader        bool          `json:"leader"`
-	Alive         bool          `json:"alive"`
-	Healthy       bool          `json:"healthy"`       // it answers, follows the leader and is not behind; otherwise Error describes the problem
-	Applied       uint64        `json:"applied"`       // log index
-	Lag           uint64        `json:"lag"`           // entries behind the most advanced member
-	LastContactMs int64         `json:"lastContactMs"` // since the last contact with a leader; -1: never or unknown
-	LogStore      string        `json:"logStore,omitempty"`
-	SnapshotIndex uint64        `json:"snapshotIndex"` // of its newest snapshot; 0: none
-	SnapshotAge   time.Duration `json:"snapshotAge,omitempty"`
-	DiskFree      int64         `json:"diskFree"` // bytes; 0: unknown
-	DiskTotal     int64         `json:"diskTotal"`
-	CertExpires   time.Time     `json:"certExpires,omitzero"`
-	Detail        string        `json:"detail,omitempty"` // see Config
-	Warnings      []string      `json:"warnings,omitempty"`
-	Error         string        `json:"error,omitempty"`
+	Name           string        `json:"name"`
+	ClusterAddr    string        `json:"clusterAddr"`
+	APIAddr        string        `json:"apiAddr,omitempty"`
+	Version        string        `json:"version,omitempty"`
+	Schema         int           `json:"schema,omitempty"` // the highest that it supports
+	Voter          bool          `json:"voter"`
+	Leader         bool          `json:"leader"`
+	Alive          bool          `json:"alive"`
+	Healthy        bool          `json:"healthy"`       // it answers, follows the leader and is not behind; otherwise Error describes the problem
+	Applied        uint64        `json:"applied"`       // log index
+	Lag            uint64        `json:"lag"`           // entries behind the most advanced member
+	LastContactMs  int64         `json:"lastContactMs"` // since the last contact with a leader; -1: never or unknown
+	LogStore       string        `json:"logStore,omitempty"`
+	SnapshotIndex  uint64        `json:"snapshotIndex"` // of its newest snapshot; 0: none
+	SnapshotAge    time.Duration `json:"snapshotAge,omitempty"`
+	DiskFree       int64         `json:"diskFree"` // bytes; 0: unknown
+	DiskTotal      int64         `json:"diskTotal"`
+	CertExpires    time.Time     `json:"certExpires,omitzero"`
+	APICertExpires time.Time     `json:"apiCertExpires,omitzero"`
+	Detail         string        `json:"detail,omitempty"` // see Config
+	Warnings       []string      `json:"warnings,omitempty"`
+	Error          string        `json:"error,omitempty"`
 }
 
 // Status asks every member and returns the result. It works without a leader.
@@ -215,7 +220,8 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 			byName[m.Name] = &MemberStatus{
 				Alive: true, ClusterAddr: m.ClusterAddr, APIAddr: in.APIAddr, Version: in.Version, Schema: in.Schema, Applied: in.Applied,
 				LastContactMs: in.ContactMs, LogStore: in.LogStore, SnapshotIndex: in.SnapshotIndex, SnapshotAge: time.Duration(in.SnapshotAgeMs) * time.Millisecond,
-				DiskFree: in.DiskFree, DiskTotal: in.DiskTotal, CertExpires: in.CertExpires, Detail: in.Detail, Warnings: in.Warnings,
+				DiskFree: in.DiskFree, DiskTotal: in.DiskTotal, CertExpires: in.CertExpires, APICertExpires: in.APICertExpires,
+				Detail: in.Detail, Warnings: in.Warnings,
 			}
 			s.Elections = max(s.Elections, in.Elections)
 			return

@@ -33,25 +33,26 @@ type ClusterKey struct {
 
 // ClusterMember is one node of a cluster. Without a response from the node, some fields are missing.
 type ClusterMember struct {
-	Name          string `json:"name"`
-	Address       string `json:"address"`                                  // for other nodes
-	API           string `json:"api,omitempty"`                            // address of its REST API
-	State         string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
-	Voter         bool   `json:"voter"`                                    // it votes in elections
-	Healthy       bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
-	Problem       string `json:"problem,omitempty"`                        // why it is not healthy
-	Version       string `json:"version,omitempty"`                        // of its program
-	Schema        int    `json:"schema,omitempty"`                         // the highest version that it supports
-	Applied       uint64 `json:"applied"`                                  // index of the last log entry that it has applied
-	Lag           uint64 `json:"lag"`                                      // log entries behind the newest
-	LastContact   int64  `json:"lastContactMs"`                            // time since the leader heard from it
-	LogStore      string `json:"logStore,omitempty"`                       // kind of its log store
-	SnapshotIndex uint64 `json:"snapshotIndex"`                            // of its newest snapshot; 0 for none
-	SnapshotAge   int64  `json:"snapshotAgeMs,omitempty"`                  // of its newest snapshot
-	DiskFree      int64  `json:"diskFree,omitempty"`                       // free space for its data
-	DiskTotal     int64  `json:"diskTotal,omitempty"`                      // size of the disk with its data
-	CertExpires   string `json:"certificateExpires,omitempty"`             // when its certificate expires
-	Bus           string `json:"bus,omitempty"`                            // state of its message bus
+	Name           string `json:"name"`
+	Address        string `json:"address"`                                  // for other nodes
+	API            string `json:"api,omitempty"`                            // address of its REST API
+	State          string `json:"state" enum:"leader,follower,unreachable"` // leader, follower, unreachable
+	Voter          bool   `json:"voter"`                                    // it votes in elections
+	Healthy        bool   `json:"healthy"`                                  // it responds, and keeps up with the leader
+	Problem        string `json:"problem,omitempty"`                        // why it is not healthy
+	Version        string `json:"version,omitempty"`                        // of its program
+	Schema         int    `json:"schema,omitempty"`                         // the highest version that it supports
+	Applied        uint64 `json:"applied"`                                  // index of the last log entry that it has applied
+	Lag            uint64 `json:"lag"`                                      // log entries behind the newest
+	LastContact    int64  `json:"lastContactMs"`                            // time since the leader heard from it
+	LogStore       string `json:"logStore,omitempty"`                       // kind of its log store
+	SnapshotIndex  uint64 `json:"snapshotIndex"`                            // of its newest snapshot; 0 for none
+	SnapshotAge    int64  `json:"snapshotAgeMs,omitempty"`                  // of its newest snapshot
+	DiskFree       int64  `json:"diskFree,omitempty"`                       // free space for its data
+	DiskTotal      int64  `json:"diskTotal,omitempty"`                      // size of the disk with its data
+	CertExpires    string `json:"certificateExpires,omitempty"`             // when its certificate for other nodes expires; it renews that itself
+	APICertExpires string `json:"apiCertificateExpires,omitempty"`          // when the certificate of its API expires; absent without TLS
+	Bus            string `json:"bus,omitempty"`                            // state of its message bus
 }
 
 // JoinTokenRequest is the body that creates a join token.

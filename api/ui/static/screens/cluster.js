@@ -2,7 +2,7 @@ import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
 import { useData } from "../live.js";
 import { bytes, command, count, number, sentence } from "../text.js";
-import { menuColumn, Option, TableCard, textColumn, timeColumn, Usage } from "../parts/admin.js";
+import { menuColumn, Option, TableCard, textColumn, Usage } from "../parts/admin.js";
 import { deletion, download, openDirectForm, showOnce } from "../parts/admin-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, Facts, Page } from "../parts/page.js";
@@ -33,6 +33,12 @@ function actionsOf(cluster, { name, voter, healthy }) {
   return [voter && healthy && name !== cluster.leader && { label: "Transfer leadership", run: transfer }, voters > 0 && remove];
 }
 
+/** firstExpiry shows the certificate of a node that ends first. */
+function firstExpiry({ certificateExpires: node, apiCertificateExpires: api }) {
+  const isAPI = api && (!node || api <= node);
+  return (api || node) && html`<${Time} value=${isAPI ? api : node} /> <span class="muted">${isAPI ? "API" : "between nodes"}</span>`;
+}
+
 function Nodes({ cluster }) {
   const state = (node) => html`
     <${Status} kind=${node.healthy ? "ok" : "error"}>${sentence(node.state)}<//> ${!node.voter && html`<span class="tag">No vote</span>`}
@@ -47,7 +53,7 @@ function Nodes({ cluster }) {
     textColumn("Version", "version"),
     { title: "Entries behind", value: (node) => number(node.lag), class: "num" },
     { title: "Disk", cell: disk },
-    timeColumn("Certificate expires", "certificateExpires"),
+    { title: "Certificate expires", cell: firstExpiry, class: "nowrap" },
     textColumn("Bus", "bus", { class: "muted" }),
     menuColumn((node) => actionsOf(cluster, node)),
   ];

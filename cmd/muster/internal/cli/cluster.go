@@ -207,7 +207,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS", "address", "LAG", "lag", "DISK FREE", "disk")
 	if s.form == formWide {
 		cols = append(cols, columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
-			"CERTIFICATE", "certificateExpires", "BUS", "bus", "VERSION", "version")...)
+			"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires", "BUS", "bus", "VERSION", "version")...)
 	}
 	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
 }

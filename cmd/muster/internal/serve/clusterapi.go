@@ -87,9 +87,7 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 		Version: m.Version, Schema: m.Schema, Applied: m.Applied, Lag: m.Lag, LastContact: m.LastContactMs, LogStore: m.LogStore,
 		SnapshotIndex: m.SnapshotIndex, SnapshotAge: m.SnapshotAge.Milliseconds(), DiskFree: m.DiskFree, DiskTotal: m.DiskTotal, Bus: m.Detail,
 	}
-	if !m.CertExpires.IsZero() {
-		out.CertExpires = m.CertExpires.UTC().Format(time.RFC3339)
-	}
+	out.CertExpires, out.APICertExpires = timeText(m.CertExpires), timeText(m.APICertExpires)
 	return out
 }
 
@@ -114,14 +112,16 @@ func (c clusterAPI) Tokens(ctx context.Context) ([]spec.JoinToken, error) {
 	return out, err
 }
 
-func joinToken(t cluster.JoinToken) spec.JoinToken {
-	at := func(t time.Time) string {
-		if t.IsZero() {
-			return ""
-		}
-		return t.UTC().Format(time.RFC3339)
+// timeText returns a time in the form of RFC 3339, and "" for the zero time.
+func timeText(t time.Time) string {
+	if t.IsZero() {
+		return ""
 	}
-	return spec.JoinToken{ID: t.ID, Created: at(t.Created), Expires: at(t.Expires), Revoked: at(t.Revoked), Uses: t.Uses, Used: t.Used}
+	return t.UTC().Format(time.RFC3339)
+}
+
+func joinToken(t cluster.JoinToken) spec.JoinToken {
+	return spec.JoinToken{ID: t.ID, Created: timeText(t.Created), Expires: timeText(t.Expires), Revoked: timeText(t.Revoked), Uses: t.Uses, Used: t.Used}
 }
 
 // RevokeToken revokes a join token.

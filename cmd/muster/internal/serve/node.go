@@ -254,7 +254,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
 		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
 		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
-		Warnings: m.pair.warnings,
+		Warnings: m.pair.warnings, APICertExpires: m.pair.expires,
 	})
 	if err != nil {
 		return nil, err

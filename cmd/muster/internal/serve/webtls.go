@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,8 +22,8 @@ import (
 // certCheckEvery is how often the certificate's files are checked for changes, at most.
 const certCheckEvery = 5 * time.Second
 
-// certPair is a certificate and its key, reloaded when their files change. While the files do not match, the previous pair stays in
-// use. It is safe for concurrent use.
+// certPair is a certificate and its key, reloaded when their files change. While the files do not match, or have a certificate
+// that clients would refuse, the previous pair stays in use. It is safe for concurrent use.
 type certPair struct {
 	certFile, keyFile string
 	log               *slog.Logger
@@ -30,7 +31,8 @@ type certPair struct {
 
 	mu      sync.Mutex
 	checked time.Time
-	digest  [sha256.Size]byte // of both files at the last check
+	digest  [sha256.Size]byte // of the files of pair
+	refusal string            // why the present files are not used; "" if they are
 	pair    *tls.Certificate
 }
 
@@ -70,37 +72,75 @@ func (p *certPair) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	p.checked = p.now()
 	pair, digest, err := p.read()
 	if digest == p.digest {
+		p.refusal = ""
 		return p.pair, nil
 	}
-	p.digest = digest // logged once, until the files change again
+	if err == nil && checkValidity(p.pair, p.checked) == nil {
+		err = checkValidity(pair, p.checked)
+	}
 	if err != nil {
-		p.log.Error("the new certificate of the REST API is invalid; the previous one stays in use", "error", err)
+		if err.Error() != p.refusal {
+			p.log.Error("the new certificate of the REST API is invalid; the previous one stays in use", "error", err)
+		}
+		p.refusal = err.Error()
 		return p.pair, nil
 	}
-	p.pair = pair
+	p.pair, p.digest, p.refusal = pair, digest, ""
 	p.log.Info("reloaded the certificate of the REST API", "subject", pair.Leaf.Subject.String(), "ends", pair.Leaf.NotAfter)
+	if err := checkValidity(pair, p.checked); err != nil {
+		p.log.Warn("clients refuse the new certificate of the REST API, like the previous one", "error", err)
+	}
 	return p.pair, nil
 }
 
-// warnings returns the problem of the first certificate in the chain that has expired, or will soon. p may be nil.
-func (p *certPair) warnings() []string {
+// chainOf returns the certificates of a pair that can be parsed, the server's first.
+func chainOf(pair *tls.Certificate) (chain []*x509.Certificate) {
+	for _, der := range pair.Certificate {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			chain = append(chain, cert)
+		}
+	}
+	return chain
+}
+
+// checkValidity returns an error if a certificate of the chain has expired or is not valid yet.
+func checkValidity(pair *tls.Certificate, now time.Time) error {
+	for _, cert := range chainOf(pair) {
+		if now.Before(cert.NotBefore) || !now.Before(cert.NotAfter) {
+			return fmt.Errorf("the certificate of %s %s", cert.Subject, pki.ValidityProblem(cert, now))
+		}
+	}
+	return nil
+}
+
+// expires returns when the first certificate of the chain in use expires. It returns the zero time if p is nil.
+func (p *certPair) expires() time.Time {
+	if p == nil {
+		return time.Time{}
+	}
+	pair, _ := p.certificate(nil)
+	return slices.MinFunc(chainOf(pair), func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+}
+
+// warnings returns why new files are not used, and the problem of the first certificate in the chain that has expired, or will soon.
+// p may be nil.
+func (p *certPair) warnings() (all []string) {
 	if p == nil {
 		return nil
 	}
 	pair, _ := p.certificate(nil) // reads the files again if they have changed
 	p.mu.Lock()
-	now := p.now()
+	now, refusal := p.now(), p.refusal
 	p.mu.Unlock()
-	for _, der := range pair.Certificate {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			continue
-		}
+	if refusal != "" {
+		all = append(all, fmt.Sprintf("--http-cert: %s is not used, and the previous certificate stays in use until the node restarts: %s", p.certFile, refusal))
+	}
+	for _, cert := range chainOf(pair) {
 		if problem := pki.ValidityProblem(cert, now); problem != "" {
-			return []string{fmt.Sprintf("--http-cert: the certificate of %s in %s %s; put a new one there, which is used without a restart", cert.Subject, p.certFile, problem)}
+			return append(all, fmt.Sprintf("--http-cert: the certificate of %s in %s %s; put a new one there, which is used without a restart", cert.Subject, p.certFile, problem))
 		}
 	}
-	return nil
+	return all
 }
 
 // logWarnings logs what an administrator should look after on this node, at once and each day, until ctx ends.

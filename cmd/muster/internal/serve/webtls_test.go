@@ -121,6 +121,32 @@ func TestCertificateIsReloaded(t *testing.T) {
 	}
 }
 
+func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
+	dir, now := t.TempDir(), time.Now().Truncate(time.Second)
+	end := now.Add(time.Hour)
+	cert, key := writePairUntil(t, dir, "valid", end)
+	p, err := newCertPair(cert, key, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.now = func() time.Time { return now }
+	check := func(after time.Duration, name string, end time.Time, warning string) {
+		t.Helper()
+		now = now.Add(after)
+		pair, _ := p.certificate(nil)
+		got := strings.Join(p.warnings(), "\n")
+		if pair.Leaf.Subject.CommonName != name || !p.expires().Equal(end) || !strings.Contains(got, warning) || warning == "" && got != "" {
+			t.Errorf("want %s and %q, got %s until %s and %q", name, warning, pair.Leaf.Subject, p.expires(), got)
+		}
+	}
+	writePairUntil(t, dir, "old", now.Add(-time.Hour))
+	check(time.Minute, "valid", end, "CN=old expired on")
+	next := now.Add(2*time.Hour + 10*time.Minute)
+	writePairUntil(t, dir, "next", next)
+	check(time.Minute, "valid", end, "CN=next is not valid before")
+	check(10*time.Minute, "next", next, "")
+}
+
 func TestCertificateAtStart(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := writePair(t, dir, "x")
