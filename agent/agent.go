@@ -51,6 +51,8 @@ type Options struct {
 	Sensors map[string]any
 	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil does nothing.
 	Refused func(ctx context.Context) error
+	// Untrusted is like Refused, for a bus whose certificate the agent does not trust.
+	Untrusted func(ctx context.Context) error
 	// Connected is called when the bus has confirmed the first heartbeat of a connection, and with false when that
 	// connection ends. Nil does nothing.
 	Connected func(up bool)
@@ -98,6 +100,7 @@ type Agent struct {
 	inventory    *inventory.Inventory // may be nil
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
+	untrusted    func(ctx context.Context) error
 	watches      *watches
 	wake         chan struct{} // an order was accepted, or drift may have to be corrected
 
@@ -131,7 +134,7 @@ func Open(o Options) (*Agent, error) {
 		wake:       make(chan struct{}, 1),
 	}
 	a.stateDir, a.proxy, a.netDial, a.connected, a.binary = o.State, o.Proxy, o.NetDial, o.Connected, o.Binary
-	a.causes, a.lastActive = o.Causes, lastActive(o.State)
+	a.causes, a.lastActive, a.untrusted = o.Causes, lastActive(o.State), o.Untrusted
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,19 +91,25 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
 	}
 	err := errors.New("it is of another organization: to move the machine, stop the agent and empty its state directory")
 	if o.Token.OrgID == s.Identity.OrgID {
-		ctx, cancel := context.WithTimeout(ctx, 2*enrolRetry)
-		defer cancel()
-		o.again = true
-		err = Enrol(ctx, s, o)
-		var r *RefusedError
-		if errors.As(err, &r) && r.deleted {
-			if err = os.Remove(filepath.Join(s.Dir, identityFile)); err == nil { // see clearFormerIdentity
-				return ErrDeleted
-			}
+		if err = leaveIfUnknown(ctx, s, o); errors.Is(err, ErrDeleted) {
+			return err
 		}
 	}
 	o.Log.Warn("the bus refuses this agent, and the new enrolment token was not used", "error", err)
 	return nil
+}
+
+// leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and would enrol
+// the machine. Otherwise it returns why not.
+func leaveIfUnknown(ctx context.Context, s *State, o EnrolOptions) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*enrolRetry)
+	defer cancel()
+	o.again = true
+	err := Enrol(ctx, s, o)
+	if r := (*RefusedError)(nil); !errors.As(err, &r) || !r.deleted {
+		return err
+	}
+	return cmp.Or(os.Remove(filepath.Join(s.Dir, identityFile)), ErrDeleted) // see clearFormerIdentity
 }
 
 // requestMembership repeats the request over one connection until the response arrives.

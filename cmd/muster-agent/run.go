@@ -126,6 +126,8 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 		switch err := runAgent(ctx, f, binary, service, log); {
 		case errors.Is(err, agent.ErrDeleted):
 			log.Info("the host of this agent was forgotten; enrolling the machine again with the new token")
+		case errors.Is(err, agent.ErrNewCA):
+			log.Info("the bus has another CA; trusting the one of the new token from now on")
 		case errors.Is(err, agent.ErrUpgrade):
 			log.Info("trying a new binary of the agent")
 			err = binary.Switch(ctx, stderr)
@@ -218,13 +220,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 				time.AfterFunc(trialRun, stop)
 			}
 		},
-		Refused: func(ctx context.Context) error {
-			o, err := f.enrolOptions(log)
-			if err != nil {
-				return nil // there need not be a token
-			}
-			return agent.LeaveIfDeleted(ctx, state, o)
-		},
+		Refused: f.withToken(state, log, agent.LeaveIfDeleted), Untrusted: f.withToken(state, log, agent.FollowToken),
 	})
 	if err != nil {
 		return err
@@ -238,6 +234,17 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	}
 	log.Info("the agent has stopped")
 	return err
+}
+
+// withToken returns a function that calls use with the present content of the token file, if that is a token.
+func (f *runFlags) withToken(state *agent.State, log *slog.Logger, use func(context.Context, *agent.State, agent.EnrolOptions) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		o, err := f.enrolOptions(log)
+		if err != nil {
+			return nil // there need not be a token
+		}
+		return use(ctx, state, o)
+	}
 }
 
 // serviceStatus returns the line that systemctl status shows. install.sh waits for the word "Connected".
@@ -301,7 +308,7 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger
 	}
 	if id := state.Identity; id != nil {
 		if err == nil && o.Token.OrgID != id.OrgID {
-			log.Warn("ignored a token of another organization. To move the machine, stop the agent and name a new state directory",
+			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. To move the machine, stop the agent and name a new state directory",
 				"organization", id.Organization, "token", o.Token.Organization)
 		}
 		return nil

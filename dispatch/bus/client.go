@@ -25,6 +25,9 @@ type Config struct {
 	Login func(ctx context.Context) (user, password string, err error)
 	// Refused is called after each refused login. If it returns an error, Run ends with it. Nil does nothing.
 	Refused func(ctx context.Context) error
+	// Untrusted is called when a round of attempts has failed, and the certificate of a broker was not trusted. If it returns an
+	// error, Run ends with it. Nil does nothing.
+	Untrusted func(ctx context.Context) error
 	// Failed is called with the cause after each failed attempt, and when a connection was lost. Nil does nothing.
 	Failed func(err error)
 	// Proxy is http://, https:// or socks5://[user:password@]host:port, or ProxyNone. If it is empty,
@@ -175,6 +178,11 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 		}
 		if c.cfg.Failed != nil {
 			c.cfg.Failed(err)
+		}
+		if c.cfg.Untrusted != nil && errors.As(err, new(*tls.CertificateVerificationError)) {
+			if err := c.cfg.Untrusted(ctx); err != nil {
+				return err
+			}
 		}
 		wait := pause.next()
 		log := c.log

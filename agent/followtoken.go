@@ -1,0 +1,75 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/pem"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/bus"
+)
+
+// ErrNewCA is returned by FollowToken.
+var ErrNewCA = errors.New("the agent trusts another CA now")
+
+// FollowToken is for Options.Untrusted. It does nothing unless o.Token is new, names another CA than the agent trusts, and
+// the bus has that CA and knows the token: a wrong token must not cost a working agent its pin.
+//
+// If the token is of the agent's organization, it stores the CA and returns ErrNewCA: close the agent then, and open it again.
+// Otherwise another cluster has replaced the agent's, and it returns ErrDeleted if the machine may enrol there.
+func FollowToken(ctx context.Context, s *State, o EnrolOptions) error {
+	if o.Token.ID == s.Identity.Token || o.Token.CA == s.pinnedDigest() {
+		return nil
+	}
+	err := followToken(ctx, s, o)
+	if errors.Is(err, ErrNewCA) || errors.Is(err, ErrDeleted) {
+		return err
+	}
+	o.Log.Warn("the agent does not trust the bus, and the new enrolment token was not used", "error", err)
+	return nil
+}
+
+func followToken(ctx context.Context, s *State, o EnrolOptions) error {
+	pinned := &pin{digest: o.Token.CA}
+	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Login: tokenLogin(o.Token, time.Now), Name: "muster-agent " + s.AgentID() + " (new token)"}
+	if o.Token.CA != "" {
+		cfg.TLS = pinned.config()
+	}
+	conn, err := bus.New(cfg)
+	if err != nil {
+		return err
+	}
+	session, err := conn.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	_ = session.Close() // the login was the test
+	if o.Token.OrgID != s.Identity.OrgID {
+		return leaveIfUnknown(ctx, s, o)
+	}
+	id, err := ReadIdentity(s.Dir) // the running agent may have changed it
+	if id == nil {
+		return cmp.Or(err, ErrDeleted)
+	}
+	id.PinnedCA = false // unless there is a CA to save
+	if err := s.saveIdentity(*id, pinned.pem()); err != nil {
+		return err
+	}
+	return ErrNewCA
+}
+
+// pinnedDigest returns the digest of the pinned CA as tokens have it, "" if there is none.
+func (s *State) pinnedDigest() string {
+	text, _ := os.ReadFile(filepath.Join(s.Dir, caFile))
+	block, _ := pem.Decode(text)
+	if !s.Identity.PinnedCA || block == nil {
+		return ""
+	}
+	sum := sha256.Sum256(block.Bytes)
+	return hex.EncodeToString(sum[:])
+}
