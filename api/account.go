@@ -34,7 +34,7 @@ func accountEndpoints() map[string]endpoint {
 		})},
 		"account.sessions.delete": {secrets: noSecrets, write: withCaller(deleteSession)},
 
-		"account.totp.begin": {secrets: holdsSecrets, write: withCaller(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+		"account.totp.begin": {secrets: holdsSecrets, prepare: confirmPassword, write: withCaller(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
 			secret, err := account.BeginTOTP(tx, user.ID)
 			return spec.TOTPSecret{Secret: auth.TOTPSecret(secret), URI: auth.TOTPURI(secret, user.Username)}, err
 		})},
@@ -42,7 +42,7 @@ func accountEndpoints() map[string]endpoint {
 			return done{true}, account.ConfirmTOTP(tx, user.ID, doc.Code, codeStep(tx))
 		}))},
 		// It needs a code, so that nobody who finds an open session can turn one-time codes off.
-		"account.totp.delete": {secrets: noSecrets, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+		"account.totp.delete": {secrets: noSecrets, prepare: confirmPassword, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 			if _, on := account.TOTP(tx, user.ID); on && account.UseCode(tx, user.ID, c.req.Header.Get(spec.HeaderTOTP), codeStep(tx)) != nil {
 				return nil, model.Errorf(model.Forbidden, "send the current one-time code in %s to turn them off; an administrator of the site can do that without a code", spec.HeaderTOTP)
 			}

@@ -155,12 +155,13 @@ func TestCodesEnd(t *testing.T) {
 	now.add(30 * time.Second)
 	s.tick()
 	token := s.login("anna", "X-ComodIT-TotpToken", s.code("anna", 0))
-	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token); a.status != 403 {
+	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token, "X-Muster-Password", "anna-password"); a.status != 403 {
 		t.Errorf("without a code: %d %s", a.status, a.body)
 	}
 	now.add(30 * time.Second)
 	s.tick()
-	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token, "X-ComodIT-TotpToken", s.code("anna", 0)); a.status != 204 {
+	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token, "X-Muster-Password", "anna-password",
+		"X-ComodIT-TotpToken", s.code("anna", 0)); a.status != 204 {
 		t.Errorf("with a code: %d %s", a.status, a.body)
 	}
 	s.totp("anna")

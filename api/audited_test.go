@@ -103,6 +103,7 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Route, user string, w *statusWriter, r *http.Request) {
 	done := w.status < 300 && w.Header().Get(spec.HeaderReplayed) == "" && !strings.Contains(strings.ToLower(r.URL.RawQuery), "dry_run=true")
 	done = done && (route.Name != "rollouts.start" || !strings.HasPrefix(w.body.String(), `{"dryRun":true`))
+	done = done && (route.Name != "login.code" || w.Header().Get("Set-Cookie") != "") // else it was a preview
 	switch {
 	case route.Name == "account.verify", route.Name == "login.oidc.callback":
 	case !writes(route):

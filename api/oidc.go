@@ -38,7 +38,7 @@ func oidcEndpoints() map[string]endpoint {
 			return list(account.Identities(r, user.ID)), nil
 		})},
 		"account.identities.link": {body: smallBody, secrets: holdsSecrets, audit: auditsItself, run: beginLink},
-		"account.identities.delete": {secrets: noSecrets, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+		"account.identities.delete": {secrets: noSecrets, prepare: confirmPassword, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 			return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
 		})},
 	}
@@ -74,6 +74,9 @@ func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 	}
 	doc, err := model.Decode[spec.IdentityLink](c.body)
 	if err != nil {
+		return nil, err
+	}
+	if err := confirmPassword(c); err != nil {
 		return nil, err
 	}
 	address, err := c.beginFlow(doc.Return, c.caller.session.ID)

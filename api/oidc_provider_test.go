@@ -51,7 +51,7 @@ func TestLoginAtProvider(t *testing.T) {
 			b.cookies[c.Name] = c.Value
 		}
 	}
-	link := b.send("POST", "/account/identities/", `{"return": "/me"}`)
+	link := b.send("POST", "/account/identities/", `{"return": "/me"}`, "X-Muster-Password", "ben-password")
 	var doc struct{ Address string }
 	if err := json.Unmarshal([]byte(link.body), &doc); err != nil || link.status != 200 {
 		t.Fatalf("begin to link: %d %s", link.status, link.body)

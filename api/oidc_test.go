@@ -53,12 +53,12 @@ func (s *site) browser() *browser {
 	return &browser{s, map[string]string{}, fmt.Sprintf("203.0.113.%d", s.browsers)}
 }
 
-func (b *browser) send(method, path, body string) answer {
+func (b *browser) send(method, path, body string, headers ...string) answer {
 	var all []string
 	for name, value := range b.cookies {
 		all = append(all, name+"="+value)
 	}
-	a := b.s.raw(method, path, body, "Authorization", "", "Cookie", strings.Join(all, "; "), "Sec-Fetch-Site", "same-origin", "X-Forwarded-For", b.address)
+	a := b.s.raw(method, path, body, append(headers, "Authorization", "", "Cookie", strings.Join(all, "; "), "Sec-Fetch-Site", "same-origin", "X-Forwarded-For", b.address)...)
 	for _, c := range (&http.Response{Header: a.header}).Cookies() {
 		b.cookies[c.Name] = c.Value
 		if c.MaxAge < 0 {

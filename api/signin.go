@@ -38,11 +38,15 @@ func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	return spec.SignInCode{Code: code}, err
 }
 
-// redeemSignInCode exchanges a code for the cookie of a new session.
-func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignInCode) (any, error) {
+// redeemSignInCode exchanges a code for the cookie of a new session. A page first asks for a preview, since anybody can send a link
+// into their own account.
+func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, error) {
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return nil, rateLimitError(err)
+	}
+	if doc.Preview {
+		return previewSignInCode(c, attempt, doc.Code)
 	}
 	var session *model.SessionRow
 	var key model.LoginKey
@@ -72,7 +76,22 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignInCode) (any
 		return nil, err
 	}
 	c.setCookie(sessionCookie, token, life)
-	return done{true}, nil
+	return spec.SignedIn{Username: c.caller.name}, nil
+}
+
+// previewSignInCode names the account of a code, and ends the attempt.
+func previewSignInCode(c *call, attempt *auth.Attempt, code string) (any, error) {
+	defer attempt.Cancel()
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return nil, err
+	}
+	_, user, err := account.OpenSignInCode(view, code)
+	if err != nil {
+		attempt.Done(false)
+		return nil, err
+	}
+	return spec.SignedIn{Username: user.Username}, nil
 }
 
 // cookieUser returns the user whose valid session is in the request's cookie, or nil.

@@ -1,13 +1,20 @@
 package api_test
 
 import (
+	"encoding/json"
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 func TestSignInCodeWorksOnce(t *testing.T) {
@@ -34,6 +41,89 @@ func TestSignInCodeWorksOnce(t *testing.T) {
 		if !strings.Contains(a.body, c.want) {
 			t.Errorf("%s %s: %d %s, want %s", c.method, c.path, a.status, a.body, c.want)
 		}
+	}
+}
+
+func TestPreviewOfSignInCodeNamesAccountAndSignsNobodyIn(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	code := s.raw("POST", "/account/_signin_code", "").body
+	preview := strings.Replace(code, "{", `{"preview": true, `, 1)
+	if a := s.raw("POST", "/login/code", preview, "Authorization", ""); !strings.Contains(a.body, `"username":"admin"`) || a.header.Get("Set-Cookie") != "" {
+		t.Errorf("the preview: %d %s %v", a.status, a.body, a.header)
+	}
+	if a := s.raw("POST", "/login/code", code, "Authorization", ""); a.header.Get("Set-Cookie") == "" {
+		t.Errorf("after the preview: %d %s", a.status, a.body)
+	}
+	if a := s.raw("POST", "/login/code", preview, "Authorization", ""); a.status != 401 {
+		t.Errorf("the preview of a used code: %d %s", a.status, a.body)
+	}
+}
+
+// A new route that writes to an account needs the password, unless it is listed here.
+func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
+	t.Parallel()
+	harmless := []string{
+		"account.totp.confirm", // needs the secret from account.totp.begin
+		"account.verify", "account.sessions.create", "account.signin_code", "account.sessions.delete", "users.sessions.delete",
+		"account.invitations.accept", "account.invitations.decline", "users.create", "users.update", "users.delete",
+	}
+	s := newSite(t)
+	const password = " pässwörd of 100% €"
+	s.raw("POST", "/users/", `{"username": "root", "admin": true, "password": "`+password+`"}`)
+	var session model.Session
+	if err := json.Unmarshal([]byte(s.raw("POST", "/account/sessions/", "{}", "Authorization", basicAuth("root", password)).body), &session); err != nil {
+		t.Fatal(err)
+	}
+	send := func(r spec.Route, user, own string) string {
+		path := strings.NewReplacer("{name}", user, "{id}", "none").Replace(r.Path)
+		body := `{"password": "` + password + `", "issuer": "https://op.example.org", "subject": "1"}`
+		return s.raw(r.Method, path, body, "Authorization", "", spec.HeaderJWT, session.Token, spec.HeaderPassword, url.PathEscape(own)).body
+	}
+	var last spec.Route
+	for _, r := range spec.Routes() {
+		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) || !strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users") {
+			continue
+		}
+		for _, user := range []string{"root", "admin"} {
+			if got := send(r, user, ""); !strings.Contains(got, "a session needs your password") {
+				t.Errorf("%s for %s without the password: %s", r.Name, user, got)
+			}
+		}
+		if got := send(r, "admin", password); strings.Contains(got, `"status":403`) {
+			t.Errorf("%s with the password: %s", r.Name, got)
+		}
+		last = r
+	}
+	if got := send(last, "root", "another password"); !strings.Contains(got, "not your present password") {
+		t.Errorf("%s with a wrong password: %s", last.Name, got)
+	}
+}
+
+func TestAccountWithoutPasswordChangesItsLoginOnlyInFreshSession(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	now := s.clock()
+	var token string
+	s.update(func(tx *state.Tx) error {
+		user, err := account.RegisterIdentity(tx, "https://op.example.org", "1", model.User{Username: "anna"})
+		if err != nil {
+			return err
+		}
+		session, key, err := account.CreateSession(tx, user.ID, model.SessionBrowser, "", "", time.Hour)
+		if err == nil {
+			token, err = auth.SessionToken(key, session)
+		}
+		return err
+	})
+	if a := s.raw("POST", "/account/totp", "", "Authorization", "", spec.HeaderJWT, token); a.status != 200 {
+		t.Errorf("in a fresh session: %d %s", a.status, a.body)
+	}
+	now.add(11 * time.Minute)
+	s.tick()
+	a := s.raw("PUT", "/users/anna/password", `{"password": "of an intruder", "current": "any"}`, "Authorization", "", spec.HeaderJWT, token)
+	if a.status != 403 || !strings.Contains(a.body, "sign in again") {
+		t.Errorf("in an old session: %d %s", a.status, a.body)
 	}
 }
 

@@ -32,7 +32,7 @@ func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 
 func enrolEndpoints() map[string]endpoint {
 	create := creating(auth.Manage, holdsSecrets, createEnrolToken)
-	create.hostNeed = auth.ReadSecret // a machine chooses its name, and gets the secrets of the host with that name
+	create.hostNeed = auth.ReadSecret // a machine chooses its name, and may get the secrets of the host with that name
 	return map[string]endpoint{
 		"enroltokens.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			docs := []spec.EnrolToken{}
@@ -76,6 +76,9 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := orchestrate.SetTokenHosts(tx, at.org.ID, id, doc.Host, doc.TakeOver); err != nil {
+		return nil, err
+	}
 	row, err := orchestrate.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
 	if err != nil {
 		return nil, err
@@ -95,7 +98,13 @@ func (c *call) newEnrolToken(r state.Reader, at scope, row *model.EnrolToken, to
 
 func enrolToken(r state.Reader, at scope, t *model.EnrolToken) spec.EnrolToken {
 	doc := spec.EnrolToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
-		Expires: model.FormatTime(t.Expires), Labels: t.Labels}
+		Expires: model.FormatTime(t.Expires), Labels: t.Labels, TakeOver: t.TakeOver}
+	if t.HostID != "" {
+		doc.Host = "(deleted or moved)"
+		if h, ok := state.Get[model.HostRow](r, t.HostID); ok && h.EnvID() == at.env.ID {
+			doc.Host = h.Name
+		}
+	}
 	for _, id := range t.AppIDs {
 		doc.Applications = append(doc.Applications, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
 	}

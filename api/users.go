@@ -1,7 +1,9 @@
 package api
 
 import (
+	"net/url"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -36,31 +38,65 @@ func hashPassword(c *call) error {
 	return rateLimitError(err)
 }
 
-// hashNewPassword is hashPassword for a password that replaces one. A session must send the old one, so that nobody who finds an open
-// browser can take over the account.
+// hashNewPassword is hashPassword for a password that replaces one. The caller's present password may be in the body.
 func hashNewPassword(c *call) error {
 	if err := c.maySetPassword(); err != nil {
 		return err
 	}
-	if u := c.caller.user; c.caller.session != nil && u.Username == c.params["name"] && u.PasswordHash != "" {
-		doc, err := model.Decode[spec.Password](c.body)
-		if err != nil {
-			return err
-		}
-		a, err := c.srv.guard.BeginAttempt(c.req.Context(), u.Username, c.address)
-		if err != nil {
-			return rateLimitError(err)
-		}
-		defer a.Cancel()
-		right, err := c.srv.passwords.Verify(c.req.Context(), a, u.Username, u.PasswordHash, doc.Current)
-		if err != nil {
-			return rateLimitError(err)
-		}
-		if a.Done(right); !right {
-			return model.Errorf(model.Forbidden, "current: it is not your present password")
-		}
+	doc, err := model.Decode[spec.Password](c.body)
+	if err != nil {
+		return err
+	}
+	if doc.Current == "" || c.caller.user.PasswordHash == "" {
+		err = confirmPassword(c)
+	} else if c.caller.session != nil {
+		err = c.verifyPassword(doc.Current)
+	}
+	if err != nil {
+		return err
 	}
 	return hashPassword(c)
+}
+
+// freshSession is for how long after its start a session stands in for the password of an account that has none.
+const freshSession = 10 * time.Minute
+
+// confirmPassword prepares each change of how an account logs in. A session must send its user's password, so that nobody who
+// finds an open browser or a token can lock the owner out, or keep a way in. Error: Forbidden.
+func confirmPassword(c *call) error {
+	session := c.caller.session
+	if session == nil { // the request has the password, or a key that the route refuses
+		return nil
+	}
+	if c.caller.user.PasswordHash == "" {
+		if c.srv.cfg.Store.Local().Now().Sub(session.Created) > freshSession {
+			return model.Errorf(model.Forbidden, "this changes how an account logs in, and yours has no password to confirm it with: sign out, sign in again, and repeat it within %d minutes", freshSession/time.Minute)
+		}
+		return nil
+	}
+	password, err := url.PathUnescape(c.req.Header.Get(spec.HeaderPassword))
+	if password == "" || err != nil {
+		return model.Errorf(model.Forbidden, "this changes how an account logs in, so a session needs your password, too: send it percent-encoded in %s", spec.HeaderPassword)
+	}
+	return c.verifyPassword(password)
+}
+
+// verifyPassword returns Forbidden unless password is the caller's. A wrong one counts as a failed login.
+func (c *call) verifyPassword(password string) error {
+	u := c.caller.user
+	a, err := c.srv.guard.BeginAttempt(c.req.Context(), u.Username, c.address)
+	if err != nil {
+		return rateLimitError(err)
+	}
+	defer a.Cancel()
+	right, err := c.srv.passwords.Verify(c.req.Context(), a, u.Username, u.PasswordHash, password)
+	if err != nil {
+		return rateLimitError(err)
+	}
+	if a.Done(right); !right {
+		return model.Errorf(model.Forbidden, "that is not your present password")
+	}
+	return nil
 }
 
 // maySetPassword refuses callers other than the user in the path and administrators of the site.
@@ -122,7 +158,7 @@ func userEndpoints() map[string]endpoint {
 			}
 			return account.UserDoc(row), nil
 		})},
-		"users.totp.delete": {site: true, secrets: noSecrets, write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+		"users.totp.delete": {site: true, secrets: noSecrets, prepare: confirmPassword, write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
 			return nil, account.EndTOTP(tx, user.ID)
 		})},
 		"users.sessions.list": {site: true, secrets: noSecrets, read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
@@ -144,10 +180,10 @@ func userEndpoints() map[string]endpoint {
 		"users.identities.list": {site: true, secrets: noSecrets, read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
 			return list(account.Identities(r, user.ID)), nil
 		})},
-		"users.identities.create": {site: true, body: smallBody, secrets: noSecrets, creates: true, write: withUser(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc model.Identity) (any, error) {
+		"users.identities.create": {site: true, body: smallBody, secrets: noSecrets, creates: true, prepare: confirmPassword, write: withUser(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc model.Identity) (any, error) {
 			return account.LinkIdentity(tx, user.ID, doc.Issuer, doc.Subject)
 		}))},
-		"users.identities.delete": {site: true, secrets: noSecrets, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+		"users.identities.delete": {site: true, secrets: noSecrets, prepare: confirmPassword, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 			return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
 		})},
 	}

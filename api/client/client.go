@@ -102,6 +102,8 @@ type Op struct {
 	IfMatch string
 	Code    string // one-time code, for operations that need one; "" sends Config.Code
 	Strict  bool   // refuse a body of which a part would have no effect, instead of warning
+	// Password is the caller's own, which a session needs to change how an account logs in.
+	Password string
 
 	header http.Header // additional headers
 }
@@ -304,6 +306,9 @@ func (c *Client) do(ctx context.Context, with *http.Client, method, path string,
 		req.Header.Set("Prefer", spec.PreferStrict)
 	}
 	c.authorize(req, op.Code)
+	if op.Password != "" {
+		req.Header.Set(spec.HeaderPassword, url.PathEscape(op.Password))
+	}
 	for name, values := range op.header {
 		req.Header[http.CanonicalHeaderKey(name)] = values
 	}

@@ -3886,7 +3886,7 @@ func (c *Client) DeleteSession(ctx context.Context, id string, opts ...Option) e
 	return c.request("account.sessions.delete", "", opts, id).run(ctx)
 }
 
-// BeginTOTP creates a secret for one-time codes. Only this response has it.
+// BeginTOTP creates a secret for one-time codes. Only this response has it. A session must send the password.
 //
 //	POST /account/totp
 func (c *Client) BeginTOTP(ctx context.Context, opts ...Option) (spec.TOTPSecret, error) {
@@ -3900,7 +3900,7 @@ func (c *Client) ConfirmTOTP(ctx context.Context, body spec.TOTPCode, opts ...Op
 	return c.request("account.totp.confirm", "", opts).json(body).run(ctx)
 }
 
-// DeleteTOTP turns the caller's one-time codes off. It needs a current code.
+// DeleteTOTP turns the caller's one-time codes off. It needs a current code, and the password.
 //
 //	DELETE /account/totp
 func (c *Client) DeleteTOTP(ctx context.Context, opts ...Option) error {

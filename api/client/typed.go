@@ -31,6 +31,9 @@ func Strict() Option { return func(r *request) { r.op.Strict = true } }
 // OneTimeCode sends a one-time code in place of Config.Code.
 func OneTimeCode(code string) Option { return func(r *request) { r.op.Code = code } }
 
+// OwnPassword sends the caller's password, which a session needs to change how an account logs in.
+func OwnPassword(password string) Option { return func(r *request) { r.op.Password = password } }
+
 // Unseal gives ImportOrganization the passphrase or age key for the secrets in the file. Without it, or with "", they are left out.
 func Unseal(key string) Option {
 	return func(r *request) {

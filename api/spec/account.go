@@ -16,12 +16,12 @@ func account() []Section {
 			{Name: "account.sessions.delete", Method: DELETE, Path: "/account/sessions/{id}", Status: 204,
 				Func: "DeleteSession", Doc: "ends a session of the caller. The ID current stands for that of the request."},
 			{Name: "account.totp.begin", Method: POST, Path: "/account/totp", Status: 200, Response: jsonOf[TOTPSecret](),
-				Func: "BeginTOTP", Doc: "creates a secret for one-time codes. Only this response has it."},
+				Func: "BeginTOTP", Doc: "creates a secret for one-time codes. Only this response has it. A session must send the password."},
 			{Name: "account.totp.confirm", Method: PUT, Path: "/account/totp/_confirm", Status: 200, Body: jsonOf[TOTPCode](),
 				Response: jsonOf[Done](),
 				Func:     "ConfirmTOTP", Doc: "turns one-time codes on, given a first valid code."},
 			{Name: "account.totp.delete", Method: DELETE, Path: "/account/totp", Status: 204,
-				Func: "DeleteTOTP", Doc: "turns the caller's one-time codes off. It needs a current code."},
+				Func: "DeleteTOTP", Doc: "turns the caller's one-time codes off. It needs a current code, and the password."},
 			{Name: "account.register", Method: POST, Path: "/account/_register", Status: 200, Public: true, NoTransaction: true,
 				Body: jsonOf[UserAccount](), Response: jsonOf[Done](),
 				Func: "Register", Doc: "asks for an account, and sends a confirmation by mail."},
@@ -39,9 +39,9 @@ func account() []Section {
 				Func: "CreateSignInCode", Doc: "creates a code that signs a browser in. Only this response has it."},
 			{Name: "login.show", Method: GET, Path: "/login", Status: 200, Public: true, Response: jsonOf[LoginMethods](),
 				Func: "GetLoginMethods", Doc: "returns what the server offers besides passwords."},
-			{Name: "login.code", Method: POST, Path: "/login/code", Status: 200, Public: true, NoTransaction: true, Body: jsonOf[SignInCode](),
-				Response: jsonOf[Done](),
-				Doc:      "redeems a sign-in code, and sets the cookie of a session."},
+			{Name: "login.code", Method: POST, Path: "/login/code", Status: 200, Public: true, NoTransaction: true, Body: jsonOf[SignIn](),
+				Response: jsonOf[SignedIn](),
+				Doc:      "redeems a sign-in code, and sets the cookie of a session; or only names the code's account."},
 			{Name: "login.oidc.begin", Method: GET, Path: "/login/oidc", Status: 302, Writes: true, Public: true,
 				Query: []Param{param[string]("return", "Path of this site to return to.")},
 				Doc:   "redirects a browser to the OpenID provider, and sets a cookie."},
@@ -115,6 +115,17 @@ type LoginMethods struct {
 // SignInCode signs a browser in, once and within 60 seconds.
 type SignInCode struct {
 	Code string `json:"code"` // the secret code
+}
+
+// SignIn is the body that redeems a sign-in code.
+type SignIn struct {
+	Code    string `json:"code"`              // the secret code
+	Preview bool   `json:"preview,omitempty"` // only name the account; the code stays valid
+}
+
+// SignedIn names the account of a sign-in code.
+type SignedIn struct {
+	Username string `json:"username"`
 }
 
 // TOTPSecret is the secret for one-time codes, to type (Base32) or to scan.

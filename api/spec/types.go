@@ -114,6 +114,9 @@ const HeaderIdempotencyKey = "Idempotency-Key"
 // the response has a HeaderWarning for each such part.
 const PreferStrict = "handling=strict"
 
+// HeaderPassword is the header in which a session sends its user's password, percent-encoded, to change how an account logs in.
+const HeaderPassword = "X-Muster-Password"
+
 // HeaderUnseal has the passphrase or age identity for the secrets in an organization's file, in Base64.
 const HeaderUnseal = "X-Muster-Unseal"
 
@@ -146,7 +149,7 @@ type UserAccount struct {
 // Password is the body that replaces a user's password.
 type Password struct {
 	Password string `json:"password"`          // the new one; at least 8 characters
-	Current  string `json:"current,omitempty"` // the old password; needed in a session, to change one's own
+	Current  string `json:"current,omitempty"` // the caller's present password; needed in a session, here or in X-Muster-Password
 }
 
 // Preview is the body that renders a template for a host.
@@ -169,6 +172,8 @@ type EnrolTokenRequest struct {
 	Expires      string            `json:"expires"`                // from now: "24h" (the default), "30m"
 	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
+	Host         string            `json:"host,omitempty"`         // the only host that the token is for; it must have no machine
+	TakeOver     bool              `json:"takeOver,omitempty"`     // a machine may become any host without a machine by its name, even one with secrets
 }
 
 // EnrolToken is an enrolment token. Token, Line and Warnings are only in the response to its creation.
@@ -183,6 +188,8 @@ type EnrolToken struct {
 
 	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
+	Host         string            `json:"host,omitempty"`         // the only host that it is for
+	TakeOver     bool              `json:"takeOver,omitempty"`     // machines may become hosts that have secrets
 	Line         string            `json:"line,omitempty"`         // shell command that installs the agent; it contains the token
 	Warnings     []string          `json:"warnings,omitempty"`     // why the line may not work
 }

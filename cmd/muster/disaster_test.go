@@ -110,12 +110,13 @@ func (d *disaster) startNodes(secret string) (first *node, lose func()) {
 }
 
 // startAgent starts an agent that knows only one node, and waits until it is enrolled.
-func (d *disaster) startAgent(name string, n *node) {
-	d.spawn(n, fmt.Sprintf("muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
+func (d *disaster) startAgent(name string, n *node) (kill func()) {
+	kill = d.spawn(n, fmt.Sprintf("muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
 	poll.Until(d.t, "the enrolment of "+name, func() bool {
 		_, err := os.Stat(filepath.Join(d.dir, name, "state", "identity.json"))
 		return err == nil
 	})
+	return kill
 }
 
 const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"

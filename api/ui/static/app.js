@@ -6,7 +6,7 @@ import { startLive } from "./live.js";
 import { setPreference } from "./preferences.js";
 import { startRouter } from "./router.js";
 import { organization, route } from "./routes.js";
-import { account, expiresSoon, startSession } from "./session.js";
+import { account, expiresSoon, followSignInLink, signInLink, startSession, takeSignInLink } from "./session.js";
 import { closeDialogs, Dialogs } from "./parts/dialog.js";
 import { ErrorMessage } from "./parts/error.js";
 import { Layout } from "./parts/layout.js";
@@ -49,12 +49,14 @@ function App() {
   `;
 }
 
-/** reportSignIn says what came of a sign-in code. It names the user, since anybody can send a link into their own account. */
+/** reportSignIn tells a signed-in user what came of a sign-in link. */
 function reportSignIn() {
-  if (!account.value) return; // the sign-in form shows the error
-  const { signInError, signedInByLink } = document.body.dataset;
-  if (signInError) notify(signInError);
-  if (signedInByLink) notify(`This link signed you in as ${account.value.username}.`);
+  if (!account.value) return; // the sign-in page shows it
+  const { username, error } = signInLink.value;
+  if (error) notify(error);
+  else if (username === account.value.username)
+    followSignInLink(); // renews the session, and uses the code up
+  else if (username) notify(`This link leads to the account ${username}. You are signed in as ${account.value.username}: sign out first.`);
 }
 
 function connect() {
@@ -64,7 +66,7 @@ function connect() {
   });
 }
 
-connect();
+takeSignInLink().then(connect);
 startRouter();
 startKeyboard();
 startLive(organization);

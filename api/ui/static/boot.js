@@ -50,29 +50,6 @@ async function reloadWhenServed() {
   else setTimeout(reloadWhenServed, 2000);
 }
 
-/** Returns the sign-in code in the address, if any. */
-function signInCode() {
-  return new URLSearchParams(location.hash.slice(1)).get("code");
-}
-
-/** Exchanges the sign-in code for the session cookie, and removes it from the address. */
-async function signIn() {
-  const code = signInCode();
-  if (!code) return;
-  history.replaceState(null, "", location.href.split("#")[0]);
-  try {
-    const response = await fetch("/api/login/code", {
-      method: "POST",
-      headers: { "Content-Type": "application/json" },
-      body: JSON.stringify({ code }),
-    });
-    if (response.ok) document.body.dataset.signedInByLink = "true";
-    else document.body.dataset.signInError = (await response.json()).error[0];
-  } catch {
-    document.body.dataset.signInError = "The server did not answer.";
-  }
-}
-
 /** Reports whether a style sheet has loaded. @param {HTMLLinkElement} link */
 function loaded(link) {
   try {
@@ -83,8 +60,6 @@ function loaded(link) {
 }
 
 addEventListener("muster:outdated", reloadLater);
-addEventListener("hashchange", () => signInCode() && location.reload());
-await signIn();
 try {
   await import(document.body.dataset.main);
   if (![...document.querySelectorAll("link[rel=stylesheet]")].every(loaded)) reloadLater();

@@ -13,6 +13,9 @@ export const loginMethods = signal({});
 /** expiresSoon is true in the last ten minutes of the session. */
 export const expiresSoon = signal(false);
 
+/** signInLink is the account that the opened link leads to, with the link's code, or the error of that link. */
+export const signInLink = signal(/** @type {{username?: string, code?: string, error?: string}} */ ({}));
+
 /** organizations are the names of the user's organizations. */
 export const organizations = computed(() => [...new Set(account.value?.rights.map((right) => right.organization))]);
 
@@ -54,6 +57,32 @@ export async function loadAccount() {
   expiresSoon.value = false;
   clearTimeout(warning);
   if (left < 2 ** 31) warning = setTimeout(() => (expiresSoon.value = true), left);
+}
+
+const codeInAddress = () => new URLSearchParams(location.hash.slice(1)).get("code");
+
+/** takeSignInLink removes a sign-in code from the address, and finds out whose it is. It signs nobody in. */
+export async function takeSignInLink() {
+  addEventListener("hashchange", () => codeInAddress() && location.reload());
+  const code = codeInAddress();
+  if (!code) return;
+  history.replaceState(null, "", location.href.split("#")[0]);
+  signInLink.value = await send({ method: "POST", path: "/login/code", body: { code, preview: true }, anonymous: true }).then(
+    ({ data }) => ({ username: data.username, code }),
+    (refusal) => ({ error: refusal.message }),
+  );
+}
+
+/** followSignInLink signs in with the link's code, once the user has agreed to its account. */
+export async function followSignInLink() {
+  try {
+    await send({ method: "POST", path: "/login/code", body: { code: signInLink.value.code }, anonymous: true });
+    await loadAccount();
+    tabs.postMessage("in");
+    signInLink.value = {};
+  } catch (refusal) {
+    signInLink.value = { error: refusal.message };
+  }
 }
 
 /** startSession finds out who is signed in. */

@@ -35,12 +35,21 @@ func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (strin
 // codeID depends on the login key, so that rotating the keys ends all codes.
 func codeID(key model.LoginKey, code string) string { return model.HashSecret(key.ID + code) }
 
+// OpenSignInCode returns the row of a valid code and its user. Error: Unauthenticated.
+func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.UserRow, error) {
+	key, _ := YoungLoginKey(r)
+	row, user, err := OpenSession(r, codeID(key, code))
+	if err != nil || row.Expires.Sub(r.Now()) < time.Minute {
+		return nil, nil, model.Errorf(model.Unauthenticated, "this sign-in address was used or has expired: run muster web for a new one")
+	}
+	return row, user, nil
+}
+
 // RedeemSignInCode deletes a code, and returns its user and the life of the session that it opens. Error: Unauthenticated.
 func RedeemSignInCode(tx *state.Tx, code string) (*model.UserRow, time.Duration, error) {
-	key, _ := YoungLoginKey(tx)
-	row, user, err := OpenSession(tx, codeID(key, code))
-	if err != nil || row.Expires.Sub(tx.Now()) < time.Minute {
-		return nil, 0, model.Errorf(model.Unauthenticated, "this sign-in address was used or has expired: run muster web for a new one")
+	row, user, err := OpenSignInCode(tx, code)
+	if err != nil {
+		return nil, 0, err
 	}
 	dropSession(tx, row.ID)
 	return user, row.Expires.Sub(tx.Now()), nil

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -120,10 +121,10 @@ func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]st
 }
 
 // Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
-// token is not used again. A DEFINED host of the requested name is taken over; one that has an agent is not, since any holder of
-// the token could claim it.
+// token is not used again. A DEFINED host of the requested name is taken over, unless it has secrets and the token does not
+// allow that. One that has an agent is not. A name proves nothing: any holder of the token could claim it.
 //
-// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired), Conflict (the name), Invalid (the name),
+// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, secrets), Conflict (the name), Invalid (the name),
 // Gone (answers e.Again: yes).
 func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrolToken](tx, e.TokenID)
@@ -185,15 +186,32 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
 }
 
-// hostOfEnrolment returns the host for a new agent: that of the token's machine, or else the one with the requested name.
+// hostOfEnrolment returns the host for a new agent: that of the token, or else the one with the requested name.
 func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.HostRow, error) {
 	if token.InstanceID != "" {
 		return enrolMachine(tx, token, e.Facts)
 	}
+	if token.HostID != "" {
+		h, err := lookup.ByID[model.HostRow](tx, token.OrgID, token.HostID)
+		if err != nil || h.EnvID() != token.EnvID {
+			return nil, model.Errorf(model.Forbidden, "the host of this enrolment token was deleted or moved: ask for a new one")
+		}
+		return AdoptHost(tx, token.OrgID, token.EnvID, h.Name, properties(e.Facts)...)
+	}
 	if !hostNames().MatchString(e.Name) {
 		return nil, model.Errorf(model.Invalid, "the host name %q is invalid: give one of letters, digits, dots and dashes with --name", e.Name)
 	}
-	return AdoptHost(tx, token.OrgID, token.EnvID, e.Name, properties(e.Facts)...)
+	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
+	h, err := AdoptHost(tx, token.OrgID, token.EnvID, e.Name, properties(e.Facts)...)
+	if err != nil || !described || token.TakeOver || !plan.HasSecrets(tx, h) { // after the adoption, which renders the files
+		return h, err
+	}
+	env, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
+	if err != nil {
+		return nil, err
+	}
+	return nil, model.Errorf(model.Forbidden, "the host %q exists and has secrets, and this token was not made for it: choose another name with --name. "+
+		"If this is its machine, enrol it with the line from: muster enrol-token create --host %s -O %q -E %q", h.Name, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 
 // deleteAgent deletes the agent of a host, if any, with its orders.

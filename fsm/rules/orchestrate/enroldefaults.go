@@ -31,6 +31,30 @@ func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, 
 	return t, state.Put(tx, t)
 }
 
+// SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with takeOver any,
+// even if it has secrets. Errors: NotFound (the token, the host), Invalid, Conflict (the host has a machine).
+func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
+	t, ok := state.Edit[model.EnrolToken](tx, tokenID)
+	if !ok || t.OrgID != orgID {
+		return model.Errorf(model.NotFound, "unknown enrolment token")
+	}
+	if t.TakeOver = takeOver; host == "" {
+		return state.Put(tx, t)
+	}
+	if takeOver || t.Uses != 1 {
+		return model.Errorf(model.Invalid, "a token for one host works once, and for no other host: leave out uses and takeOver")
+	}
+	h, err := lookup.HostByName(tx, orgID, t.EnvID, host)
+	if err != nil {
+		return err
+	}
+	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
+		return model.Errorf(model.Conflict, "the host %q has a machine already: use muster machine reenrol, or muster machine token while it is provisioned", host)
+	}
+	t.HostID = h.ID
+	return state.Put(tx, t)
+}
+
 // applyTokenDefaults gives a host those labels and applications of a token that it lacks.
 func applyTokenDefaults(tx *state.Tx, t *model.EnrolToken, hostID string) error {
 	if len(t.Labels) > 0 {

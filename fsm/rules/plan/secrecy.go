@@ -1,12 +1,14 @@
 package plan
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that shows values, or strings
@@ -106,6 +108,38 @@ func HostSecrets(r state.Reader, hostID string) []model.Owner {
 		out = model.AddOwners(out, machineSecrets(r, h))
 	}
 	return out
+}
+
+// HasSecrets reports whether the machine of a host gets secrets, or will: its rendered files have read one, a resource has a secret
+// attribute, or a secret is set for it below its environment.
+func HasSecrets(r state.Reader, h *model.HostRow) bool {
+	if len(HostSecrets(r, h.ID)) > 0 {
+		return true
+	}
+	owners := []model.Owner{lookup.OwnerOf(h)}
+	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
+		owners = append(owners, lookup.OwnerOf(ctx))
+		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok && slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) {
+			return true
+		}
+	}
+	marked := newMarks(r, h.OrgID)
+	for _, o := range owners {
+		c := ChainOf(r, o)
+		for _, e := range resolveOwner(r, o) {
+			shared := e.Owner.ID == "" || e.Owner.Level == model.LevelOrganization || e.Owner.Level == model.LevelEnvironment
+			if !shared && c.sourceOf(e, marked.of(c, e.Key, nil)).Secret {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func hasSecretAttribute(e model.Entry) bool {
+	d, _ := collection.Get(e.Collection)
+	_, want := e.Apply()
+	return slices.ContainsFunc(slices.Collect(maps.Keys(want)), d.IsSecret)
 }
 
 // machineSecrets returns the owners of the secrets that a host's platform and distribution get.

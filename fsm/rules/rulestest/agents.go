@@ -41,6 +41,7 @@ func (w *World) Enrol(agent, name string) string {
 	var host string
 	if _, err := orchestrate.TokenKey(w.DB.Local(), "any"); err != nil {
 		w.Token("any", 0, time.Time{})
+		w.Do(func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, "any", "", true) })
 	}
 	w.Do(func(tx *state.Tx) error {
 		a, err := orchestrate.Enrol(tx, Enrolment("any", agent, name))

@@ -63,12 +63,16 @@ func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 	inspect(p, "people")
 
 	g.Click("Turn on")
+	g.Click("Show secret")
+	g.See("needs your password")
+	g.Fill("Your password", guest.Password)
+	g.Click("Show secret")
 	g.Fill("One-time code", "12345")
 	g.Click("css:dialog .primary")
 	g.Wait(`document.querySelector("dialog .notice.error")`)
 	g.Click("Close")
 	g.Click("Change password")
-	g.Fill("Current password", guest.Password)
+	g.Fill("Your password", guest.Password)
 	guest.Password = "another password"
 	g.Fill("New password", guest.Password)
 	g.Click("css:dialog .primary")
@@ -187,13 +191,14 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	copyOrganization(p)
 
 	p.Visit("/cluster")
-	p.See("1 of 3 voters")
+	p.See("1 of 3 voters", "between nodes")
 	p.Click("Add node")
 	submit(p)
 	p.See("muster server --join")
 	p.Click("Done")
 	p.Allow("was loaded over an insecure connection") // said of each download without TLS
 	p.Click("Save snapshot")
+	p.See("can only be restored with the cluster's keys")
 	submit(p)
 	inspect(p, "cluster")
 }

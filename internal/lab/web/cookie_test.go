@@ -85,6 +85,12 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 	must(t, json.Unmarshal(text, &printed))
 	p := s.Browser()
 	p.Go(strings.TrimPrefix(printed.Web, s.URL))
+	p.See("Sign in as " + s.User + "?")
+	p.Axe()
+	if got := p.Eval(`fetch("/api/login").then((response) => response.text())`); strings.Contains(got, "true") || strings.Contains(p.Eval("location.href"), "code") {
+		t.Errorf("before the user has agreed, the page is at %s and the server reports %s", p.Eval("location.href"), got)
+	}
+	p.AgreeToSignIn()
 	p.Wait(`location.href.endsWith("/o/Dev")`)
 
 	other := s.Browser()
@@ -96,6 +102,6 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 	address, err := exec.Command(filepath.Join(lab.Bin(t), "muster"), "web", "--print", "-O", "Dev", "--api", s.URL+"/api", "--user", s.User, "--password-file", password).Output()
 	must(t, err)
 	other.Go(strings.TrimPrefix(strings.TrimSpace(string(address)), s.URL))
+	other.AgreeToSignIn()
 	other.See("Overview")
-	other.Wait(`document.body.textContent.includes("This link signed you in as ` + s.User + `")`)
 }

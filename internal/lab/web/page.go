@@ -64,8 +64,16 @@ func (s *Server) Open(path string) *Page {
 	var answer struct{ Code string }
 	must(s.t, json.Unmarshal([]byte(s.Do("POST", "/account/_signin_code", nil)), &answer))
 	p.Go(path + "#code=" + answer.Code)
-	p.Wait(`document.querySelector("h1")`)
+	p.AgreeToSignIn()
 	return p
+}
+
+// AgreeToSignIn answers the question of a sign-in link, and waits for the next screen.
+func (p *Page) AgreeToSignIn() {
+	p.t.Helper()
+	p.Wait(`document.querySelector(".sign-in h1")?.textContent.startsWith("Sign in as")`)
+	p.Eval(`document.querySelector(".sign-in .primary").click()`)
+	p.Wait(`!document.querySelector(".sign-in") && document.querySelector("h1")`)
 }
 
 // Tab opens a page in another tab of the same profile.

@@ -84,13 +84,13 @@ export function DirectForm({ fields = {}, verb, submit, command, children }) {
   `;
 }
 
-const DirectDialog = ({ title, submit, onClose, ...form }) => html`
+const DirectDialog = ({ title, submit, onClose, onDone, ...form }) => html`
   <${Dialog} title=${title} onClose=${onClose}>
-    <${DirectForm} ...${form} submit=${(value, element) => submit(value, element).then(onClose)} />
+    <${DirectForm} ...${form} submit=${(value, element) => submit(value, element).then((result) => (onClose(), onDone?.(result)))} />
   <//>
 `;
 
-/** openDirectForm shows a DirectForm until its submit succeeds. */
+/** openDirectForm shows a DirectForm until its submit succeeds. Then onDone gets the result. */
 export const openDirectForm = (props) => openDialog(DirectDialog, props);
 
 /** Copyable shows the values of an object under their names. It skips empty ones. */

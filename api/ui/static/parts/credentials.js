@@ -1,12 +1,30 @@
 // What a user and an administrator both see of an account.
 import { html } from "../vendor/preact.js";
+import { send } from "../api.js";
 import { useData } from "../live.js";
 import { textField } from "../schema.js";
 import { buttonColumn, TableCard, textColumn, timeColumn } from "./admin.js";
-import { deletion } from "./admin-form.js";
+import { openDirectForm } from "./admin-form.js";
 
 /** newPassword returns the schema of a password that is being chosen. */
 export const newPassword = (label) => textField(label, { secret: true, required: true, minLength: 8 });
+
+/**
+ * changeLogin asks for fields and the user's own password, and sends the request that changes how an account logs in. request is
+ * a function of the fields' values. onDone runs after the dialog has closed.
+ */
+export function changeLogin({ fields = {}, request, onDone = undefined, ...form }) {
+  const own = textField("Your password", { secret: true, description: "If your account has none, you must have signed in just now." });
+  openDirectForm({
+    ...form,
+    fields: { own, ...fields },
+    submit({ own: password = "", ...values }) {
+      const { headers, ...rest } = request(values);
+      return send({ ...rest, headers: { ...headers, "X-Muster-Password": encodeURIComponent(password) } });
+    },
+    onDone,
+  });
+}
 
 const browsers = { "Edg/": "Edge", "Firefox/": "Firefox", "Chrome/": "Chrome", "Safari/": "Safari" };
 const systems = { Android: "Android", "like Mac": "iOS", Macintosh: "macOS", Windows: "Windows", Linux: "Linux" };
@@ -36,9 +54,11 @@ export function Sessions({ path, end, actions }) {
 
 /** Identities lists the linked logins below the path of an account. unlink returns the command that removes one by its id. */
 export function Identities({ path, unlink, actions }) {
-  const remove = ({ uuid, subject }) => [
-    deletion({ verb: "Unlink", what: subject, path: `${path}/identities/${uuid}`, command: unlink(uuid) }),
-  ];
+  const remove = ({ uuid, subject }) => {
+    const request = () => ({ method: "DELETE", path: `${path}/identities/${uuid}` });
+    const run = () => changeLogin({ title: `Unlink ${subject}`, verb: "Unlink", request, command: unlink(uuid) });
+    return [{ label: "Unlink", danger: true, run }];
+  };
   const columns = [
     textColumn("Provider", "issuer"),
     textColumn("Subject", "subject"),

@@ -1,6 +1,6 @@
 import { html, useEffect, useState } from "../vendor/preact.js";
 import { signInNeeded, withQuery } from "../api.js";
-import { account, expiresSoon, loginMethods, signIn, signOut } from "../session.js";
+import { account, expiresSoon, followSignInLink, loginMethods, signIn, signInLink, signOut } from "../session.js";
 import { Dialog } from "./dialog.js";
 import { ErrorMessage } from "./error.js";
 import { Field } from "./field.js";
@@ -12,7 +12,7 @@ function Form({ known, children }) {
   const [username, setUsername] = useState(known ?? "");
   const [password, setPassword] = useState("");
   const [code, setCode] = useState(account.value?.totp ? "" : null);
-  const [error, setError] = useState(known ? "" : document.body.dataset.signInError);
+  const [error, setError] = useState(known ? "" : signInLink.value.error);
   const [busy, setBusy] = useState(false);
   const [wait, setWait] = useState(0);
   useEffect(() => {
@@ -59,11 +59,23 @@ function Form({ known, children }) {
   `;
 }
 
+/** Question asks before a link signs in, since anybody can send a link into their own account. */
+const Question = ({ username }) => html`
+  <div class="form sign-in">
+    <h1>Sign in as ${username}?</h1>
+    <p>This link leads to the account <strong>${username}</strong>. Go on only if it is yours: its owner can read all that you enter.</p>
+    <button class="btn primary" onClick=${followSignInLink}>Sign in as ${username}</button>
+    <button class="btn" onClick=${() => (signInLink.value = {})}>Use another account</button>
+  </div>
+`;
+
 /** SignIn takes the place of any screen while nobody is signed in, so a shared link leads to its screen afterwards. */
 export const SignIn = () => html`
   <main class="gate">
     <${Brand} />
-    <section class="card"><${Form}><h1>Sign in</h1><//></section>
+    <section class="card">
+      ${signInLink.value.username ? html`<${Question} username=${signInLink.value.username} />` : html`<${Form}><h1>Sign in</h1><//>`}
+    </section>
     ${loginMethods.value.registration && html`<a class="link" href="/register">Create an account</a>`}
   </main>
 `;

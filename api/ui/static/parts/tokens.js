@@ -4,8 +4,11 @@ import { textField } from "../schema.js";
 import { button, buttonColumn, TableCard, textColumn, timeColumn } from "./admin.js";
 import { deletion, openForm } from "./admin-form.js";
 
-/** Tokens lists, creates and revokes the tokens at a path, for agents or for nodes. create and revoke return command lines. */
-export function Tokens({ path, expires, verb = "Create token", create, revoke, onCreated, ...card }) {
+/**
+ * Tokens lists, creates and revokes the tokens at a path, for agents or for nodes. create and revoke return command lines.
+ * fields and extra are further fields of the form and columns of the list.
+ */
+export function Tokens({ path, expires, verb = "Create token", create, revoke, onCreated, fields = {}, extra = [], ...card }) {
   const run = () =>
     openForm({
       title: verb,
@@ -19,6 +22,7 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
           description: "How many machines may use it. 0 is any number.",
         },
         expires: textField("Valid for", { required: true, description: "For example 30m or 24h." }),
+        ...fields,
       },
       initial: { uses: 1, expires },
       request: (body) => ({ method: "POST", path, body }),
@@ -32,6 +36,7 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
     textColumn("Token", "id", { class: "mono" }),
     { title: "Used", value: (token) => `${token.used} of ${token.uses || "any number"}` },
     timeColumn("Expires", "expires", "Never"),
+    ...extra,
     buttonColumn(revocation),
   ];
   const source = useData(path, { on: ["enroltoken"] });

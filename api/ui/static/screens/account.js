@@ -7,7 +7,7 @@ import { account, loadAccount, loginMethods, signOut } from "../session.js";
 import { command } from "../text.js";
 import { button, buttonColumn, Option, TableCard, textColumn } from "../parts/admin.js";
 import { Copyable, deletion, openDirectForm, showFailure } from "../parts/admin-form.js";
-import { Identities, newPassword, Sessions } from "../parts/credentials.js";
+import { changeLogin, Identities, newPassword, Sessions } from "../parts/credentials.js";
 import { SchemaForm } from "../parts/form.js";
 import { notify } from "../parts/notification.js";
 import { Card, Facts, Page } from "../parts/page.js";
@@ -17,20 +17,27 @@ const codeField = { code: textField("One-time code", { required: true, descripti
 
 function changePassword() {
   const { username } = account.value;
-  openDirectForm({
+  changeLogin({
     title: "Change password",
     verb: "Change password",
-    fields: { current: textField("Current password", { secret: true }), password: newPassword("New password") },
+    fields: { password: newPassword("New password") },
     command: command("user", "password", username),
-    async submit(body) {
-      await send({ method: "PUT", path: apiPath("users", username, "password"), body });
-      notify("Your password is changed.");
-    },
+    request: (body) => ({ method: "PUT", path: apiPath("users", username, "password"), body }),
+    onDone: () => notify("Your password is changed."),
   });
 }
 
-async function turnCodesOn() {
-  const { data } = await send({ method: "POST", path: "/account/totp" });
+function turnCodesOn() {
+  changeLogin({
+    title: "Turn on one-time codes",
+    verb: "Show secret",
+    command: command("account", "codes", "begin"),
+    request: () => ({ method: "POST", path: "/account/totp" }),
+    onDone: confirmCodes,
+  });
+}
+
+function confirmCodes({ data }) {
   openDirectForm({
     title: "Turn on one-time codes",
     verb: "Turn on",
@@ -39,24 +46,29 @@ async function turnCodesOn() {
       <${Copyable} values=${{ Secret: data.secret, "Address for the app": data.uri }} />
     `,
     fields: codeField,
-    command: command("account", "codes", "begin"),
+    command: command("account", "codes", "confirm"),
     submit: (body) => send({ method: "PUT", path: "/account/totp/_confirm", body }).then(loadAccount),
   });
 }
 
 function turnCodesOff() {
-  openDirectForm({
+  changeLogin({
     title: "Turn off one-time codes",
     verb: "Turn off",
     fields: codeField,
     command: command("account", "codes", "off"),
-    submit: ({ code }) => send({ method: "DELETE", path: "/account/totp", headers: { "X-ComodIT-TotpToken": code } }).then(loadAccount),
+    request: ({ code }) => ({ method: "DELETE", path: "/account/totp", headers: { "X-ComodIT-TotpToken": code } }),
+    onDone: loadAccount,
   });
 }
 
-async function linkIdentity() {
-  const { data } = await send({ method: "POST", path: "/account/identities/", body: { return: "/account" } });
-  if (/^https?:/.test(data.address)) location.assign(data.address);
+function linkIdentity() {
+  changeLogin({
+    title: `Link ${loginMethods.value.oidc}`,
+    verb: "Go to the provider",
+    request: () => ({ method: "POST", path: "/account/identities/", body: { return: "/account" } }),
+    onDone: ({ data }) => /^https?:/.test(data.address) && location.assign(data.address),
+  });
 }
 
 function endSession({ uuid, current }) {
@@ -116,8 +128,8 @@ function Appearance() {
 export default function Account() {
   const { username, fullname, email, admin, totp } = account.value;
   const { oidc } = loginMethods.value;
-  const codes = totp ? { label: "Turn off", run: turnCodesOff } : { label: "Turn on", run: () => turnCodesOn().catch(showFailure) };
-  const link = oidc && { label: `Link ${oidc}`, run: () => linkIdentity().catch(showFailure) };
+  const codes = totp ? { label: "Turn off", run: turnCodesOff } : { label: "Turn on", run: turnCodesOn };
+  const link = oidc && { label: `Link ${oidc}`, run: linkIdentity };
   return html`
     <${Page} title="Account" command=${command("account", "show")} />
     <${Facts} items=${Object.entries({ User: username, Name: fullname, Mail: email, Role: admin && "Administrator of the site" })} />

@@ -50,13 +50,27 @@ function actionsOf(org, { name }) {
   ];
 }
 
+const enrolFields = {
+  host: textField("Only for host", { description: "An existing host without a machine. One with secrets needs a token of its own." }),
+  takeOver: {
+    type: "boolean",
+    pretty: "Take over hosts with secrets",
+    description: "Any machine with this token can name itself like such a host, and gets its secrets.",
+  },
+};
+const hostsOfToken = {
+  title: "For",
+  value: ({ host, takeOver }) => host ?? (takeOver ? "Any host" : "Hosts without secrets, and new ones"),
+};
+
 function EnrolTokens({ org, env }) {
   const show = ({ data }) =>
     showOnce("Enrolment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
   return html`
     <${Tokens} title="Enrolment tokens of ${env}" path=${orgPath(org, "environments", env, "enroltokens", "")} expires="24h" onCreated=${show}
       empty="With a token, an existing machine becomes a host of this environment."
-      create=${(flags) => command("enrol-token", "create", { ...flags, org, env })}
+      fields=${enrolFields} extra=${[hostsOfToken]}
+      create=${({ takeOver, ...flags }) => command("enrol-token", "create", { ...flags, "take-over": takeOver, org, env })}
       revoke=${(id) => command("enrol-token", "delete", id, { org, env })} />
   `;
 }

@@ -7,9 +7,10 @@ import { account } from "../session.js";
 import { command } from "../text.js";
 import { button, Option, textColumn } from "../parts/admin.js";
 import { deletion, editDocument, openForm } from "../parts/admin-form.js";
-import { Identities, newPassword, Sessions } from "../parts/credentials.js";
+import { changeLogin, Identities, newPassword, Sessions } from "../parts/credentials.js";
 import { ErrorMessage } from "../parts/error.js";
 import { List } from "../parts/list.js";
+import { notify } from "../parts/notification.js";
 import { Card, Facts, Page } from "../parts/page.js";
 import { SiteTabs } from "../parts/quota.js";
 
@@ -31,18 +32,29 @@ function actionsOf(name) {
   const path = apiPath("users", name);
   const line = (verb, flags = {}) => command("user", verb, name, flags);
   const setPassword = () =>
-    openForm({
+    changeLogin({
       title: `Set the password of ${name}`,
+      verb: "Set password",
       fields: { password: newPassword("New password") },
       request: (body) => ({ method: "PUT", path: `${path}/password`, body }),
-      command: () => line("password"),
+      command: line("password"),
+      onDone: () => notify(`The password of ${name} is set.`),
     });
   const link = () =>
-    openForm({
+    changeLogin({
       title: `Link an identity to ${name}`,
+      verb: "Link",
       fields: { issuer: textField("Provider's address", { required: true }), subject: textField("Subject", { required: true }) },
       request: (body) => ({ method: "POST", path: `${path}/identities/`, body }),
-      command: (identity) => line("link", identity),
+      command: line("link", { issuer: "URL", subject: "SUBJECT" }),
+    });
+  const resetCodes = () =>
+    changeLogin({
+      title: `Turn off the one-time codes of ${name}`,
+      verb: "Turn off",
+      request: () => ({ method: "DELETE", path: `${path}/totp` }),
+      command: line("reset-codes"),
+      onDone: () => notify(`The one-time codes of ${name} are off.`),
     });
   return {
     edit: {
@@ -51,7 +63,7 @@ function actionsOf(name) {
     },
     password: { label: "Set password", run: name === account.value.username ? () => navigate("/account") : setPassword },
     link: { label: "Link identity", run: link },
-    codes: deletion({ verb: "Turn off", what: `the one-time codes of ${name}`, path: `${path}/totp`, command: line("reset-codes") }),
+    codes: { label: "Turn off", danger: true, run: resetCodes },
     signOut: deletion({ verb: "End all", what: `sessions of ${name}`, path: `${path}/sessions/`, command: line("logout") }),
     remove: deletion({ what: `user ${name}`, path, command: line("delete"), onDone: () => navigate("/users") }),
   };

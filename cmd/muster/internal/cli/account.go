@@ -11,6 +11,18 @@ func invitationColumns() []model.Column {
 	return columns("ORGANIZATION", "organization", "ENVIRONMENT", "environment", "HOST", "host", "GROUP", "group", "BY", "by", "SINCE", "created", "ACCEPTED", "accepted")
 }
 
+// confirmPassword is the request of a command that changes how an account logs in. In a session, it adds the user's password.
+func confirmPassword(s *session, op *client.Op) (err error) {
+	switch file := s.value("password-file"); {
+	case s.value("user") != "" || s.value("appkey-file") != "":
+	case file != "":
+		op.Password, err = readSecret(file)
+	default:
+		op.Password, err = s.ask("Your own password", "password", "type your own, or give --password-file")
+	}
+	return err
+}
+
 // accountCommand returns the commands for the user's own account. Linking a login at an OpenID provider needs a browser, so it is not here.
 func accountCommand() command {
 	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or send it there") }
@@ -46,10 +58,11 @@ func accountCommand() command {
 					return err
 				}},
 			{use: "codes", short: "One-time codes (TOTP) of your account",
-				example: "  muster account codes begin      # prints the secret and an address for an authenticator\n" +
+				example: "  muster account codes begin      # asks for your password, and prints the secret and an address for an authenticator\n" +
 					"  muster account codes confirm    # asks for the first code; from then on logins need one\n  muster account codes off        # asks for the present one",
 				sub: []command{
-					{use: "begin", short: "Create a secret for an authenticator app; it is shown only now", route: "account.totp.begin", columns: columns("SECRET", "secret", "URI", "uri")},
+					{use: "begin", short: "Create a secret for an authenticator app; it is shown only now", route: "account.totp.begin", request: confirmPassword,
+						columns: columns("SECRET", "secret", "URI", "uri")},
 					{use: "confirm", short: "Turn on one-time codes, with a first code: it is asked for, or read from standard input", route: "account.totp.confirm",
 						request: func(s *session, op *client.Op) (err error) {
 							var text string
@@ -59,11 +72,13 @@ func accountCommand() command {
 						}},
 					{use: "off", short: "Turn off one-time codes; the current code is asked for, or read from standard input", route: "account.totp.delete",
 						request: func(s *session, op *client.Op) (err error) {
-							op.Code, err = code(s)
-							return err
+							if op.Code, err = code(s); err != nil {
+								return err
+							}
+							return confirmPassword(s, op)
 						}},
 				}},
 			{use: "identities", short: "List your logins at OpenID providers", route: "account.identities.list", list: true, columns: identityColumns()},
-			{use: "unlink ID", short: "Remove a login at an OpenID provider; ends your sessions", route: "account.identities.delete"},
+			{use: "unlink ID", short: "Remove a login at an OpenID provider; ends your sessions", route: "account.identities.delete", request: confirmPassword},
 		}}
 }

@@ -42,7 +42,10 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 	}
 	login := "login --user admin --password-file " + password
 	sh.ok(login)
-	secret := strings.TrimSpace(sh.ok("account codes begin -o jsonpath={.secret}"))
+	if err := typed("not the password\n", "account", "codes", "begin"); exitStatus(err) != exitNotAllowed {
+		t.Errorf("begin with a wrong password: %v", err)
+	}
+	secret := strings.TrimSpace(sh.ok("account codes begin --password-file " + password + " -o jsonpath={.secret}"))
 	if err := typed(oneTimeCode(t, secret, now, -1)+"\n", "account", "codes", "confirm"); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
@@ -53,7 +56,7 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 	if err := typed("", "account", "codes", "off"); exitStatus(err) != exitUsage {
 		t.Errorf("off without a code: %v", err)
 	}
-	if err := typed(oneTimeCode(t, secret, now, 1), "account", "codes", "off"); err != nil {
+	if err := typed(oneTimeCode(t, secret, now, 1), "account", "codes", "off", "--password-file", password); err != nil {
 		t.Errorf("off: %v", err)
 	}
 	if out := sh.ok("account show -o jsonpath={.totp}"); strings.TrimSpace(out) != "false" {

@@ -194,12 +194,15 @@ func userCommands(n noun) []command {
 			}},
 		{use: "password NAME", short: "Set a user's password", route: "users.password", flags: password, request: func(s *session, op *client.Op) error {
 			secret, err := read(s)
+			if err != nil {
+				return err
+			}
 			op.Body = map[string]string{"password": secret}
-			return err
+			return confirmPassword(s, op)
 		}},
 		{use: "sessions NAME", short: "List a user's sessions", route: "users.sessions.list", columns: sessionColumns(), list: true},
 		{use: "logout NAME", short: "End all sessions of a user", route: "users.sessions.delete"},
-		{use: "reset-codes NAME", short: "Turn off a user's one-time codes, if the user has lost the device", route: "users.totp.delete"},
+		{use: "reset-codes NAME", short: "Turn off a user's one-time codes, if the user has lost the device", route: "users.totp.delete", request: confirmPassword},
 		{use: "link NAME", short: "Link a login at an OpenID provider to a user", route: "users.identities.create", columns: identityColumns(),
 			flags: func(f *pflag.FlagSet) {
 				f.String("issuer", "", "issuer of the provider")
@@ -210,10 +213,10 @@ func userCommands(n noun) []command {
 				if s.text("issuer") == "" || s.text("subject") == "" {
 					return usagef("give --issuer and --subject, as the provider's tokens have them (iss and sub)")
 				}
-				return nil
+				return confirmPassword(s, op)
 			}},
 		{use: "identities NAME", short: "List the logins at OpenID providers that a user has", route: "users.identities.list", columns: identityColumns(), list: true},
-		{use: "unlink NAME ID", short: "Remove a login at an OpenID provider from a user; ends the user's sessions", route: "users.identities.delete"},
+		{use: "unlink NAME ID", short: "Remove a login at an OpenID provider from a user; ends the user's sessions", route: "users.identities.delete", request: confirmPassword},
 	}, []command{}...)
 }
 

@@ -61,7 +61,8 @@ var types = sync.OnceValue(func() []model.Type {
 			Example: "  muster enrol-token create -O acme -E Dev      # prints the line to paste on each machine\n" +
 				"  muster enrol-token create --token-only --uses 2 --expires 1h -O acme -E Dev > token\n" +
 				"  muster-agent run --bus amqps://orchestrator:5671 --token-file token --state /var/lib/muster-agent",
-			Columns: columns("ID", "id", "USES", "uses", "USED", "used", "EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications"),
+			Columns: columns("ID", "id", "USES", "uses", "USED", "used", "EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications",
+				"HOST", "host", "TAKE OVER", "takeOver"),
 		}},
 		model.Type{Name: "invitation", Route: "invitations", Param: "id", NameField: "uuid", Command: model.Command{
 			Noun: "invitation", Argument: "ID", Summary: "Users who are invited to groups, and who has to be confirmed",

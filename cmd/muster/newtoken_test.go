@@ -1,0 +1,63 @@
+package main
+
+import (
+	"encoding/pem"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+// The agent first pins a CA that the bus does not have. Then its cluster is rebuilt without a snapshot.
+func TestNewTokenReplacesPinnedCA(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: starts an agent in its own process")
+	}
+	t.Parallel()
+	d := newDisaster(t)
+	n := d.nodes[0]
+	do := func(args ...string) string {
+		return n.do(n.passwordFile(), append(args, "-O", "acme", "-E", "Prod")...)
+	}
+	build := func() {
+		n.start().waitLogin(n.passwordFile())
+		n.do(n.passwordFile(), "organization", "create", "acme")
+		n.do(n.passwordFile(), "environment", "create", "Prod", "-O", "acme")
+	}
+	state := filepath.Join(d.dir, "web1", "state")
+	id := func() string {
+		if id, _ := agent.ReadIdentity(state); id != nil {
+			return id.Agent
+		}
+		return ""
+	}
+	build()
+	d.write("token", do("enrol-token", "create", "--token-only"))
+	kill := d.startAgent("web1", n)
+	first, pinned := id(), mustRead(t, filepath.Join(state, "ca.pem"))
+	kill()
+
+	other := httptest.NewTLSServer(nil)
+	other.Close()
+	d.write("web1/state/ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Certificate().Raw})))
+	d.write("token", do("enrol-token", "create", "--token-only"))
+	d.startAgent("web1", n)
+	poll.Until(t, "the CA of the new token", func() bool { return mustRead(t, filepath.Join(state, "ca.pem")) == pinned })
+	if id() != first {
+		t.Error("an agent that the cluster knows has lost its identity")
+	}
+
+	n.stop()
+	must(t, os.RemoveAll(n.data))
+	build()
+	do("host", "create", "db")
+	d.write("token", do("enrol-token", "create", "--host", "db", "--token-only")) // while the agent runs
+	poll.Until(t, "a new enrolment", func() bool { return id() != first && id() != "" })
+	if list := do("enrol-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) || !strings.Contains(list, `"used": 1`) {
+		t.Errorf("the tokens are %s", list)
+	}
+}
