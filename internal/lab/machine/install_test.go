@@ -107,6 +107,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.paste(piped+"--bus amqps://127.0.0.1:1 --wait 1", 1, "has not connected")
 	r.paste(piped+"--uninstall", 0, "removed")
 	r.expect(leftovers+"; cat /home/ann/f", "hello")
+	r.sh("sed -i '$d' /var/lib/dpkg/info/tool.postinst; dpkg --configure -a")
 
 	// The guest poses as another machine with rpm, where the same token is typed at the question.
 	r.sh(`hostname web2; printf 'ID=almalinux\nID_LIKE="rhel centos fedora"\n' > /etc/os-release`)
