@@ -318,7 +318,7 @@ remove_agent() {
 	[ ! -e "$init_script" ] || remove_init_script
 	case $format in
 	'') remove_binary ;;
-	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent || ! dpkg -s muster-agent >/dev/null 2>&1; fi ;;
+	deb) if dpkg -s muster-agent >/dev/null 2>&1; then apt_get purge muster-agent || dpkg --purge muster-agent; fi ;; # apt may stop at another package
 	rpm) if is_installed; then rpm -e muster-agent; fi ;;
 	esac </dev/null
 	[ ! -e /usr/bin/muster-agent ] || fail "/usr/bin/muster-agent is not from a package: stop and remove it yourself"
