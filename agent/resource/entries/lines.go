@@ -42,6 +42,17 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 		}
 		s.replaces, s.unique = match.MatchString, true
 	}
+	if s.region != nil {
+		all, err := k.editor.Lines(textfile.AllLines(file))
+		if err != nil {
+			return nil, err
+		}
+		if r := findRegion(all, a, s.replaces); r.block && r.from > 0 {
+			s.block = blockMark + digest(all[r.from-1])
+		} else if r.block {
+			s.block = blockMark
+		}
+	}
 	return s, s.load(id)
 }
 

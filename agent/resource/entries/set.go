@@ -25,6 +25,7 @@ type set struct {
 	same     func(stated, line string) bool // the form need not change
 	replaces func(line string) bool         // selects further lines
 	region   func(lines []string) region    // where the lines must be; nil is anywhere
+	block    string                         // a claim that names the block of the lines, or ""; resources of different blocks share no line
 	moves    bool                           // the first stated line is in the wrong place
 
 	owner        string // begins the claims of this resource
@@ -35,6 +36,9 @@ type set struct {
 
 // foundMark begins the claim of a line that a resource states, but has not added.
 const foundMark = "found:"
+
+// blockMark begins set.block.
+const blockMark = "block:"
 
 func digest(text string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text))) }
 
@@ -48,10 +52,16 @@ func (s *set) load(id string) error {
 	all, err := s.editor.Lines(s.claims)
 	s.claims.Select = textfile.Where(func(line string) bool { return strings.HasPrefix(line, s.owner) })
 	s.index, s.mine, s.shared = map[string]int{}, map[string]bool{}, map[string]bool{}
+	elsewhere := map[string]bool{}
 	for _, claim := range all {
-		if _, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(claim, s.owner) {
+		if owner, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(sum, blockMark) {
+			elsewhere[owner] = s.block != "" && sum != s.block
+		}
+	}
+	for _, claim := range all {
+		if owner, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(claim, s.owner) {
 			s.mine[sum] = true
-		} else {
+		} else if !elsewhere[owner] {
 			s.shared[sum] = true
 		}
 	}
@@ -154,6 +164,11 @@ func (s *set) apply(ctx context.Context, old []string) error {
 		case s.protects:
 			added = append(added, s.owner+foundMark+sum)
 		}
+	}
+	if s.mine[s.block] {
+		claims = append(claims, s.owner+s.block)
+	} else if s.block != "" {
+		added = append(added, s.owner+s.block)
 	}
 	if len(added) > 0 {
 		if err := s.editor.Edit(ctx, s.claims, func(old []string) []string { return append(old, added...) }); err != nil {

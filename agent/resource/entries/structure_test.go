@@ -26,6 +26,17 @@ func anchoredEdits() []edit {
 
 func TestLineEndsUpOnItsSideOfTheAnchor(t *testing.T) { testEdits(t, anchoredEdits()) }
 
+func TestEqualLinesOfDifferentBlocksAreReleasedSeparately(t *testing.T) {
+	r, want := newRig(t, "[a]\n[b]\n"), `{"path":"/f","line":"on","after":"^.%s]"}`
+	first, second := r.Install(t, "lines", "x", fmt.Sprintf(want, "a")), r.Install(t, "lines", "y", fmt.Sprintf(want, "b"))
+	third := r.Install(t, "lines", "z", fmt.Sprintf(want, "b"))
+	first.Release(t)
+	second.Release(t)
+	r.expect(t, "[a]\n[b]\non\n")
+	third.Release(t)
+	r.expect(t, "[a]\n[b]\n")
+}
+
 func valueEdits() []edit {
 	const key = `{"path":"/f","section":"s","key":"k","value":"2"}`
 	return []edit{
