@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
@@ -18,6 +19,7 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 	const month = 30 * day
 	nodes := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.Tables = orchestrate.Tables() }))
 	nodes.MoveClock(0, month)
+	poll.Until(t, "the cluster key", func() bool { return state.ClusterKeysOf(nodes.Node(0).Local()).Active != "" })
 	var owner model.Owner
 	err := nodes.Node(0).Update(t.Context(), func(tx *state.Tx) error {
 		org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", true)
