@@ -147,6 +147,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err
 	}
+	c.selection.Warnings = selected.Warnings
 	c.selection.Confirm, c.summary = bare, "rollout "+c.rollout.ID+": "+c.rollout.Title
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
@@ -216,6 +217,6 @@ func (c *call) completePlan(plan *model.Plan) {
 	plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	if s := c.selection; s.Selected != nil {
 		plan.Description, plan.Selected, plan.Skipped, plan.Refused = s.Description, s.Selected, s.Skipped, s.Refused
-		plan.Count, plan.LeftOut, plan.Confirm = s.Count, s.LeftOut, s.Confirm
+		plan.Count, plan.LeftOut, plan.Confirm, plan.Warnings = s.Count, s.LeftOut, s.Confirm, s.Warnings
 	}
 }

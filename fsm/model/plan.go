@@ -25,7 +25,8 @@ type Plan struct {
 	Selected    []string    `json:"selected,omitempty"` // all hosts, as ENVIRONMENT/HOST
 	Skipped     []PlanGroup `json:"skipped,omitempty"`  // hosts with nothing to do
 	Refused     []PlanGroup `json:"refused,omitempty"`  // hosts on which it would fail
-	Confirm     bool        `json:"confirm,omitempty"`  // the selector has bare words
+	Confirm     bool        `json:"confirm,omitempty"`  // the selector may match other hosts than meant
+	Warnings    []string    `json:"warnings,omitempty"` // about the selector
 }
 
 // PlanGroup is what a plan says about several hosts alike.

@@ -138,6 +138,7 @@ export function Plan({ plan }) {
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} will change` : "no host will change"}</strong></p>
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
+      ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}
       ${[...risks].map((risk) => html`<p class="remark differs">${risk}</p>`)}
       ${[...warnings].map(([reason, same]) => exception("differs", "On")({ reason, hosts: same.map((host) => host.host) }))}
       ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.hosts[0]} ...${group} first=${i === 0} />`)}
