@@ -120,7 +120,6 @@ func TestAccountWithoutPasswordChangesItsLoginOnlyInFreshSession(t *testing.T) {
 		t.Errorf("in a fresh session: %d %s", a.status, a.body)
 	}
 	now.add(11 * time.Minute)
-	s.tick()
 	a := s.raw("PUT", "/users/anna/password", `{"password": "of an intruder", "current": "any"}`, "Authorization", "", spec.HeaderJWT, token)
 	if a.status != 403 || !strings.Contains(a.body, "sign in again") {
 		t.Errorf("in an old session: %d %s", a.status, a.body)

@@ -69,7 +69,11 @@ func confirmPassword(c *call) error {
 		return nil
 	}
 	if c.caller.user.PasswordHash == "" {
-		if c.srv.cfg.Store.Local().Now().Sub(session.Created) > freshSession {
+		view, err := c.srv.cfg.Store.View(c.req.Context()) // the local state's time stands still while nothing is written
+		if err != nil {
+			return err
+		}
+		if view.Now().Sub(session.Created) > freshSession {
 			return model.Errorf(model.Forbidden, "this changes how an account logs in, and yours has no password to confirm it with: sign out, sign in again, and repeat it within %d minutes", freshSession/time.Minute)
 		}
 		return nil
