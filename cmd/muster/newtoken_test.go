@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/pem"
+	"log/slog"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -40,6 +42,19 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	kill := d.startAgent("web1", n)
 	first, pinned := id(), mustRead(t, filepath.Join(state, "ca.pem"))
 	kill()
+
+	wrong, err := wire.ParseEnrolToken(do("enrol-token", "create", "--take-over", "--token-only"))
+	must(t, err)
+	wrong.CA = strings.Repeat("0", 64)
+	s, err := agent.OpenState(state)
+	must(t, err)
+	err = agent.FollowToken(t.Context(), s, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqps://" + n.bus}, Token: wrong})
+	if must(t, s.Close()); err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
+		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
+	}
+	if list := do("enrol-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
+		t.Errorf("the tokens are %s", list)
+	}
 
 	other := httptest.NewTLSServer(nil)
 	other.Close()
