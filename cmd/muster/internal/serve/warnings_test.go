@@ -21,7 +21,8 @@ func TestExpiredCertificateIsReported(t *testing.T) {
 		left time.Duration
 		want string // "": no warning
 	}{{-time.Minute, cert + " expired on "}, {time.Minute, cert + " expires on "}, {time.Hour, ""}} {
-		writePairUntil(t, dir, "muster", time.Now().Add(c.left))
+		end := time.Now().Add(c.left)
+		writePairUntil(t, dir, "muster", end)
 		now = now.Add(certCheckEvery)
 		at := now
 		m.pair.mu.Lock() // the server reads the certificate, too
@@ -33,6 +34,9 @@ func TestExpiredCertificateIsReported(t *testing.T) {
 		}
 		if got := strings.Join(st.Warnings, "; "); !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
 			t.Errorf("a certificate with %s left: %q", c.left, got)
+		}
+		if got := st.Members[0].APICertExpires; got != timeText(end) {
+			t.Errorf("the status has the expiry %q, want %s", got, end)
 		}
 	}
 }
