@@ -3,6 +3,7 @@ package model
 import (
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the server sets.
@@ -183,6 +184,9 @@ type ApplicationRow struct {
 	// Many files are stored outside the row, and put back when it is read.
 	FileIndexes []string  `json:"fileIndexes,omitempty"` // digests of lists of PageRef
 	Pages       []PageRef `json:"-"`                     // what they list
+
+	// Derived caches what readers derive from a row of format 2. It may be nil.
+	Derived *sync.Map `json:"-"`
 }
 
 // MaxFiles is how many files an application may have, including the files and directories in its trees.

@@ -25,6 +25,11 @@ func (a *Application) Validate() error {
 	}
 	var c checker
 	c.check(CheckName("application", a.Name))
+	if a.IsTemplate() {
+		a.validateTemplate(&c)
+		return c.err()
+	}
+	a.validateFormat(&c)
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
 	declared.Trees = nil // the names of their entries follow other rules

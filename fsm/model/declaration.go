@@ -20,19 +20,23 @@ type Declaration struct {
 	binding Binding
 }
 
+// declared is implemented by the resources of an application.
+type declared interface{ declaration() *Declaration }
+
 func (d *Declaration) declaration() *Declaration { return d }
 
 // Binding is what remains to be evaluated of an expanded resource, since Expand sees no secrets.
 type Binding struct {
-	Each  string // JSON of the declaration's each; "": it has none
-	Index int    // of the item in what Each gives
-	// Secret is the template of a user's password or of a repository's location, if it reads a secret.
+	Expanded bool   // Expand made the resource
+	Each     string // JSON of the declaration's each; "": it has none
+	Index    int    // of the item in what Each gives
+	// Secret is the template of a user's password or of a repository's location, which may read secrets.
 	Secret string
 }
 
 // BindingOf returns the Binding of a resource. It is zero unless Expand made the resource.
 func BindingOf(r Resource) Binding {
-	if d, ok := r.(interface{ declaration() *Declaration }); ok {
+	if d, ok := r.(declared); ok {
 		return d.declaration().binding
 	}
 	return Binding{}
@@ -63,4 +67,22 @@ func InstanceOf(name string) string {
 		return declared
 	}
 	return name
+}
+
+// maxPlainKey is how many bytes of a key the id of an instance has.
+const maxPlainKey = 24
+
+// plainName returns NAME-KEY for the name of an instance. Ids of entries become names of files and units, which allow few characters.
+func plainName(instance string) string {
+	declared, key, _ := strings.Cut(strings.TrimSuffix(instance, "]"), "[")
+	simple := strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' {
+			return r
+		}
+		return '_'
+	}, key)
+	if simple != key || len(key) > maxPlainKey {
+		key = fmt.Sprintf("%.*s-%.4x", maxPlainKey, simple, sha256.Sum256([]byte(key)))
+	}
+	return declared + "-" + key
 }

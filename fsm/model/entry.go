@@ -66,10 +66,14 @@ func ListOf(name string) string {
 
 // Ref implements Resource. The key is the id on the machine.
 func (e *Entry) Ref() ResourceRef {
-	if d, ok := collection.Get(e.Collection); ok {
-		return ResourceRef{e.Collection, d.IDOf(e.Name, e.Attributes), e.Name}
+	name := e.Name
+	if e.binding.Each != "" {
+		name = plainName(name)
 	}
-	return ResourceRef{e.Collection, e.Name, e.Name}
+	if d, ok := collection.Get(e.Collection); ok {
+		return ResourceRef{e.Collection, d.IDOf(name, e.Attributes), e.Name}
+	}
+	return ResourceRef{e.Collection, name, e.Name}
 }
 
 // Apply implements Resource. Templates are not rendered yet.
@@ -137,6 +141,9 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 	}
 	given := e.attributes()
 	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if e.IsData(name) {
+			continue
+		}
 		collection.MapTexts(given[name], func(text string) any {
 			if collection.IsTemplate(text) {
 				out = append(out, EntryTemplate{name, text})
@@ -145,6 +152,15 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 		})
 	}
 	return out
+}
+
+// IsData reports whether Expand has evaluated an attribute already.
+func (e *Entry) IsData(attribute string) bool {
+	if !e.binding.Expanded {
+		return false
+	}
+	d, _ := collection.Get(e.Collection)
+	return d.IsID(attribute)
 }
 
 // Label names the entry in errors: `resource "links/current"`.

@@ -27,6 +27,7 @@ type Tree struct {
 
 	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this gives true
 
+	entries     []TreeEntry
 	directories []Directory
 	files       []File
 	preserved
@@ -48,6 +49,7 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 		a.Files = make(map[string]FileState, len(entries))
 	}
 	top := path.Clean(t.Path)
+	t.entries = entries
 	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode, Handling: t.Handling}}
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
