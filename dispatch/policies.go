@@ -141,7 +141,7 @@ type policyBuilder struct {
 }
 
 type applicationKey struct {
-	id   string
+	app  *model.ApplicationRow // hosts with equal expansions share it
 	host model.DriftRule
 }
 
@@ -186,7 +186,7 @@ func (b policyBuilder) build(p *policy) bool {
 }
 
 func (b policyBuilder) application(a *model.ApplicationRow, host model.EffectiveDrift) applicationRules {
-	key := applicationKey{a.ID, host.DriftRule}
+	key := applicationKey{a, host.DriftRule}
 	out, ok := b.applications[key]
 	if ok {
 		return out

@@ -30,6 +30,7 @@ type Binding struct {
 	Expanded bool   // Expand made the resource
 	Each     string // JSON of the declaration's each; "": it has none
 	Index    int    // of the item in what Each gives
+	Count    int    // of these items
 	// Secret is the template of a user's password or of a repository's location, which may read secrets.
 	Secret string
 }

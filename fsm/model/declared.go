@@ -387,3 +387,16 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 		c.risky(p.place(), h.Risky)
 	}
 }
+
+// MayHaveService reports whether the application has a service on some host: it does, or the name of one is a template.
+func (a *Application) MayHaveService(name string) bool {
+	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Name == name || a.IsTemplate() && collection.IsTemplate(s.Name) })
+}
+
+// IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and its fields are no
+// templates. It returns false for nil.
+func IsPlain(r Resource) bool {
+	d, ok := r.(declared)
+	return ok && len(d.declaration().Each) == 0 &&
+		!slices.ContainsFunc(FieldTemplatesOf(r), func(t FieldTemplate) bool { return !strings.HasSuffix(t.Place, ".when") })
+}

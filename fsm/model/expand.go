@@ -108,7 +108,7 @@ func (x *expander) part(p part) error {
 		}
 		if wanted {
 			first[item.Key] = i
-			err = x.instance(p, maps.Clone(fields), item, Binding{Expanded: true, Each: string(d.Each), Index: i})
+			err = x.instance(p, maps.Clone(fields), item, Binding{Expanded: true, Each: string(d.Each), Index: i, Count: len(items)})
 		}
 		if err != nil && item.Value != nil {
 			return fmt.Errorf("item %.80q: %w", item.Key, err)
@@ -206,7 +206,7 @@ func (x *expander) instance(p part, fields map[string]any, item Item, b Binding)
 	if d, ok := v.(declared); ok {
 		d.declaration().binding = b
 	}
-	return x.add(p, v, fields)
+	return x.add(p, v)
 }
 
 // ids returns the attributes of an entry with the values of those that identify it.
@@ -222,11 +222,11 @@ func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, er
 }
 
 // add appends an expanded part to its list.
-func (x *expander) add(p part, v preserver, fields map[string]any) error {
+func (x *expander) add(p part, v preserver) error {
 	switch v := v.(type) {
 	case *File:
 		stored := x.from.Files[p.name()]
-		if stored.Content == "" && fields["ensure"] != "absent" && fields["keepContent"] != true {
+		if stored.Content == "" && v.NeedsContent() {
 			return errors.New("it has no content: give or upload one, or state keepContent")
 		}
 		x.to.Files[v.Name] = stored
@@ -379,4 +379,10 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 			return nil, err
 		}
 	}
+}
+
+// NeedsContent reports whether a file of format 2 is incomplete without a content.
+func (f *File) NeedsContent() bool {
+	fields := part{value: f}.fields()
+	return fields["ensure"] != "absent" && fields["keepContent"] != true
 }

@@ -99,6 +99,9 @@ func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) 
 // edit makes the edits, and describes them.
 func (p *Proposal) edit() error {
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
+	if p.app.Document.IsTemplate() && !model.IsPlain(res) {
+		return errors.New("its declaration has each or templates, and so stands for other resources too: edit the application or its settings, reapply or waive")
+	}
 	if res == nil {
 		return errors.New("the application no longer declares it")
 	}

@@ -18,7 +18,7 @@ import (
 // provisionedContext returns an application of a host that has an agent. Errors: NotFound, Conflict (no instance, or its agent has not
 // enrolled).
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
-	ctx, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -125,6 +125,9 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 	if err := checkHasAgent(tx, h); err != nil {
+		return nil, err
+	}
+	if err := acceptFacts(tx, hostID); err != nil {
 		return nil, err
 	}
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))

@@ -67,7 +67,7 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 // checkContext returns Invalid for overrides that the application does not allow.
 func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
 	for i, s := range doc.Services {
-		if app.Document.Service(s.Name) == nil {
+		if !app.Document.MayHaveService(s.Name) {
 			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name", s.Name, app.Name)
 		}
 		for _, other := range doc.Services[:i] {

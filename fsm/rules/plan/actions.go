@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -92,6 +91,13 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 	obsolete := listObsolete(old, declared)
 	for i := range old.Tasks {
 		t := old.Tasks[i]
+		if t.Collection == collectionApplications {
+			err := expansionError(r, h.ID, t.AppID)
+			if err == nil { // the write that corrected it has planned the application
+				continue
+			}
+			t.Fail = err.Error()
+		}
 		if obsolete[keyOfTask(&t)] || len(obsolete) > 0 && t.Dropped { // the edit that replaced its successor releases it
 			continue
 		}
@@ -164,7 +170,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
 		return nil, nil, false
 	}
-	ctx, app, err := lookup.ContextByName(r, h.OrgID, h.ID, t.Origin.Application)
+	ctx, app, err := Installed(r, h.OrgID, h.ID, t.Origin.Application)
 	if err != nil {
 		return nil, nil, false
 	}
@@ -173,7 +179,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 		t.Risky = inheritRisky(RiskyOf(&app.Document, res), t.Risky)
 	}
 	switch res.(type) {
-	case *model.File, *model.UserResource, *model.Entry:
+	case *model.File, *model.UserResource, *model.Repository, *model.Entry:
 	default: // does not depend on the host
 		return nil, nil, false
 	}

@@ -202,9 +202,11 @@ func (o *HostPlan) context(r state.Reader, name string) (*model.ContextRow, *mod
 		if err != nil {
 			continue
 		}
-		app, ok := state.Get[model.ApplicationRow](r, a.ID)
-		ctx, ok2 := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
-		if ok && ok2 {
+		ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
+		if !ok {
+			continue
+		}
+		if app, ok := ApplicationOn(r, ctx); ok {
 			return ctx, app
 		}
 	}

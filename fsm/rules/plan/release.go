@@ -53,8 +53,11 @@ type declaration struct {
 func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
-		a, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
-		if !ok || ctx.ID == exceptContext {
+		if ctx.ID == exceptContext {
+			continue
+		}
+		a, ok := ApplicationOn(r, ctx)
+		if !ok {
 			continue
 		}
 		for _, res := range inOrder(&a.Document) {
@@ -99,10 +102,14 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	var own []model.ResourceRef
 	restarts := map[model.ResourceRef]bool{}
 	early := map[model.ResourceRef]bool{} // entries that were applied after the services
+	kept := p.keptByFailed()
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
+		if kept[sharedKey(ref.Type, ref.Key)] {
+			continue
+		}
 		restarts[ref], early[ref] = RestartsServices(r), placeOf(r) == model.AfterServices
-		if _, left := r.(leftover); !left {
+		if _, left := r.(leftover); !left || p.failed != nil {
 			m.reasons[ref] = why
 		}
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {

@@ -241,6 +241,9 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 	if !ok {
 		return Effective{}, false
 	}
+	if to.isComputed(r, key) { // only its own application evaluates it
+		return Effective{}, false
+	}
 	return resolveKey(r, to, key, append(slices.Clone(seen), row.Key()))
 }
 

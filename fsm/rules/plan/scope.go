@@ -3,8 +3,6 @@ package plan
 import (
 	"bytes"
 	"cmp"
-	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -277,37 +275,21 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if s.Write.Kind == model.DeferredSettings {
 		return s.settingsDraft(r, ctx)
 	}
-	was, ok := state.Get[model.ApplicationRow](s.before, ctx.AppID)
-	if !ok || ctx.AppID != s.Write.AppID {
+	if ctx.AppID != s.Write.AppID {
 		return Draft{}
 	}
-	p := newPlanner(r, ctx)
-	if p == nil {
+	was, p := newPlanner(s.before, ctx), newPlanner(r, ctx)
+	if was == nil || p == nil {
 		return Draft{}
 	}
-	o := p.listOwed(&was.Document, false)
-	if s.Write.Force {
-		return p.difference(&was.Document, o, Draft{}, Apply(r, ctx))
+	if s.Write.Force && p.failed == nil && was.failed == nil {
+		p.difference(&was.app.Document, p.listOwed(&was.app.Document, false), Draft{}, p.applyExcept(nil))
+		p.handlers(changedDefaults(was, p)...)
+		return p.draft
 	}
-	same := unchangedFiles(r, was) // so that the upload of one file does not render thousands
-	maps.DeleteFunc(same, func(ref model.ResourceRef, _ bool) bool { return o.mayInclude(ref) })
-	return p.difference(&was.Document, o, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
-}
-
-// unchangedFiles returns the files of an application that have the same description and template in r.
-func unchangedFiles(r state.Reader, was *model.ApplicationRow) map[model.ResourceRef]bool {
-	is, ok := state.Get[model.ApplicationRow](r, was.ID)
-	if !ok {
-		return nil
-	}
-	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
-	for _, f := range was.Document.AllFiles() {
-		old[f.Name] = f
-	}
-	for _, f := range is.Document.AllFiles() {
-		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && reflect.DeepEqual(old[f.Name], f)
-	}
-	return same
+	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: changedDefaults(was, p)}.draft()
+	d.Compare = was.app.Document.Format == model.Format2 && p.holdsFacts()
+	return d
 }
 
 // difference returns the tasks of is that differ from before or are owed, with the services that restart because of changed files. It adds

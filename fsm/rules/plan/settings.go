@@ -27,6 +27,9 @@ func (s *Scope) Readers() []string {
 	keys = slices.Compact(keys)
 	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
 		app, ok := state.Get[model.ApplicationRow](s.after, id)
+		if ok && app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(s.after, app).uses.Reads) {
+			return false
+		}
 		if ok && slices.ContainsFunc(keys, entryUses(s.after, app.Document.Entries...).Reads) {
 			return false
 		}
@@ -89,6 +92,9 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	if p == nil || was == nil {
 		return Draft{}
 	}
+	if p.app.Document.Format == model.Format2 {
+		return s.templateDraft(was, p, keys)
+	}
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
 	var candidates []model.Resource
@@ -150,6 +156,19 @@ func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
 
 // uses returns the variables that a resource of the application may read.
 func (p *planner) uses(res model.Resource) freemarker.Uses {
+	uses, b := p.ownUses(res), model.BindingOf(res)
+	if b.Each == "" && b.Secret == "" {
+		return uses
+	}
+	bound := state.Cached(p.r, model.Binding{Each: b.Each, Secret: b.Secret}, func() freemarker.Uses {
+		c := compile(p.r, p.described)
+		return addUses(c.usesIn([]byte(b.Each)), c.usesIn(model.ToJSON(b.Secret)))
+	})
+	return addUses(addUses(freemarker.Uses{}, uses), bound)
+}
+
+// ownUses is uses for the content or the attributes.
+func (p *planner) ownUses(res model.Resource) freemarker.Uses {
 	if f, ok := res.(*model.File); ok && !f.Verbatim() {
 		return usesOf(p.r, p.app, f)
 	}
@@ -187,6 +206,10 @@ func (p *planner) inputs(f *model.File) string {
 	all, uses := []string{string(file.content), start, end}, usesOf(p.r, p.app, f)
 	if uses.Reads(HostVariable) {
 		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
+	}
+	if p.data.compiled != nil { // items and defaults may depend on anything
+		uses.Any = true
+		all = append(all, f.Name, model.BindingOf(f).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}
 	for _, e := range p.data.chain.resolve(p.r) {
 		if uses.Reads(e.Key) {
