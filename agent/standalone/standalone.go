@@ -35,6 +35,8 @@ type Options struct {
 	Confined    bool   // the collections work below another root
 	StepTimeout time.Duration
 	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
+	// Facts returns the facts of the machine. Only applications of format 2 call it.
+	Facts func() (map[string]any, error)
 	// Collections opens the collections. They get the contents of files from the given function.
 	Collections func(contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error)
 
@@ -69,6 +71,9 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 		return r.summary, err
 	}
 	if err := r.addSettings(o.Settings, o.Stdin); err != nil {
+		return r.summary, err
+	}
+	if err := r.addFacts(o.Facts); err != nil {
 		return r.summary, err
 	}
 	for _, w := range r.warnings {
@@ -217,7 +222,7 @@ func (r *run) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.app.Document, settings))
+	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
 	for i, t := range draft.Tasks {

@@ -94,7 +94,11 @@ func coreSettings() []Row {
 }
 
 func coreEnvironments() []Row {
-	return slices.Concat(typeRows("environment", objects{renames: true}), []Row{
+	return slices.Concat(typeRows("environment", objects{
+		renames: true,
+		show:    []Param{param[bool]("contents", "With format 2, add the content to each file, if it is text. Up to 512 KiB are added.")},
+		update:  []Param{param[bool]("parts", "Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.")},
+	}), []Row{
 		{Name: "environments.clone", Method: PUT, Path: "{E}/_clone", Status: 200, Response: jsonOf[model.Environment](), Query: cloneParams(),
 			Func: "CloneEnvironment", Doc: "copies an environment with its hosts."},
 	})

@@ -159,6 +159,12 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		}
 		return collections(root, o.State, manager, contents)
 	}
+	o.Facts = func() (map[string]any, error) {
+		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
+			return nil, fmt.Errorf("--root: %w", err)
+		}
+		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
+	}
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}

@@ -230,8 +230,9 @@ type Enrol struct {
 	Trusted    OrganizationKeys  `json:"trusted"` // those of the token
 	Name       string            `json:"name"`    // requested host name
 	Facts      map[string]string `json:"facts,omitempty"`
-	ReplyTo    string            `json:"replyTo"`         // queue for the Welcome or the Refusal
-	Again      bool              `json:"again,omitempty"` // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
+	Inventory  json.RawMessage   `json:"inventory,omitempty"` // the document of CommandFacts
+	ReplyTo    string            `json:"replyTo"`             // queue for the Welcome or the Refusal
+	Again      bool              `json:"again,omitempty"`     // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
 	At         time.Time         `json:"at"`
 }
 

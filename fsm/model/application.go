@@ -26,7 +26,7 @@ type Application struct {
 	Entries       []Entry         `json:"resources"`                                // resources of all other collections and of plugins, applied in this order
 	Parameters    []Parameter     `json:"parameters" createonly:"muster parameter"` // settings that the templates use
 	Handlers      []Handler       `json:"handlers"`                                 // what to do when a setting changes, and when the application is installed or uninstalled
-	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; not enforced
+	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; only format 2 enforces it
 	Handling
 
 	expanded bool // it is the result of Expand

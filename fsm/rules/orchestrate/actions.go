@@ -127,9 +127,6 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	if err := checkHasAgent(tx, h); err != nil {
 		return nil, err
 	}
-	if err := acceptFacts(tx, hostID); err != nil {
-		return nil, err
-	}
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
 }
 

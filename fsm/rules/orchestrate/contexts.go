@@ -118,8 +118,7 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 		return nil, err
 	}
 	if t.Force {
-		_, err = QueueChange(tx, hostID, plan.Apply(tx, ctx))
-		return ctx, err
+		return ctx, applyWithNewFacts(tx, ctx)
 	}
 	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, found, ctx))
 	return ctx, err

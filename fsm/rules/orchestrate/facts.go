@@ -135,12 +135,24 @@ func changedFacts(was, is map[string]json.RawMessage) (names []string) {
 	return slices.Compact(names)
 }
 
-// acceptFacts gives all applications of a host its planned facts, also those that lose resources by them.
-func acceptFacts(tx *state.Tx, hostID string) error {
-	row, ok := state.Edit[model.FactsRow](tx, hostID)
-	if !ok || len(row.Held) == 0 {
-		return nil
+// applyWithNewFacts queues all resources of an application on a host. If it has kept earlier facts, it gets the new ones, and loses the
+// resources that these do not declare.
+func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
+	if err := CatchUp(tx, ctx.HostID); err != nil {
+		return err
 	}
-	row.Held = nil
-	return state.Put(tx, row)
+	before := tx.Snapshot()
+	row, ok := state.Edit[model.FactsRow](tx, ctx.HostID)
+	if !ok || row.Held[ctx.ID] == (model.HeldFacts{}) {
+		_, err := QueueChange(tx, ctx.HostID, plan.Apply(tx, ctx))
+		return err
+	}
+	delete(row.Held, ctx.ID)
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+	if _, err := QueueChange(tx, ctx.HostID, plan.Reapply(before, tx, ctx)); err != nil {
+		return err
+	}
+	return agents.CompareApplied(tx, ctx.HostID)
 }

@@ -188,6 +188,11 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 // new one. It gets a running instance with the given properties (contract section 3.3). Errors: NotFound (the environment),
 // Invalid (the name), Conflict (a host of that name has a machine already).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
+	return adoptHost(tx, orgID, envID, name, props, nil)
+}
+
+// adoptHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
+func adoptHost(tx *state.Tx, orgID, envID, name string, props []model.Property, report func(*state.Tx, *model.HostRow) error) (*model.HostRow, error) {
 	h, ok := state.Find[model.HostRow](tx, model.ObjectNamed(envID, name))
 	if !ok {
 		var err error
@@ -202,6 +207,11 @@ func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property)
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
 			"If it is that machine, reinstalled, enrol it with the line from: muster machine reenrol %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
+	}
+	if report != nil {
+		if err := report(tx, h); err != nil {
+			return nil, err
+		}
 	}
 	return h, createInstance(tx, h, sortedProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }

@@ -91,9 +91,11 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 	if !ok {
 		return false
 	}
+	if ctx != p.ctx {
+		p.app, p.failed = Expansion(p.r, ctx)
+		p.lost = p.failed != nil
+	}
 	p.ctx, p.described, p.files, p.data = ctx, app, nil, nil
-	p.app, p.failed = Expansion(p.r, ctx)
-	p.lost = p.failed != nil
 	return true
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// collectionApplications is the collection of the task that reports a failed expansion. No agent gets that task.
+// collectionApplications is the collection of the task that reports a failed expansion. The agent only returns its error.
 const collectionApplications = "applications"
 
 // failureTask returns the task that reports why the current application cannot be planned.
@@ -33,6 +33,7 @@ type edit struct {
 	description string
 	keys        []string // variables whose values may differ
 	force       bool     // apply all that reads them
+	all         bool     // apply everything
 	byMachine   bool     // no person wrote it: nothing owed is added, and it tells nobody about secrets
 }
 
@@ -50,7 +51,7 @@ func (e edit) draft() Draft {
 	keys := withDependents(p.r, p.described, e.keys)
 	var before Draft
 	var same map[model.ResourceRef]bool
-	if !p.lost { // else the machine may have anything, so everything is applied
+	if !p.lost && !e.all { // after a failed expansion the machine may have anything
 		same = e.unchangedFiles(keys, o)
 		before = e.was.applyExcept(same)
 	}
@@ -59,7 +60,7 @@ func (e edit) draft() Draft {
 	is.Description = e.description
 	p.difference(&e.was.app.Document, o, before, is)
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) || !e.changes(key) })
-	if p.lost && !p.reachedMachine() {
+	if e.was.failed != nil && !p.reachedMachine() {
 		handled = []string{"_install"}
 	}
 	p.handlers(handled...)
@@ -183,9 +184,18 @@ func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []str
 	description := "Update resources of application " + is.app.Name + ": facts changed (" + names + ")"
 	d = edit{was: was, is: is, description: description, keys: []string{FactsVariable}, byMachine: true}.draft()
 	if released := firstRelease(&d); released != "" {
-		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host reapply", names, released)
+		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host application configure --force", names, released)
 	}
 	return d, ""
+}
+
+// Reapply plans to apply all resources of an application, and to release those that it had only before.
+func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
+	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
+	if was == nil || is == nil {
+		return Draft{}
+	}
+	return edit{was: was, is: is, description: "Apply application " + is.app.Name, keys: []string{FactsVariable}, all: true}.draft()
 }
 
 // firstRelease names a resource that a draft releases, a package if there is one, or returns "".

@@ -282,12 +282,7 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if was == nil || p == nil {
 		return Draft{}
 	}
-	if s.Write.Force && p.failed == nil && was.failed == nil {
-		p.difference(&was.app.Document, p.listOwed(&was.app.Document, false), Draft{}, p.applyExcept(nil))
-		p.handlers(changedDefaults(was, p)...)
-		return p.draft
-	}
-	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: changedDefaults(was, p)}.draft()
+	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: changedDefaults(was, p), all: s.Write.Force}.draft()
 	d.Compare = was.app.Document.Format == model.Format2 && p.holdsFacts()
 	return d
 }

@@ -200,3 +200,18 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	}
 	return r, nil, nil
 }
+
+// Computed returns the settings of a context with the values of those defaults that are templates. These may contain secrets.
+func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+	p := newPlanner(r, ctx)
+	if p == nil || p.app.Document.Format != model.Format2 {
+		return settings
+	}
+	settings = slices.Clone(settings)
+	for i, s := range settings {
+		if value, ok := p.renderer().defaults[s.Key]; ok {
+			settings[i].Value = value
+		}
+	}
+	return settings
+}
