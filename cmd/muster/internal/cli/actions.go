@@ -72,6 +72,9 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 }
 
 func contextAction(s *session, a *model.HostAction) error {
+	if a.Action == "configure" && s.on("force") {
+		return usagef("--force is for one host: name it, and leave out the selector")
+	}
 	if a.Action == "configure" && s.text("file") == "" {
 		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 	}
