@@ -44,6 +44,8 @@ func Run(ctx context.Context, cfg Config) error {
 			return err
 		}
 	}
+	var slow limits.Background // a job with slow templates delays only its own organization
+	defer slow.Wait()
 	for {
 		ws := state.NewWatchSet()
 		view, began := cfg.Store.Local(), time.Now()
@@ -53,13 +55,13 @@ func Run(ctx context.Context, cfg Config) error {
 				next = cfg.Now()
 				break
 			}
-			err := runOne(ctx, cfg, id)
+			err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
 			switch {
 			case ctx.Err() != nil:
 				return nil
 			case errors.Is(err, state.ErrFenced):
 				return err
-			case err != nil:
+			case err != nil && !errors.Is(err, limits.ErrPending):
 				cfg.Log.Warn("a job was not run yet", "job", id, "error", err)
 				next = cfg.Now().Add(cfg.Retry)
 			}
@@ -75,13 +77,14 @@ const maxRound = time.Second
 
 // inTurns sorts jobs so that organizations take turns.
 func inTurns(r state.Reader, due []string) []string {
-	return limits.InTurns(due, func(id string) string {
-		j, ok := state.Get[model.JobRow](r, id)
-		if !ok {
-			return ""
-		}
+	return limits.InTurns(due, func(id string) string { return organizationOf(r, id) }, nil)
+}
+
+func organizationOf(r state.Reader, jobID string) string {
+	if j, ok := state.Get[model.JobRow](r, jobID); ok {
 		return j.OrgID
-	}, nil)
+	}
+	return ""
 }
 
 // wait waits until the jobs have changed or the time is next. It returns early if jobs have just run, because

@@ -2,8 +2,10 @@ package orchestrate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -11,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // How many hosts get their changes in one commit. Larger commits cost less in total, but delay other writes longer.
@@ -31,7 +34,8 @@ type Store interface {
 // concurrent use.
 type Planner struct {
 	store Store
-	plans map[string]*batches // by key of the deferred plan
+	plans sync.Map           // *batches by key of the deferred plan
+	slow  *limits.Background // nil outside of Work
 }
 
 // batches is the progress of a deferred plan.
@@ -43,7 +47,7 @@ type batches struct {
 }
 
 // NewPlanner returns a Planner for one term of leadership.
-func NewPlanner(s Store) *Planner { return &Planner{store: s, plans: map[string]*batches{}} }
+func NewPlanner(s Store) *Planner { return &Planner{store: s} }
 
 // HasDeferredPlans reports whether a Planner has anything to do. Use it with a watched view.
 func HasDeferredPlans(r state.Reader) bool {
@@ -64,7 +68,14 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 			continue
 		}
 		had[p.OrgID] = true
-		n, err := e.batch(ctx, view, p)
+		var n int
+		err := e.slow.Do(p.OrgID, func() (err error) {
+			n, err = e.batch(ctx, view, p)
+			return err
+		})
+		if errors.Is(err, limits.ErrPending) {
+			continue
+		}
 		hosts += n
 		if err != nil {
 			return hosts, true, fmt.Errorf("carry out deferred plan %s: %w", key, err)
@@ -75,7 +86,8 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 
 // batch queues the changes of some hosts, and deletes the deferred plan after the last.
 func (e *Planner) batch(ctx context.Context, view *state.View, p *model.DeferredPlan) (int, error) {
-	w := e.plans[p.Key()]
+	known, _ := e.plans.Load(p.Key())
+	w, _ := known.(*batches)
 	if w == nil {
 		scope, err := plan.DeferredScope(view, view, p)
 		if err != nil {
@@ -89,7 +101,7 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		if m, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
 			w.next, _ = slices.BinarySearch(w.hosts, m.After+"\x00")
 		}
-		e.plans[p.Key()] = w
+		e.plans.Store(p.Key(), w)
 	}
 	n := min(w.size, len(w.hosts)-w.next)
 	size, done := 0, 0
@@ -112,7 +124,7 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 	}
 	w.next += n
 	if w.next == len(w.hosts) {
-		delete(e.plans, p.Key())
+		e.plans.Delete(p.Key())
 	}
 	if n == w.size && size < wantBytes/2 {
 		w.size = min(w.size*2, w.most)
@@ -156,7 +168,9 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 }
 
 // Work carries out deferred plans until ctx ends or the store fails. wait returns when there may be some. Pauses between batches
-// let requests through.
+// let requests through. A batch with slow templates delays only its own organization.
 func (e *Planner) Work(ctx context.Context, wait func(ctx context.Context) error) error {
+	e.slow = &limits.Background{}
+	defer e.slow.Wait()
 	return workLoop(ctx, func(ctx context.Context) (bool, error) { _, more, err := e.Step(ctx); return more, err }, wait)
 }

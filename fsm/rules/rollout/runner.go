@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // Limits of one commit.
@@ -37,10 +38,14 @@ type Runner struct {
 	Store orchestrate.Store
 	World World
 	Log   *slog.Logger
+
+	slow *limits.Background // nil outside of Run
 }
 
-// Run works until ctx ends.
+// Run works until ctx ends. A step with slow templates delays only its own organization.
 func (u Runner) Run(ctx context.Context) error {
+	u.slow = &limits.Background{}
+	defer u.slow.Wait()
 	for ctx.Err() == nil {
 		ws, began := state.NewWatchSet(), time.Now()
 		idle, err := u.Step(ctx, ws)
@@ -73,7 +78,15 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) {
 			continue
 		}
-		wait, failed := u.advance(ctx, view, ro)
+		var wait time.Duration
+		failed := u.slow.Do(ro.OrgID, func() (err error) {
+			wait, err = u.advance(ctx, view, ro)
+			return err
+		})
+		if errors.Is(failed, limits.ErrPending) {
+			idle, served[ro.OrgID] = 0, true
+			continue
+		}
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
 			continue
