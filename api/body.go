@@ -102,7 +102,7 @@ func (c *call) readBody() error {
 	if err := c.admitBody(); err != nil {
 		return err
 	}
-	pace := &pacedBody{ReadCloser: c.unread, rc: http.NewResponseController(c.writer), start: time.Now(), hold: c.holdBytes}
+	pace := &pacedBody{ReadCloser: c.unread, rc: http.NewResponseController(c.writer), start: time.Now(), length: c.req.ContentLength, hold: c.holdBytes}
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
 	err := c.readWithin(want, limit)
 	if c.req.Body = (unadmittedBody{}); err != nil {
@@ -187,10 +187,11 @@ const (
 // pacedBody reads a body, and fails if it arrives below the minimum rate.
 type pacedBody struct {
 	io.ReadCloser
-	rc    *http.ResponseController
-	start time.Time
-	n     int64 // bytes received
-	late  bool
+	rc     *http.ResponseController
+	start  time.Time
+	n      int64 // bytes received
+	late   bool
+	length int64 // announced; -1 is unknown
 
 	hold    func(bytes int) error // counts bytes in memory
 	held    int64
@@ -200,11 +201,14 @@ type pacedBody struct {
 // Read fails when the body is too slow, or when there is no memory for it.
 func (b *pacedBody) Read(p []byte) (int, error) {
 	if b.n > max(b.held, smallContent) {
-		// A buffer grows by doubling.
-		if b.refused = b.hold(int(2*b.n - b.held)); b.refused != nil {
+		next := 2 * b.n // a buffer grows by doubling
+		if b.length > 0 {
+			next = min(next, b.length)
+		}
+		if b.refused = b.hold(int(next - b.held)); b.refused != nil {
 			return 0, b.refused
 		}
-		b.held = 2 * b.n
+		b.held = next
 	}
 	// An error means that the connection has no deadlines.
 	_ = b.rc.SetReadDeadline(b.start.Add(bodyGrace + time.Duration(b.n)*time.Second/minRate))

@@ -8,11 +8,11 @@ import (
 )
 
 // The size of the ballast is a fraction of the available memory, within bounds in bytes. Without it, a busy node with a small heap
-// spends much of its processor time on collections.
+// spends much of its processor time on collections. The garbage of a busy node grows by as much as the ballast.
 const (
 	ballastDivisor = 32
 	minBallast     = 32 << 20
-	maxBallast     = 512 << 20
+	maxBallast     = 256 << 20
 )
 
 // Ballast makes collections less frequent until release is called. It allocates a block that counts as live heap but is never
@@ -26,6 +26,7 @@ func Ballast() (release func()) {
 		memory = 0 // unknown, so use the minimum
 	}
 	ballast := make([]byte, ballastSize(memory))
+	discard(ballast)
 	return func() { runtime.KeepAlive(ballast) }
 }
 

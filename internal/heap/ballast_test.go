@@ -7,7 +7,7 @@ import (
 )
 
 func TestBallastSizeIsBounded(t *testing.T) {
-	for memory, want := range map[uint64]uint64{0: 32 << 20, 1 << 30: 32 << 20, 4 << 30: 128 << 20, 16 << 30: 512 << 20, 1 << 40: 512 << 20} {
+	for memory, want := range map[uint64]uint64{0: 32 << 20, 1 << 30: 32 << 20, 4 << 30: 128 << 20, 16 << 30: 256 << 20, 1 << 40: 256 << 20} {
 		if got := ballastSize(memory); got != want {
 			t.Errorf("%d MiB of memory get a ballast of %d MiB, want %d", memory>>20, got>>20, want>>20)
 		}

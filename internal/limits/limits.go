@@ -57,7 +57,7 @@ type Limits struct {
 func Default() Limits {
 	return Limits{
 		Renderings: 2, Transfers: 8, Requests: 500, Watches: 20_000, RequestsWaiting: 100, APIConnections: 4_000, Passwords: 2, PasswordsWaiting: 200,
-		RequestBytes: 384 << 20, AccountWrites: 1, ErrorsPerSecond: 200, PlatformBytes: 128 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
+		RequestBytes: 160 << 20, AccountWrites: 1, ErrorsPerSecond: 200, PlatformBytes: 64 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
 		Deliveries: 64, DeliveriesAtOnce: 8, DeliveriesWaiting: 5_000, WebhookRuns: 8,
 		Connections: 20_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
 		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,

@@ -17,7 +17,7 @@ var ErrTooLarge = errors.New("the regular expression is too large: use fewer rep
 // The parts of a cost. Its unit is one instruction of a compiled expression.
 const (
 	bytesPerUnit   = 8   // of the text
-	foldsPerUnit   = 16  // characters of a range whose other cases the parser looks up
+	foldsPerUnit   = 4   // characters of a range whose other cases the parser looks up
 	runesPerUnit   = 128 // bounds of the ranges of a class; each instruction may get a copy
 	unicodeClass   = 100 // parsing \pL
 	lastFoldedRune = 0x1ffff

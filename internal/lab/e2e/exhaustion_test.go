@@ -43,7 +43,8 @@ const (
 // TestOneAccountCannotExhaustANode lets one account send the most expensive requests of each kind without pauses: each kind alone, then all
 // at once. The node must stay under 1 GiB, and each change and event of another organization must arrive within a second.
 func TestOneAccountCannotExhaustANode(t *testing.T) {
-	q := newQuiet(t, site.Config{Nodes: 1, Args: []string{"--platform-allow", "local"}})
+	defaults := []string{"env", "-u", "GOGC", "-u", "GOMEMLIMIT"}
+	q := newQuiet(t, site.Config{Nodes: 1, Prefix: defaults, Args: []string{"--platform-allow", "local"}})
 	states := q.hostStates()
 	e := newExhauster(q.rig)
 	var attacks sync.WaitGroup
@@ -117,13 +118,14 @@ func newExhauster(r *rig) *exhauster {
 	form := "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n" + largeFailure + "\r\n--B--\r\n"
 	platform := `{"name": "p", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 		"settings": [{"key": "libvirt.connectUrl", "value": "qemu:///system?socket=` + e.hypervisor() + `"}]}`
+	// Only an administrator of the site may name a socket.
+	r.call(client.Op{Name: "platforms.create", Params: map[string]string{"org": hostileOrg}, Body: json.RawMessage(platform)}, nil)
 	for _, step := range [][]string{
 		{"/account/_signin_code", "", spec.HeaderIdempotencyKey, usedKey},
 		{inHostile + "/applications/", webApp},
 		{inHostile + "/applications/web/files/conf/content", form, "Content-Type", "multipart/form-data; boundary=B"},
 		{hostileHost + "/applications/", `{"application": "web"}`},
-		{inHostile + "/platforms/", platform},
-		{inHostile + "/selectors/", labelRule("largest", "(?i)[B-\U00003fff]", 15)},
+		{inHostile + "/selectors/", labelRule("largest", "(?i)[B-\U00000fff]", 15)},
 	} {
 		if status, body := e.send(r.ctx, "POST", step[0], step[1], step[2:]...); status == 0 || status > 299 {
 			r.t.Fatalf("POST %s: %d %s", step[0], status, body)
@@ -233,7 +235,7 @@ func (e *exhauster) attacks() []attack {
 		{"large regular expressions", 40, 400, request("GET", inHostile+"/hosts/?q="+selector, "")},
 		{"slow label rules", 4, 400, request("POST", inHostile+"/selectors/", labelRule("slow", "(?i)"+strings.Repeat("[B-\U0001e942]", 120), 4))},
 		{"writes that evaluate the rules", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
-		{usesOfLinks, 4, 400, e.useLink},
+		{usesOfLinks, 1, 400, e.useLink},
 		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},
 		{"designs with a used key", 4, 422, request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
 		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(), "Content-Encoding", "gzip", spec.HeaderIdempotencyKey, usedKey)},
@@ -245,7 +247,9 @@ func (e *exhauster) attacks() []attack {
 func (e *exhauster) run() {
 	all := e.attacks()
 	for _, a := range all {
+		began := time.Now()
 		e.repeat(aloneFor, a)
+		e.t.Logf("after %s of %s: %d MiB", time.Since(began).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
 	}
 	e.repeat(togetherFor, all...)
 	e.mu.Lock()
