@@ -93,6 +93,7 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the agent stopped")
 	r.waitUnguarded()
 
+	r.muster(r.uploadArgs("agent", good, "--wait")...) // any other edit would try the undone content again
 	r.setRisky("agent", `{"timeout":3600}`)
 	r.muster(r.uploadArgs("agent", "worse: 1")...)
 	r.waitSh("journalctl -u muster-agent | grep -q worse")
