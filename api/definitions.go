@@ -141,7 +141,10 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 			return written(c, at, doc, err)
 		})),
 		t.Route + ".update": changing(need, marksSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-			doc, err := of.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body, at.secret)
+			doc, err := of.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body, at.role.May(auth.ReadSecret) && !c.maskSecrets)
+			if err == nil && !at.secret {
+				doc = of.Masked(doc)
+			}
 			return written(c, at, doc, err)
 		})),
 		t.Route + ".delete": acting(need, noSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {

@@ -221,6 +221,7 @@ func (c *Client) GetApplicationKey(ctx context.Context, org string, key string, 
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateApplicationKey(ctx context.Context, org string, key string, body model.ApplicationKey, opts ...Option) (model.ApplicationKey, error) {
 	return result[model.ApplicationKey](ctx, c.request("applicationkeys.update", "", opts, org, key).json(body))
 }
@@ -2216,6 +2217,7 @@ func (c *Client) GetJob(ctx context.Context, org string, job string, opts ...Opt
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateJob(ctx context.Context, org string, job string, body model.Job, opts ...Option) (model.Job, error) {
 	return result[model.Job](ctx, c.request("jobs.update", "", opts, org, job).json(body))
 }
@@ -2444,6 +2446,7 @@ func (c *Client) GetGit(ctx context.Context, org string, app string, git string,
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateGit(ctx context.Context, org string, app string, git string, body model.Git, opts ...Option) (model.Git, error) {
 	return result[model.Git](ctx, c.request("applications.gits.update", "", opts, org, app, git).json(body))
 }
@@ -2602,6 +2605,7 @@ func (c *Client) GetWebhook(ctx context.Context, org string, hook string, opts .
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateWebhook(ctx context.Context, org string, hook string, body model.Webhook, opts ...Option) (model.Webhook, error) {
 	return result[model.Webhook](ctx, c.request("webhooks.update", "", opts, org, hook).json(body))
 }
@@ -2657,6 +2661,7 @@ func (c *Client) GetNotificationChannel(ctx context.Context, org string, channel
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) UpdateNotificationChannel(ctx context.Context, org string, channel string, body model.NotificationChannel, opts ...Option) (model.NotificationChannel, error) {
 	return result[model.NotificationChannel](ctx, c.request("notifications.update", "", opts, org, channel).json(body))
 }

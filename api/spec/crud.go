@@ -54,6 +54,9 @@ func typeRows(name string, o objects) []Row {
 	o.collection, o.route, o.param, o.doc = pathOf(t), t.Route, t.Param, documentType(t)
 	o.noun, o.title = o.doc.Name(), t.Title
 	rows := o.rows()
+	if len(t.Secrets) > 0 {
+		rows[3].Query = append(rows[3].Query, obfuscateParam())
+	}
 	if t.Settings {
 		rows[3].Doc += " It ignores settings, which have their own routes."
 	}

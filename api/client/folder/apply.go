@@ -164,6 +164,9 @@ func (o *Object) newDoc(org string) *ordered.Object {
 // the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
 func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
+	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings
+		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
+	}
 	var settings []any
 	document := false
 	for _, f := range a.d.Fields {
@@ -235,9 +238,6 @@ func without(item *ordered.Object) *ordered.Object {
 // document sends the object's own fields.
 func (a *applier) document(ctx context.Context) error {
 	o := a.d.local
-	if o.Type.Single { // another platform or distribution
-		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
-	}
 	doc := ordered.New()
 	for _, key := range o.Doc.Keys() {
 		if o.sent(key) && (o.owner != nil || key != o.Type.NameField) {

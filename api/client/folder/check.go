@@ -15,9 +15,7 @@ import (
 // Check returns a warning for each part of a folder that Apply ignores. server is nil if the organization does not exist. The error
 // is Invalid if the folder contradicts itself.
 func Check(local, server *Tree) (warnings []string, err error) {
-	for _, file := range local.Ignored {
-		warnings = append(warnings, file+" is ignored: the layout has no such file or folder")
-	}
+	warnings = local.ignoredFiles()
 	have, below := server.objectsByPath(), map[string][]string{}
 	for _, o := range local.all().Objects {
 		if o.owner != nil {
@@ -47,6 +45,24 @@ func Check(local, server *Tree) (warnings []string, err error) {
 		}
 	}
 	return warnings, nil
+}
+
+func (t *Tree) ignoredFiles() (warnings []string) {
+	for _, file := range t.ignored {
+		warnings = append(warnings, file+" is ignored: the layout has no such file or folder")
+	}
+	return warnings
+}
+
+// UnusedParts returns a message for each file and each part of a document that has no effect.
+func (t *Tree) UnusedParts() []string {
+	all := t.ignoredFiles()
+	for _, o := range t.Objects {
+		for _, text := range o.UnusedParts() {
+			all = append(all, o.file+": "+text)
+		}
+	}
+	return all
 }
 
 // objectsByPath is byPath for a tree that may be nil.

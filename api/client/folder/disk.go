@@ -121,7 +121,7 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 	for _, e := range entries {
 		name := e.Name()
 		if !slices.Contains(known, name) && name[0] != '.' && !strings.HasPrefix(name, "README") && !strings.HasPrefix(name, "LICENSE") {
-			r.tree.Ignored = append(r.tree.Ignored, path.Join(folder, name))
+			r.tree.ignored = append(r.tree.ignored, path.Join(folder, name))
 		}
 	}
 	return err

@@ -104,7 +104,7 @@ type Tree struct {
 	Organization string
 	Renamed      bool            // it was written of another organization
 	Objects      []*Object       // in the order of creation
-	Ignored      []string        // files in the folder that describe nothing
+	ignored      []string        // files in the folder that describe nothing
 	whole        *Tree           // of which Only has made this a part; nil if it is the whole
 	complete     map[string]bool // the collections of which the tree has all objects
 }
@@ -130,9 +130,9 @@ func (t *Tree) Only(paths ...string) *Tree {
 		return slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/") })
 	}
 	out := &Tree{Organization: t.Organization, Renamed: t.Renamed, whole: t.all(), complete: maps.Clone(t.complete)}
-	for _, file := range t.Ignored {
+	for _, file := range t.ignored {
 		if within(file) {
-			out.Ignored = append(out.Ignored, file)
+			out.ignored = append(out.ignored, file)
 		}
 	}
 	for _, o := range t.Objects {

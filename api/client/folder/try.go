@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
+	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/ordered"
@@ -179,6 +181,9 @@ func (d *Difference) validate(prune bool) error {
 			}
 			doc.SetValueForKey(list, all)
 		}
+	}
+	if slices.ContainsFunc(archive.MaskedFields("", doc), func(at string) bool { return !strings.HasPrefix(at, "parameters/") }) {
+		return nil // a mask may not be a valid value
 	}
 	app, err := model.Decode[model.Application](model.ToJSON(doc))
 	if err != nil {

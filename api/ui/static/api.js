@@ -20,6 +20,9 @@ import { signal } from "./vendor/preact.js";
 
 const maxAttempts = 12;
 
+/** STRICT are the headers with which the server refuses a body of which a part would have no effect, such as an unknown field. */
+export const STRICT = { Prefer: "handling=strict" };
+
 /** signInNeeded is true while requests wait for the user to sign in again. */
 export const signInNeeded = signal(false);
 

@@ -32,6 +32,7 @@ type AnyStoredType interface {
 	Update(tx *state.Tx, orgID, ownerID, name string, patch []byte, secret bool) (any, error)
 	Delete(tx *state.Tx, orgID, ownerID, name string) error
 	ShowsSecret(doc any) bool
+	Masked(doc any) any
 	copyAll(tx *state.Tx, from, to string) error
 }
 
@@ -258,12 +259,16 @@ func (k StoredType[T, D, P]) shown(r state.Reader, row *T, secret bool) D {
 }
 
 // ShowsSecret reports whether a document contains an unmasked secret.
-func (k StoredType[T, D, P]) ShowsSecret(doc any) bool {
+func (k StoredType[T, D, P]) ShowsSecret(doc any) bool { return !reflect.DeepEqual(k.Masked(doc), doc) }
+
+// Masked returns a document with masks in place of its secrets.
+func (k StoredType[T, D, P]) Masked(doc any) any {
 	hidden, ok := doc.(D)
-	if ok {
-		k.mask(&hidden)
+	if !ok {
+		return doc
 	}
-	return ok && !reflect.DeepEqual(any(hidden), doc)
+	k.mask(&hidden)
+	return hidden
 }
 
 func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (*T, error) {

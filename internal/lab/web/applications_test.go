@@ -142,6 +142,9 @@ func TestApplicationIsBuiltInItsTabs(t *testing.T) {
 	p.Screenshot("application-definition")
 	p.Click("Save and apply")
 	s.WaitFor("{O}/applications/cache", `"license":"MIT"`)
+	p.Wait(`(probe.field("Definition").focus(), !probe.text().includes("Draft"))`)
+	p.Press("\rcolour: red\r")
+	p.See(`is no field "colour"`)
 
 	p.Click("Hosts")
 	p.Click("Install on hosts")

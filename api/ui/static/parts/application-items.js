@@ -1,4 +1,5 @@
 // Writes of one item in a list of an application's document, such as a package or a handler.
+import { STRICT } from "../api.js";
 import { same } from "../schema.js";
 import { command } from "../text.js";
 import { openEdit } from "./edit-form.js";
@@ -18,7 +19,7 @@ export function itemActions({ org, name, path, doc, source }, field, noun, schem
       schema,
       command: line,
       pick: (current) => (item ? current[field]?.find(isIt) : initial),
-      toRequest: (value, current) => ({ body: { [field]: replaced(current[field] ?? [], value) } }),
+      toRequest: (value, current) => ({ headers: STRICT, body: { [field]: replaced(current[field] ?? [], value) } }),
     });
   };
   const remove = (item) =>

@@ -1,5 +1,6 @@
 // The tab Definition: the whole document as YAML.
 import { html, useMemo } from "../vendor/preact.js";
+import { STRICT } from "../api.js";
 import { useEdit } from "../draft.js";
 import { same, typeOf } from "../schema.js";
 import { command, sentence } from "../text.js";
@@ -12,7 +13,6 @@ import { SaveText } from "../parts/text-edit.js";
 
 const SET_BY_SERVER = ["uuid", "version", "organization", "locked", "canPull", "canPush"];
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
-const STRICT = { Prefer: "handling=strict" }; // the server refuses unknown fields
 
 const authored = (object) => Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
 

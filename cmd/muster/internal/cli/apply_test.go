@@ -193,3 +193,16 @@ func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestApplyGivesAHostAnotherDistribution(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	e := sh.export("distribution create old", "distribution create new", "host create web2 --distribution old -E Dev")
+	sh.ok("setting create word --host Dev/web2 --distribution old" + sh.secretFile())
+	sh.ok("setting set plain 1 --host Dev/web2 --distribution old")
+	e.edit("environments/Dev/hosts/web2/definition.json", `"old"`, `"new"`)
+	e.edit("environments/Dev/hosts/web2/distribution.json", `"old"`, `"new"`)
+	e.refuses("", exitConflict, "with the secret settings/word")
+	sh.ok("setting delete word --host Dev/web2 --distribution old")
+	sh.ok("apply --prune -f " + e.folder)
+}

@@ -108,7 +108,9 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	sh.ok("host install web1 web -E Dev")
 	printed := sh.ok("setting create greeting" + sh.secretFile())
 	printed += sh.ok("parameter create P --key p --application web" + sh.secretFile())
+	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "{serverName: example.org, token: planted}"))
 	for _, line := range []string{
+		"notification webhook show hook -o json", "notification webhook update hook --server example.net -o json",
 		"setting list", "setting show greeting", "setting tree", "setting explain greeting", "setting effective",
 		"setting origin greeting --host Dev/web1 --application web", "organization show acme -o json", "organization update acme --description d -o json",
 		"parameter list --application web", "application list -o yaml",

@@ -98,7 +98,7 @@ func checkArchive(f *os.File) (left int, err error) {
 }
 
 // openArchive opens an archive. For a folder, it creates a temporary archive, which closeFile deletes.
-func openArchive(path string) (f *os.File, closeFile func(), err error) {
+func (s *session) openArchive(path string) (f *os.File, closeFile func(), err error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.IsDir() {
 		f, err = os.Open(path)
@@ -112,6 +112,7 @@ func openArchive(path string) (f *os.File, closeFile func(), err error) {
 		if err != nil {
 			return nil, nil, usageError(err)
 		}
+		s.noteWarnings(tree.UnusedParts())
 		if f, err = os.CreateTemp("", "muster-import-*"); err != nil { // mode 0600
 			return nil, nil, fmt.Errorf("packing the folder: %w", err)
 		}
@@ -157,7 +158,7 @@ func importOrganization(s *session) (err error) {
 	if identity != "" {
 		key = identityOf(key)
 	}
-	f, closeFile, err := openArchive(s.args[0])
+	f, closeFile, err := s.openArchive(s.args[0])
 	if err != nil {
 		return err
 	}
