@@ -3,11 +3,13 @@ package main
 import (
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -70,6 +72,9 @@ func validateApplication(text string) error {
 	var app model.Application
 	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {
 		return err
+	}
+	if unused := model.UnusedParts(reflect.TypeOf(app), model.ToJSON(document)); unused != nil {
+		return errors.New(strings.Join(unused, "; "))
 	}
 	return app.Validate()
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -47,7 +48,10 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		"no descriptor":           {[]string{"--passphrase-fd", "987"}, "987"},
 		"a directory without one": {[]string{"--passphrase-file", pass, "--data", folder(nil)}, "no keys of a cluster"},
 	} {
-		_, errs, code := muster(t, append([]string{"cluster", "key", "export", file, "--data", dir}, c.args...)...)
+		if !slices.Contains(c.args, "--data") {
+			c.args = append(c.args, "--data", dir)
+		}
+		_, errs, code := muster(t, append([]string{"cluster", "key", "export", file}, c.args...)...)
 		if code != exitUsage || !strings.Contains(errs, c.want) || strings.Contains(errs, word) {
 			t.Errorf("%s: status %d, %s", name, code, errs)
 		}

@@ -39,7 +39,7 @@ func TestTemplateRender(t *testing.T) {
 		{"data is a list", "[]", []string{"--template", good, "--data", "-"}, "", "must be a JSON object", 1},
 		{"one mark", "", []string{"--template", good, "--data", data, "--start", "##"}, "", "both delimiters", 1},
 		{"mark like a tag", "", []string{"--template", good, "--data", data, "--start", "<#x", "--end", ">"}, "", "may not begin with", 1},
-		{"empty mark", "", []string{"--template", good, "--data", data, "--start", "", "--end", "}"}, "", "may not be empty", 64},
+		{"empty mark", "", []string{"--template", good, "--data", data, "--start", "", "--end", "}"}, "", "is empty", 64},
 		{"no data", "", []string{"--template", good}, "", "--data", 64},
 		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "only one", 64},
 		{"absent file", "", []string{"--template", good + ".absent", "--data", data}, "", "no such file", 64},
