@@ -69,7 +69,7 @@ func gcm(raw []byte) cipher.AEAD {
 // Derive returns a secret of 32 bytes that depends on the key and on seed.
 func (k *Key) Derive(seed []byte) []byte {
 	mac := hmac.New(sha256.New, k.raw[:])
-	mac.Write(bind("muster derived secret 1", string(seed)))
+	mac.Write(bind("muster-derived-secret-v1", string(seed)))
 	return mac.Sum(nil)
 }
 
