@@ -12,7 +12,7 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 		t.Fatal(err)
 	}
 	for organization, want := range map[string]string{
-		"my lab": "{true [10.1.0.0/16]}", "acme": "{false [10.1.0.0/16 192.168.7.20/32]}", "other": "{false [10.1.0.0/16]}",
+		"my lab": "{true false [10.1.0.0/16]}", "acme": "{false false [10.1.0.0/16 192.168.7.20/32]}", "other": "{false false [10.1.0.0/16]}",
 	} {
 		if got := fmt.Sprint(c.reachOf(organization)); got != want {
 			t.Errorf("%s reaches %s, want %s", organization, got, want)
