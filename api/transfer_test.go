@@ -171,7 +171,7 @@ func inFile() map[string]string {
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"selector": "", "hoststate": work, "hostcounts": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
-		"document": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
+		"document": machine, "facts": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
 		"enroltoken": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}

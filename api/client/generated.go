@@ -876,6 +876,7 @@ func (c *Client) CreateEnvironment(ctx context.Context, org string, body model.E
 //	GET /organizations/{org}/environments/{env}
 //
 // Options:
+//   - [WithContents]: With format 2, add the content to each file, if it is text. Up to 512 KiB are added.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -889,6 +890,7 @@ func (c *Client) GetEnvironment(ctx context.Context, org string, env string, opt
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.
 func (c *Client) UpdateEnvironment(ctx context.Context, org string, env string, body model.Environment, opts ...Option) (model.Environment, error) {
 	return result[model.Environment](ctx, c.request("environments.update", "", opts, org, env).json(body))
 }
@@ -2915,7 +2917,7 @@ func (c *Client) UploadTree(ctx context.Context, org string, app string, tree st
 	return c.request("trees.content.set", "", opts, org, app, tree).form(content).run(ctx)
 }
 
-// PreviewTemplate renders a template for a host, and changes nothing. Secrets are masked unless the caller may see them.
+// PreviewTemplate renders a template, or expands an application, for a host, and changes nothing. Secrets are masked unless the caller may see them.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/_preview
 func (c *Client) PreviewTemplate(ctx context.Context, org string, env string, host string, body spec.Preview, opts ...Option) ([]byte, error) {
@@ -4054,6 +4056,9 @@ func WithCommand(value string) Option { return withQuery("command", value) }
 // WithConsistency sets the query parameter consistency.
 func WithConsistency(value string) Option { return withQuery("consistency", value) }
 
+// WithContents sets the query parameter contents.
+func WithContents(value bool) Option { return withQuery("contents", value) }
+
 // WithCron sets the query parameter cron.
 func WithCron(value string) Option { return withQuery("cron", value) }
 
@@ -4146,6 +4151,9 @@ func WithOrder(value string) Option { return withQuery("order", value) }
 
 // WithOther sets the query parameter other.
 func WithOther(value string) Option { return withQuery("other", value) }
+
+// WithParts sets the query parameter parts.
+func WithParts(value bool) Option { return withQuery("parts", value) }
 
 // WithPath sets the query parameter path.
 func WithPath(value string) Option { return withQuery("path", value) }

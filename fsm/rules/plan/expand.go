@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -94,7 +95,13 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	return c
 }
 
+// clock matches the special variable with the current time.
+var clock = regexp.MustCompile(`(^|[^\w)\]])\.now\b`)
+
 func parseField(text string) (*freemarker.Template, error) {
+	if clock.MatchString(text) {
+		return nil, errors.New("only contents may read the time: remove .now")
+	}
 	return freemarker.Parse("field", text, freemarker.Options{Limits: freemarker.Limits{Output: 1 << 20, Steps: 500_000, Work: 16 << 20}})
 }
 

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -289,13 +290,14 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 	w := rulestest.New(t)
 	const file = `"format": 2, "files": [{"name": "f", "path": "/f", `
 	for doc, want := range map[string]string{
-		file + `"whne": true}]`:    `files[0].whne: unknown field: did you mean "when"?`,
-		file + `"when": "yes"}]`:   `files[0].when: write true, false`,
-		file + `"each": 5}]`:       `files[0].each: write a list`,
-		file + `"mode": "9"}]`:     `mode is "9"`,
-		file + `"mode": "${"}]`:    `files[0].mode: line 1`,
-		file + `"content": "${"}]`: `files[0].content:`,
-		`"format": 3`:              "format is 3",
+		file + `"whne": true}]`:      `files[0].whne: unknown field: did you mean "when"?`,
+		file + `"when": "yes"}]`:     `files[0].when: write true, false`,
+		file + `"each": 5}]`:         `files[0].each: write a list`,
+		file + `"mode": "9"}]`:       `mode is "9"`,
+		file + `"mode": "${"}]`:      `files[0].mode: line 1`,
+		file + `"content": "${"}]`:   `files[0].content:`,
+		file + `"mode": "${.now}"}]`: "only contents may read the time",
+		`"format": 3`:                "format is 3",
 
 		`"files": [{"name": "f", "path": "/f", "when": true}]`:                                                           `files[0].when: this needs "format: 2"`,
 		`"files": [{"name": "f", "path": "/f", "content": "x"}]`:                                                         `files[0].content: this needs "format: 2"`,
@@ -322,4 +324,25 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 	} {
 		newAdapting(t, `{"name": "x", `+doc+`}`).fails(want)
 	}
+}
+
+func FuzzExpand(f *testing.F) {
+	f.Add(adaptingNginx, `[{"name": "a/b", "port": 1}]`)
+	f.Add(adaptingPostgres, `{"a": null}`)
+	f.Add(`{"format": 2, "name": "x", "risky": {"check": ["${sites}"]}, "trees": [{"name": "t", "path": "/t", "when": "${sites}"}],
+		"handlers": [{"do": [{"action": "update", "resource": "tree://t"}]}]}`, "false")
+	f.Fuzz(func(t *testing.T, text, value string) {
+		doc, err := model.Decode[model.Application]([]byte(text))
+		if err != nil || !json.Valid([]byte(value)) {
+			return
+		}
+		rows, host := state.NewStatic(), &model.HostRow{Object: model.NewObject("org", "env", "h")}
+		rows.Add(host, &model.FactsRow{HostID: host.ID, Digest: rows.AddContent([]byte(debian12))})
+		for _, key := range []string{"sites", "options"} {
+			rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(host), Name: key, Value: []byte(value)})
+		}
+		if _, err := plan.PreviewApplication(rows, host, "", &doc, plan.SeeAll); err != nil && model.CodeOf(err) == model.Internal {
+			t.Error(err)
+		}
+	})
 }
