@@ -31,6 +31,7 @@ type Options struct {
 	Settings    []Setting
 	State       string // the agent's state directory; Apply writes only to its directory "standalone"
 	DryRun      bool   // change nothing, not even State
+	RunChecks   bool   // a dry run runs the checks of commands
 	Diff        bool   // print how contents differ
 	Confined    bool   // the collections work below another root
 	StepTimeout time.Duration
@@ -198,7 +199,7 @@ func (r *run) noteUndone(change, report string) error {
 
 // noteAction remembers an action that succeeded, so that it is not repeated if a later step fails.
 func (r *run) noteAction(s wire.Step, result wire.StepResult) error {
-	if s.Verb != wire.VerbAct || result.Status != wire.StatusOK {
+	if s.Verb != wire.VerbAct || s.IfNotified || result.Status != wire.StatusOK {
 		return nil
 	}
 	r.history.Done = append(r.history.Done, actionKey(s))
@@ -240,6 +241,7 @@ func (r *run) plan(ctx context.Context) error {
 		s := wire.Step{
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
 			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),
+			Notifies: t.Notifies, Handles: t.Handles, IfNotified: t.IfNotified,
 		}
 		if t.Risky != nil {
 			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
@@ -251,12 +253,13 @@ func (r *run) plan(ctx context.Context) error {
 			}
 			timed[key] = s.Content
 		}
-		if s.Verb != wire.VerbAct || !slices.Contains(r.history.Done, actionKey(s)) { // actions come last, so Restart stays valid
+		done := s.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(s))
+		if s.IfNotified = s.IfNotified || done; !done || s.Handles != "" { // actions come last, so Restart stays valid
 			r.steps = append(r.steps, s)
 		}
 	}
 	r.history.Timed = timed
-	if r.history.Installed {
+	if r.history.Installed && r.app.Document.Format != model.Format2 {
 		leaveRestartsToHandlers(r.steps)
 	}
 	slices.Sort(r.secret)

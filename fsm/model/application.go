@@ -50,22 +50,16 @@ func (a Application) MarshalJSON() ([]byte, error) {
 // it may need.
 func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0, len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
-	out = appendResources(out, a.Groups)
+	out = a.appendGroups(out, false)
 	out = appendResources(out, a.Users)
-	out = a.appendEntries(out, BeforePackages)
+	out = a.appendGroups(out, true)
+	out = a.appendPlace(out, BeforePackages)
 	out = appendResources(out, a.Repositories)
 	out = appendResources(out, a.Packages)
-	out = a.appendEntries(out, BeforeFiles)
-	out = appendResources(out, a.Directories)
-	for i := range a.Trees {
-		out = appendResources(out, a.Trees[i].directories)
-	}
-	for _, f := range a.AllFiles() {
-		out = append(out, f)
-	}
-	out = a.appendEntries(out, BeforeServices)
+	out = a.appendPlace(out, BeforeFiles)
+	out = a.appendPlace(out, BeforeServices)
 	out = appendResources(out, a.Services)
-	return a.appendEntries(out, AfterServices)
+	return a.appendPlace(out, AfterServices)
 }
 
 func appendResources[T any, P interface {

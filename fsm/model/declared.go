@@ -214,7 +214,7 @@ func (c *checker) refuseFormat2(p part) {
 	case isFile && f.Literal:
 		field = "verbatim"
 	default:
-		field = untypedField(p.value)
+		field = cmp.Or(stateField(p.value), untypedField(p.value))
 	}
 	if field != "" {
 		c.fail(`%s.%s: this needs "format: 2"`, p.place(), field)

@@ -154,13 +154,13 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 	return out
 }
 
-// IsData reports whether Expand has evaluated an attribute already.
+// IsData reports whether an attribute is not rendered: it is a script, or Expand has evaluated it already.
 func (e *Entry) IsData(attribute string) bool {
-	if !e.binding.Expanded {
+	if !e.binding.Expanded && e.Collection != collection.Commands {
 		return false
 	}
 	d, _ := collection.Get(e.Collection)
-	return d.IsID(attribute)
+	return d.IsScript(attribute) || e.binding.Expanded && d.IsID(attribute)
 }
 
 // Label names the entry in errors: `resource "links/current"`.
@@ -255,7 +255,7 @@ func (e *Entry) checkAttributes() error {
 func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
-		if !slices.Contains([]Place{BeforePackages, BeforeFiles, BeforeServices, AfterServices}, e.Placed()) {
+		if !slices.Contains(places(), e.Placed()) {
 			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
 		}
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {

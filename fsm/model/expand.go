@@ -383,6 +383,5 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 
 // NeedsContent reports whether a file of format 2 is incomplete without a content.
 func (f *File) NeedsContent() bool {
-	fields := part{value: f}.fields()
-	return fields["ensure"] != "absent" && fields["keepContent"] != true
+	return f.Ensure != Absent && !f.KeepContent
 }

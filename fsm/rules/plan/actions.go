@@ -10,7 +10,7 @@ import (
 
 // ApplyResource plans to apply one resource of an application on a host.
 func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.apply(res) })
+	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
 }
 
 // ApplyResources plans to apply those of the given resources that applications of a host declare.
@@ -22,7 +22,7 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 		}
 		for _, res := range inOrder(&p.app.Document) {
 			if ref := res.Ref(); slices.Contains(resources, model.Origin{Application: p.app.Name, Type: ref.Type, Name: ref.Name}) {
-				p.apply(res)
+				p.reapply(res)
 			}
 		}
 	}
@@ -30,6 +30,7 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 	if len(p.draft.Tasks) == 1 {
 		p.draft.Description = "Reapply " + p.draft.Tasks[0].Origin.ID()
 	}
+	p.addReactions()
 	return p.draft
 }
 
@@ -57,6 +58,7 @@ func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, r
 	return planTasks(r, ctx, "", func(p *planner) {
 		t := p.taskFor(pkg, VerbApply, what)
 		t.Watch = described
+		p.notify(&t, pkg.Ref())
 		p.want(t, want)
 	})
 }
@@ -76,6 +78,7 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	if description == "" {
 		description = p.draft.Tasks[0].Description
 	}
+	p.addReactions()
 	p.draft.Description = description + " of application " + p.app.Name
 	return p.draft
 }

@@ -16,5 +16,6 @@ func Converge(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
 	}
 	p.applyAll()
 	p.handlers(keys...)
+	p.addReactions()
 	return p.draft
 }

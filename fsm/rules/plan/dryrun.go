@@ -105,6 +105,9 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 			doc.File = t.Origin.Name
+			if bytes.Contains(t.Want, []byte(`"keepContent":true`)) {
+				doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
+			}
 		} else if t.Place != "" && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 		}
@@ -190,6 +193,9 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 			return nil, false, nil
 		}
 		f = all[i]
+	}
+	if f.Ensure == model.Absent {
+		return nil, false, nil
 	}
 	content, _, err := re.file(app, f)
 	return content, true, err

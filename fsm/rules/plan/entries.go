@@ -195,13 +195,16 @@ func (p *planner) writes(file string) bool {
 	return ok
 }
 
-// RestartsServices reports whether the services of an application restart when one of its resources changes.
+// RestartsServices reports whether the services of an application restart when one of its resources changes, unless a handler names it.
 func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
 	}
 	if placeOf(r) != "" {
 		return (&model.Entry{Collection: r.Ref().Type}).Restarts()
+	}
+	if f, ok := r.(*model.File); ok {
+		return f.Place != model.AfterServices
 	}
 	return r.Ref().Type == model.TypeFiles
 }

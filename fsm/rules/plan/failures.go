@@ -13,10 +13,11 @@ import (
 
 // failure is the last unresolved failure of one action on one resource.
 type failure struct {
-	Num    int // of its change
-	Change string
-	exec   string // path of the file to run; "": another action
-	appID  string // of the application that could not be expanded; "": another task
+	Num     int // of its change
+	Change  string
+	exec    string // path of the file to run; "": another action
+	appID   string // of the application that could not be expanded; "": another task
+	handles string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it is nil.
 	Action *Unapplied
 }
@@ -46,7 +47,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			if t.Status != model.TaskError || t.Resolved || left[[2]string{what, part}].Num > c.OrderNum {
 				continue
 			}
-			f := failure{Num: c.OrderNum, Change: c.ID}
+			f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
 			if t.Collection == collectionExecutables {
 				f.exec = t.Resource
 			}

@@ -70,6 +70,8 @@ type planner struct {
 	described *model.ApplicationRow // app before its expansion
 	failed    error                 // why it cannot be expanded; then app declares nothing
 	lost      bool                  // no expansion says what the machine has of it, so the applied catalogs do
+
+	reacting []reacting // the applications of format 2 that the draft has resources of
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
@@ -115,6 +117,7 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 	removal.finishEdit()
 	p.handlers("_install")
 	p.draft.Warnings = p.conflicts()
+	p.addReactions()
 	return p.draft
 }
 
@@ -164,6 +167,7 @@ func Rebuild(r state.Reader, hostID string) Draft {
 		}
 	}
 	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
+	p.addReactions()
 	for _, t := range failures { // last, so that the other applications are applied
 		p.add(t)
 	}
@@ -254,7 +258,7 @@ func inOrder(doc *model.Application) []model.Resource {
 	}
 	var early, rest []model.Resource
 	for _, r := range all {
-		if f, ok := r.(*model.File); ok && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
+		if f, ok := r.(*model.File); ok && f.Place == "" && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
 			early = append(early, r)
 		} else {
 			rest = append(rest, r)
@@ -282,7 +286,9 @@ func (p *planner) apply(r model.Resource) {
 		}
 		switch r := r.(type) {
 		case *model.File:
-			err = p.content(r, &t, want)
+			t.Placed, err = r.Place, p.content(r, &t, want)
+		case *model.Directory:
+			t.Placed = r.Place
 		case *model.Entry:
 			err = p.attributes(r, &t, want)
 		}
@@ -295,7 +301,8 @@ func (p *planner) apply(r model.Resource) {
 		}
 		p.want(t, want)
 	}
-	if RestartsServices(r) && (!had || !slices.Contains(p.files, num)) {
+	p.notify(&p.draft.Tasks[num], r.Ref())
+	if p.reactions().Restarts(r) && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
 }
@@ -313,7 +320,7 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	case *model.Service:
 		return serviceOn(p.ctx, r), nil
 	case *model.UserResource:
-		if r.Password == "" || strings.ContainsAny(r.Password[:1], "$!*") {
+		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
 		}
 		u, err := *r, error(nil)
@@ -325,6 +332,12 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 
 // content renders a file for the host into its task.
 func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
+	if f.Ensure == model.Absent || f.KeepContent { // it needs no upload
+		p.draft.noteTemplate(t, "none")
+	}
+	if f.Ensure == model.Absent {
+		return nil
+	}
 	if digest := p.app.Files[f.Name].Content; digest != "" {
 		start, end := f.Marks()
 		p.draft.noteTemplate(t, digest+start+end)

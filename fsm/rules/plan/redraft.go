@@ -64,6 +64,7 @@ func (e edit) draft() Draft {
 		handled = []string{"_install"}
 	}
 	p.handlers(handled...)
+	p.addReactions()
 	return p.draft
 }
 
