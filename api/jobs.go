@@ -48,15 +48,36 @@ func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 			at, ok := scopeOfActor(r, m, h.OrgID)
 			return ok && at.grants.role(h.EnvID(), h.ID).May(needOf(right))
 		},
-		Select: func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) { return selectForJob(tx, hosts, req) },
+		Select:  func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) { return selectForJob(tx, hosts, req) },
+		Compare: compareActors,
 	}
+}
+
+// compareActors implements jobs.World.Compare. Roles differ only where one of the two is in a group, and no action needs more than User.
+func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
+	own, _ := scopeOfActor(r, editor, orgID)
+	other, _ := scopeOfActor(r, actor, orgID)
+	covers := func(envID, hostID string) bool {
+		return own.grants.role(envID, hostID) >= min(other.grants.role(envID, hostID), auth.User)
+	}
+	c := jobs.Comparison{Orphaned: !other.grants.role("", "").May(auth.Operate), Admin: own.grants.role("", "") == auth.Admin, Covers: covers("", "")}
+	for _, g := range []grants{own.grants, other.grants} {
+		for id := range g.groups {
+			if envID, isHost := g.hosts[id]; isHost {
+				c.Covers = c.Covers && covers(envID, id)
+			} else {
+				c.Covers = c.Covers && covers(id, "")
+			}
+		}
+	}
+	return c
 }
 
 // selectForJob implements jobs.World.Select, with the checks of runAction.
 func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
 	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
 	if !ok {
-		return out, model.Errorf(model.Forbidden, "%s has no rights in the organization any more: save the job again to run it with yours", req.Actor.Name)
+		return out, model.Errorf(model.Forbidden, "%s has no rights in the organization any more: an administrator can save the job again to take it over", req.Actor.Name)
 	}
 	view := tx.Before()
 	selected, err := index.Get(view, req.OrgID).Select(req.Q, at.fleetAccess(view, at.sees(view, false)))

@@ -182,3 +182,41 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 	w.runDueJobs()
 	w.expectJob("has no rights")
 }
+
+func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 2)
+	for _, name := range []string{"ann", "ben"} {
+		w.user(name, "users", "acme")
+		w.join(name, "no access", "acme/Dev/h01")
+	}
+	as := func(user, method, path, body string, status int, want string) {
+		t.Helper()
+		if a := w.raw(method, path, body, "Authorization", basicAuth(user, user+"-password")); a.status != status || !strings.Contains(a.body, want) {
+			t.Errorf("%s: %s %s %s: %d %s", user, method, path, body, a.status, a.body)
+		}
+	}
+	expectLabelled := func(n string) {
+		t.Helper()
+		w.runDueJobs()
+		w.Settle()
+		w.play([]exchange{{"GET", inAcme + "/hosts/?q=label.by:ann", "", 200, `"total":` + n + `,`}})
+	}
+	const work = `"cron": "* * * * *", "action": "label", "arguments": {"labels": {"by": "ann"}}, "q": "label.due:yes"}`
+	w.write("POST", acmeJobs, `{"name": "admins", "enabled": false, `+work)
+	as("ann", "PUT", acmeJobs+"admins", `{"enabled": true}`, 403, "reach further")
+	as("ann", "PUT", acmeJobs+"admins", `{"q": "name:h*"}`, 403, "reach further")
+	w.write("PUT", acmeJobs+"admins", `{"enabled": true}`)
+	as("ann", "PUT", acmeJobs+"admins", `{"enabled": false}`, 200, "")
+
+	as("ann", "POST", acmeJobs, `{"name": "j", "enabled": false, `+work, 201, "")
+	w.write("PUT", acmeJobs+"j", `{"enabled": true}`) // while no host matches
+	w.write("POST", inAcme+"/rollouts/_start", `{"q": "name:h*", "action": "label", "labels": {"due": "yes"}}`)
+	w.Settle()
+	expectLabelled("1")
+
+	w.write("DELETE", "/users/ann", "")
+	as("ben", "PUT", acmeJobs+"j", `{"description": "mine"}`, 403, "ask an administrator")
+	w.write("PUT", acmeJobs+"j", `{"description": "taken over"}`)
+	expectLabelled("2")
+}

@@ -1,9 +1,8 @@
 // Package jobs has the rules of jobs: actions on hosts at a date or by a cron expression. A job runs with the rights of its actor, who is
-// the user or key that last wrote it. It acts on the hosts of a selector or, as in ComodIT, on the one host in its input.
+// the user or key that last changed its work. It acts on the hosts of a selector or, as in ComodIT, on the one host in its input.
 package jobs
 
 import (
-	"bytes"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -119,8 +118,8 @@ func validateAction(doc *model.Job) error {
 	return nil
 }
 
-// Update changes the fields in patch, and the actor. A disabled job keeps its actor unless its work changes, so that Check still
-// knows whose work it is when the job is enabled. Call Check afterwards. The errors are those of Create.
+// Update changes the fields in patch, as an actor. Call Check afterwards, which decides whose rights the job has. The errors are those
+// of Create.
 func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
 	found, err := ByName(tx, orgID, name)
 	if err != nil {
@@ -134,9 +133,6 @@ func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor
 	doc.Normalize()
 	if doc.Date != j.Document.Date {
 		j.LastRun = time.Time{} // the job runs again at the new date
-	}
-	if on, _ := doc.On(); !on && bytes.Equal(workOf(&j.Document), workOf(&doc)) {
-		actor = j.Actor
 	}
 	due := j.Next
 	j.Document = doc

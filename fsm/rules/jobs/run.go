@@ -21,6 +21,15 @@ type World struct {
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
 	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the action on one).
 	Select func(tx *state.Tx, req Request) (Selection, error)
+	// Compare compares the rights of the editor of a job with those of its actor.
+	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
+}
+
+// Comparison is the result of World.Compare.
+type Comparison struct {
+	Orphaned bool // the actor may no longer edit jobs
+	Admin    bool // the editor administers the organization
+	Covers   bool // the editor has the actor's rights to hosts everywhere, so also to future ones
 }
 
 // Due returns the ids of the jobs that are due, and the time of the first later run, or zero.

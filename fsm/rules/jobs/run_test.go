@@ -205,11 +205,8 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 2)
 	w := s.world()
-	w.Select = func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) {
-		if req.Actor.Name == "ann" { // she does not see h01
-			req.Q += " name:h00"
-		}
-		return s.world().Select(tx, req)
+	w.Compare = func(state.Reader, string, model.JobActor, model.JobActor) jobs.Comparison {
+		return jobs.Comparison{Admin: true, Covers: true}
 	}
 	byAdmin := func(patch string) rulestest.Write {
 		return func(tx *state.Tx) error {
@@ -221,9 +218,11 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 		}
 	}
 	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", ` + restartNginx))
-	s.Refused(model.Conflict, "hosts like h01", byAdmin(`{"description": "d"}`))
-	s.Do(byAdmin(`{"enabled": false}`))
-	s.Refused(model.Conflict, "hosts like h01", byAdmin(`{"enabled": true}`))
+	for _, patch := range []string{`{"description": "d"}`, `{"enabled": false}`, `{"enabled": true}`} {
+		if s.Do(byAdmin(patch)); s.job().Actor.Name != "ann" {
+			t.Errorf("after %s the actor is %s", patch, s.job().Actor.Name)
+		}
+	}
 	s.Do(byAdmin(`{"enabled": true, "q": "name:h00,h01"}`))
 	if got := s.job().Actor.Name; got != "admin" {
 		t.Errorf("after a change of the selector the actor is %s", got)

@@ -37,15 +37,17 @@ func (w World) selectHosts(tx *state.Tx, j *model.JobRow, actor model.JobActor) 
 	return req, selected, checkNoSecrets(tx.Before(), j.OrgID, req.Action, selected.Hosts)
 }
 
-// Check returns the error that a job with a selector, which tx has written, would get if it ran now. It accepts an update that leaves
-// the work as it was, so that a job that has become impossible can still be disabled. Errors: Invalid, Forbidden, Conflict.
+// Check decides whose rights a job has that tx has written, and returns the error that it would get on its selection if it ran now. It
+// accepts an update that leaves the work as it was, so that a job that has become impossible can still be disabled. Errors: Invalid, Forbidden, Conflict.
 func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	old, existed := state.Get[model.JobRow](tx.Before(), j.ID)
-	if j.Document.Query == "" {
-		return nil
+	if existed && old.Actor != j.Actor {
+		if err := w.handOver(tx, old, j); err != nil {
+			return err
+		}
 	}
-	if existed && bytes.Equal(workOf(&old.Document), workOf(&j.Document)) {
-		return w.checkNoMoreHosts(tx, j, old.Actor)
+	if j.Document.Query == "" || existed && sameWork(&old.Document, &j.Document) {
+		return nil
 	}
 	req, selected, err := w.selectHosts(tx, j, j.Actor)
 	if err != nil {
@@ -65,31 +67,37 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	return w.Actions.Check(tx, j.OrgID, &req.Action, selected.Hosts)
 }
 
-// checkNoMoreHosts returns Conflict if a job would reach more hosts only because it has another actor. Otherwise an administrator who
-// enables a job would run the work of its author on hosts that are hidden from the author.
-func (w World) checkNoMoreHosts(tx *state.Tx, j *model.JobRow, former model.JobActor) error {
-	if former == j.Actor {
+// handOver decides whose rights a job has after an edit by another than its actor. The editor's count only for work that the editor has
+// written, so nobody lends them by enabling a job. Error: Forbidden, unless the editor has the actor's rights or only disables the job.
+func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
+	editor, rights := j.Actor, w.Compare(tx, j.OrgID, j.Actor, old.Actor)
+	switch {
+	case onlyDisables(old.Document, j.Document):
+	case rights.Orphaned && !rights.Admin:
+		return model.Errorf(model.Forbidden, "job %q is that of %s, who may no longer edit jobs: ask an administrator to take it over, or disable or delete it", old.Name, old.Actor.Name)
+	case !rights.Orphaned && !rights.Covers:
+		return model.Errorf(model.Forbidden, "job %q runs with the rights of %s, which reach further than those of %s: ask them to edit it, "+
+			"or create a job of your own; you can disable it", old.Name, old.Actor.Name, editor.Name)
+	case rights.Orphaned || !sameWork(&old.Document, &j.Document):
 		return nil
 	}
-	_, before, errBefore := w.selectHosts(tx, j, former)
-	_, after, errAfter := w.selectHosts(tx, j, j.Actor)
-	if errBefore != nil || errAfter != nil {
-		return nil // a job that cannot run may be taken over, and its runs report the error
-	}
-	reached := map[string]bool{}
-	for _, h := range before.Hosts {
-		reached[h.ID] = true
-	}
-	if i := slices.IndexFunc(after.Hosts, func(h *model.HostRow) bool { return !reached[h.ID] }); i >= 0 {
-		return model.Errorf(model.Conflict, "with your rights the job would also reach hosts like %s, which it does not with those of %s: "+
-			"let them save it, or change q to the hosts that you mean", after.Hosts[i].Name, former.Name)
-	}
-	return nil
+	j.Actor = old.Actor
+	return state.Put(tx, j)
 }
 
-// workOf returns the fields that say what a job does on which hosts.
-func workOf(doc *model.Job) []byte {
-	return model.ToJSON([]any{doc.Action, doc.Arguments, doc.Query, doc.Canary})
+// onlyDisables reports whether a job is disabled after an update that changes nothing else.
+func onlyDisables(was, is model.Job) bool {
+	on, _ := is.On() // it was validated
+	is.Enabled = was.Enabled
+	return !on && bytes.Equal(model.ToJSON(was), model.ToJSON(is))
+}
+
+// sameWork reports whether two jobs do the same on the same hosts.
+func sameWork(a, b *model.Job) bool {
+	work := func(j *model.Job) []byte {
+		return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary})
+	}
+	return bytes.Equal(work(a), work(b))
 }
 
 // checkNoSecrets returns Invalid if an action has the value of a secret setting, since all readers of the organization see jobs.
