@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,6 +59,11 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
 		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
+	}
+	for _, name := range []string{"batch", "max_failures", "canary"} {
+		if n := len(c.query[name]); n > 1 {
+			return w, model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, n)
+		}
 	}
 	w.Batch = c.query.Get("batch")
 	if text := c.query.Get("max_failures"); text != "" {
@@ -244,4 +250,20 @@ func (c *call) setRolloutHeader(id string) {
 	if c.rollout != nil && c.rollout.InWaves() {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)
 	}
+	if c.rollout != nil && c.rollout.InWaves() && c.rollout.Wave == 0 && len(c.rollout.Carries) > 0 {
+		c.header.Add(spec.HeaderWarning, "hosts also get the edit of rollout "+c.rollout.Carries[0]+", which has not reached them, so its limits apply")
+	}
+}
+
+// restored returns the response to a restore that has succeeded.
+func (c *call) restored(ctx context.Context) (spec.Restored, error) {
+	out := spec.Restored{Done: true, Paused: []spec.PausedRollout{}}
+	view, err := c.srv.cfg.Store.View(ctx)
+	if err != nil {
+		return out, model.Errorf(model.Unknown, "the snapshot was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
+	}
+	for _, ro := range rollout.ListOpen(view) {
+		out.Paused = append(out.Paused, spec.PausedRollout{Organization: lookup.OrganizationName(view, ro.OrgID), ID: ro.ID, Description: ro.Title})
+	}
+	return out, nil
 }

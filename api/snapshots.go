@@ -106,7 +106,10 @@ func restoreSnapshot(c *call, s Snapshots) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), restoreWithin)
 	defer cancel()
-	return done{true}, s.Restore(ctx, cluster, keys, body)
+	if err := s.Restore(ctx, cluster, keys, body); err != nil {
+		return nil, err
+	}
+	return c.restored(ctx)
 }
 
 // maxKeyFile is the largest size of a file of cluster keys in bytes.

@@ -83,6 +83,9 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		if err != nil {
 			return all, err
 		}
+		if slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == one.ReplacedBy }) && one.Pending == 0 {
+			continue // the later write has its hosts
+		}
 		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
 			all.Rollout = one.Rollout
 		}

@@ -228,12 +228,12 @@ func ownSiteRoutes() []Section {
 			{Name: "cluster.snapshot.save", Method: GET, Path: "/cluster/snapshot", Status: 200, Writes: true, Response: stream(MediaBytes),
 				Func: "SaveSnapshot", Doc: "returns a snapshot of the whole state."},
 			{Name: "cluster.snapshot.restore", Method: PUT, Path: "/cluster/snapshot", Status: 200, NoTransaction: true, Body: stream(MediaBytes),
-				Response: jsonOf[Done](),
+				Response: jsonOf[Restored](),
 				Query: []Param{
 					required("cluster", "ID of the cluster whose state is replaced."),
 					param[int]("keys", "Size in bytes of a file of cluster keys that precedes the snapshot in the body."),
 				},
-				Func: "RestoreSnapshot", Doc: "replaces the whole state with the snapshot in the body."},
+				Func: "RestoreSnapshot", Doc: "replaces the whole state with the snapshot in the body, and pauses the rollouts that are open in it."},
 		}},
 	}
 }

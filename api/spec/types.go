@@ -31,6 +31,19 @@ type Done struct {
 	Done bool `json:"done"` // always true
 }
 
+// Restored is the response to the restore of a snapshot.
+type Restored struct {
+	Done   bool            `json:"done"`   // always true
+	Paused []PausedRollout `json:"paused"` // the rollouts that were open in the snapshot
+}
+
+// PausedRollout is a rollout that a restore has paused.
+type PausedRollout struct {
+	Organization string `json:"organization"`
+	ID           string `json:"id"`
+	Description  string `json:"description"`
+}
+
 // JobResult is the response to running a job. It has the rollout only for a job with a selector that was run with wait.
 type JobResult struct {
 	Done    bool               `json:"done"`              // always true: the job was run

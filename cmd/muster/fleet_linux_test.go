@@ -62,7 +62,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	poll.Until(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
 	out := do("drift", "list")
 	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("host", "count", "--by", "package.openssl"))
-	for _, want := range append(old, "site.conf differs on 11 hosts", "mode 0600 instead of 0644") {
+	for _, want := range append(old, "/etc/old differs on 11 hosts", "mode 0600 instead of 0644") {
 		if strings.Count(out, want) != 1 {
 			t.Errorf("muster drift does not print %q once", want)
 		}
@@ -70,5 +70,5 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	if rows, err := csv.NewReader(strings.NewReader(do("drift", "list", "-q", "web0*", "-o", "csv"))).ReadAll(); err != nil || len(rows) != 1+10 {
 		t.Errorf("the drift as CSV is %q, %v", rows, err)
 	}
-	poll.Until(t, "an event for each drifted host", func() bool { return strings.Count(do("log", "events"), "drifted: site.conf drifted") >= len(old) })
+	poll.Until(t, "an event for each drifted host", func() bool { return strings.Count(do("log", "events"), "drifted: /etc/old drifted") >= len(old) })
 }

@@ -2,6 +2,8 @@ package model
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"time"
 )
 
@@ -28,6 +30,55 @@ type HostAction struct {
 	To          string             `json:"to,omitempty"`      // who should answer a question
 	Message     string             `json:"message,omitempty"` // of a question
 	Remind      string             `json:"remind,omitempty"`  // time between its reminders
+}
+
+// Subjects of writes to a host that need no further name.
+const (
+	SubjectEnvironment = "environment"
+	SubjectPause       = "pause"
+	SubjectMachine     = "machine"
+	SubjectPower       = "power"
+	SubjectLock        = "lock"
+)
+
+// Subjects returns what the action writes in the description of a host. Of two writes with a common subject, the later one holds.
+func (a *HostAction) Subjects() (all []string) {
+	switch a.Action {
+	case "set", "unset":
+		return []string{"setting/" + a.Application + "/" + a.Key}
+	case "install", "remove":
+		return []string{"application/" + a.Application}
+	case "configure":
+		for _, s := range a.Services {
+			all = append(all, "service/"+a.Application+"/"+s.Name)
+		}
+	case "service":
+		if a.Verb == "enable" || a.Verb == "disable" {
+			return []string{"service/" + a.Application + "/" + a.Name}
+		}
+	case "label":
+		for _, key := range slices.Sorted(maps.Keys(a.Labels)) {
+			all = append(all, "label/"+key)
+		}
+	case "move":
+		return []string{SubjectEnvironment}
+	case "pause", "resume":
+		return []string{SubjectPause}
+	case "destroy", "forget":
+		return []string{SubjectMachine}
+	case "lock", "unlock":
+		return []string{SubjectLock}
+	case "power":
+		if slices.Contains([]MachineAction{ActionStart, ActionStop, ActionOff, ActionPause, ActionResume}, MachineAction(a.Verb)) {
+			return []string{SubjectPower}
+		}
+	}
+	return all
+}
+
+// Replaces reports whether the action, which may be nil, writes the only setting in the Keys of a change.
+func (a *HostAction) Replaces(keys []string) bool {
+	return a != nil && a.Key != "" && slices.Equal(keys, []string{a.Key})
 }
 
 // ActionDefinition describes an action on a host.

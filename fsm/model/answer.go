@@ -10,6 +10,7 @@ type Subject struct {
 	Environment string `json:"environment"`
 	Host        string `json:"host"`
 	Resource    string `json:"resource"`        // applications/APPLICATION/COLLECTION/NAME
+	Path        string `json:"path,omitempty"`  // of a file or directory that differs
 	Drift       string `json:"drift,omitempty"` // how it differs now; absent if it does not
 }
 

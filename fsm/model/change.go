@@ -2,6 +2,7 @@ package model
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 )
 
@@ -115,6 +116,7 @@ type Change struct {
 	Cancelled   bool         `json:"cancelled,omitempty"` // cancellation was requested; the agent may not know yet
 	Secrets     []Owner      `json:"secrets,omitempty"`   // owners of the secrets that files of the host had read when it was planned
 	Warnings    []string     `json:"warnings,omitempty"`  // about resources that other applications describe differently
+	Keys        []string     `json:"keys,omitempty"`      // what its write changed: keys of settings, and KeyResource with resources
 	Cause       Cause        `json:"cause,omitzero"`
 	Started     time.Time    `json:"started,omitzero"` // when its order was created
 	Ended       time.Time    `json:"ended,omitzero"`
@@ -124,10 +126,24 @@ type Change struct {
 	Tasks []Task `json:"-"`
 }
 
+// Special entries of Change.Keys.
+const (
+	KeyResource = "*" // begins the name of an edited resource; alone, it stands for too many to name
+	KeySettings = "?" // stands for too many settings to name
+)
+
 // Cause is the request that caused a change, as in its audit record. It is empty for what the cluster does by itself.
 type Cause struct {
 	Request string `json:"request,omitempty"`
 	Message string `json:"message,omitempty"`
 	EnvID   string `json:"env,omitempty"` // who may see these may see the cause
 	HostID  string `json:"host,omitempty"`
+}
+
+// Title returns the description of the task, with the path of a file in the place of its name.
+func (t *Task) Title() string {
+	if t.Collection != TypeFiles || t.Origin.Name == "" {
+		return t.Description
+	}
+	return strings.Replace(t.Description, "file "+t.Origin.Name, "file "+t.Resource, 1)
 }

@@ -110,6 +110,7 @@ type TaskView struct {
 	Output      string     `json:"output,omitempty"`      // what its program printed
 	Started     string     `json:"started,omitempty"`
 	Ended       string     `json:"ended,omitempty"`
+	Title       string     `json:"title,omitempty"`   // the description with the path of a file, if that differs
 	Diff        string     `json:"diff,omitempty"`    // on request: from the file that an earlier change wrote
 	Waiting     string     `json:"waiting,omitempty"` // while it is pending: why it is not done yet
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -34,6 +35,7 @@ type ComplianceRow struct {
 	Application string          `json:"application,omitempty"`
 	Type        string          `json:"type"` // collection word: services, files, ...
 	Name        string          `json:"name"`
+	Path        string          `json:"path,omitempty"` // of a file or directory
 	Expected    json.RawMessage `json:"expected"`
 	Observed    json.RawMessage `json:"observed"`
 	Since       time.Time       `json:"since"`
@@ -123,3 +125,6 @@ type MonitoringAlert struct {
 	Level         string `json:"level"`          // severity
 	CompareMethod string `json:"compare_method"` // how value and limit are compared
 }
+
+// Title returns the path of a file or directory, and the name of any other resource.
+func (c *ComplianceRow) Title() string { return cmp.Or(c.Path, c.Name) }

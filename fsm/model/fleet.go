@@ -40,6 +40,7 @@ type DriftList struct {
 type DriftGroup struct {
 	ID           string             `json:"id"`
 	Name         string             `json:"name"`
+	Path         string             `json:"path,omitempty"` // of a file or directory
 	Application  string             `json:"application,omitempty"`
 	Type         string             `json:"type,omitempty"` // collection of the resource
 	Environment  string             `json:"environment,omitempty"`

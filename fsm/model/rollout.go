@@ -37,7 +37,8 @@ type RolloutRow struct {
 	OrgID    string    `json:"orgId"`
 	Created  time.Time `json:"created"`
 	Actor    string    `json:"actor,omitempty"`
-	Title    string    `json:"title"` // what the hosts get
+	Title    string    `json:"title"`           // what the hosts get
+	Epoch    uint64    `json:"epoch,omitempty"` // in which a user last began or controlled it
 	Cause    Cause     `json:"cause,omitzero"`
 	Waves    Waves     `json:"waves,omitzero"`
 	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
@@ -48,10 +49,12 @@ type RolloutRow struct {
 	Query    string      `json:"query,omitempty"`
 	Selected string      `json:"selected,omitempty"` // digest of the JSON list of host ids
 	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
+	Subjects []string    `json:"subjects,omitempty"` // what it writes on each host: see HostAction.Subjects
 
-	Replaces   string `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
-	Reverts    bool   `json:"reverts,omitempty"`
-	ReplacedBy string `json:"replacedBy,omitempty"`
+	Replaces   string   `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
+	Reverts    bool     `json:"reverts,omitempty"`
+	ReplacedBy string   `json:"replacedBy,omitempty"`
+	Carries    []string `json:"carries,omitempty"` // ids of other rollouts whose edits it takes to hosts
 
 	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
 	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or cancelled until the remaining hosts are
@@ -65,6 +68,15 @@ type RolloutRow struct {
 
 // InWaves reports whether hosts wait for their turn.
 func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
+
+// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been cancelled or reverted after the
+// snapshot.
+func (r *RolloutRow) HaltIn(epoch uint64) RolloutState {
+	if r.Epoch < epoch && r.Halt != RolloutCancelled {
+		return RolloutPaused
+	}
+	return r.Halt
+}
 
 // Table names the table of rollouts.
 func (*RolloutRow) Table() string { return "rollout" }
@@ -127,6 +139,12 @@ type RolloutHostRow struct {
 	Ended   time.Time    `json:"ended,omitzero"`
 	Reason  string       `json:"reason,omitempty"` // of a result that no change explains
 	Undo    *HostAction  `json:"undo,omitempty"`   // reverts the rollout's action on this host
+
+	// Only in the rollout of an action.
+	Idle     bool   `json:"idle,omitempty"`     // it had nothing to do when it was listed, so a share of hosts does not count it
+	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
+	Follows  bool   `json:"follows,omitempty"`  // its turn only releases the changes that links have caused
+	Destroys string `json:"destroys,omitempty"` // id of the instance whose machine its turn destroys
 }
 
 // Table names the table of hosts in rollouts.

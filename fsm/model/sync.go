@@ -50,7 +50,20 @@ type AppliedRow struct {
 	Compare bool `json:"compare,omitempty"`
 	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they change.
 	Secrets string `json:"secrets,omitempty"`
+	// Withdrawn has the edits that are in the description, although their rollouts were cancelled before this host's turn.
+	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
 }
+
+// Withdrawn is a cancelled change of a rollout. A later change of the same application may contain its edit.
+type Withdrawn struct {
+	Rollout string   `json:"rollout"`        // id
+	AppID   string   `json:"appId"`          // "": unknown
+	Keys    []string `json:"keys,omitempty"` // as in the change
+	Waves   Waves    `json:"waves"`
+}
+
+// WithdrawnOf returns the range of an organization's records that have withdrawn edits.
+func WithdrawnOf(orgID string) string { return "withdrawn/" + orgID }
 
 // Table names the table.
 func (*AppliedRow) Table() string { return "applied" }
@@ -58,8 +71,13 @@ func (*AppliedRow) Table() string { return "applied" }
 // Key returns the host's id.
 func (a *AppliedRow) Key() string { return a.HostID }
 
-// Ranges returns none.
-func (*AppliedRow) Ranges() []string { return nil }
+// Ranges returns WithdrawnOf, or none.
+func (a *AppliedRow) Ranges() []string {
+	if len(a.Withdrawn) == 0 {
+		return nil
+	}
+	return []string{WithdrawnOf(a.OrgID)}
+}
 
 // Parent returns the host.
 func (a *AppliedRow) Parent() (table, key string) { return "host", a.HostID }

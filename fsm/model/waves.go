@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -50,6 +51,24 @@ func (w Waves) Size(hosts int) int {
 		return max(hosts*n/100, 1)
 	}
 	return min(n, hosts)
+}
+
+// IsShare reports whether the batch is a percentage.
+func (w Waves) IsShare() bool {
+	_, percent := w.batch()
+	return percent
+}
+
+// Stricter returns waves that keep the limits of both w and other on a number of hosts.
+func (w Waves) Stricter(other Waves, hosts int) Waves {
+	if w == (Waves{}) || other == (Waves{}) {
+		return cmp.Or(w, other)
+	}
+	if other.Size(hosts) < w.Size(hosts) {
+		w.Batch = other.Batch
+	}
+	w.MaxFailures, w.Canary = min(w.MaxFailures, other.MaxFailures), cmp.Or(w.Canary, other.Canary)
+	return w
 }
 
 // String describes the waves for people.

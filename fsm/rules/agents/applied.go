@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -23,7 +24,7 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
 	}
 	a := *old
-	a.Catalogs = slices.Clone(a.Catalogs)
+	a.Catalogs, a.Withdrawn = slices.Clone(a.Catalogs), slices.Clone(a.Withdrawn)
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}
@@ -60,7 +61,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			return err
 		}
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
-		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != ""
+		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
 		return compareIfIdle(tx, a)
 	})
 }
@@ -112,6 +113,10 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 	}
 	a.Compare = false
 	found := plan.NotApplied(tx, a)
+	a.Withdrawn = slices.DeleteFunc(a.Withdrawn, func(w model.Withdrawn) bool {
+		name := lookup.ApplicationName(tx, w.AppID)
+		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool { return w.AppID == "" || u.Origin.Application == name })
+	})
 	if len(found) == 0 {
 		state.Delete[model.NotAppliedRow](tx, a.HostID)
 		return nil
@@ -121,6 +126,25 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 		return nil
 	}
 	return state.Put(tx, &row)
+}
+
+// recordWithdrawn records that a host does not get a change. Its edit is remembered until the application is applied.
+func recordWithdrawn(tx *state.Tx, c *model.Change) error {
+	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
+		a.Compare = true
+		ro, ok := state.Get[model.RolloutRow](tx.Untracked(), c.Rollout)
+		if !ok || len(c.Keys) == 0 {
+			return nil
+		}
+		w := model.Withdrawn{Rollout: ro.ID, Keys: c.Keys, Waves: ro.Waves}
+		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID, lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
+			w.AppID = app.ID
+		}
+		a.Withdrawn = append(slices.DeleteFunc(a.Withdrawn, func(old model.Withdrawn) bool {
+			return old.AppID == w.AppID && old.Waves == w.Waves && slices.Equal(old.Keys, w.Keys)
+		}), w)
+		return nil
+	})
 }
 
 // doubtApplied records that a machine carried out changes whose contents are unknown: any resource may differ from its description.

@@ -70,6 +70,9 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
+	if row.Type == model.TypeFiles || row.Type == model.TypeDirectories {
+		row.Path = declaredKey(tx, row)
+	}
 	if o.Correction.Hindered() {
 		row.Correction = o.Correction
 		row.Correction.Error = cleanCause(plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])

@@ -12,14 +12,21 @@ func Withheld(r state.Reader, c *model.Change) string {
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok && h.Pause != nil {
 		return h.Pause.String()
 	}
+	return HeldBack(r, c)
+}
+
+// HeldBack returns why its rollout does not let a change go yet, or "".
+func HeldBack(r state.Reader, c *model.Change) string {
 	if c.Rollout == "" {
 		return ""
 	}
 	ro, ok := state.Get[model.RolloutRow](r, c.Rollout)
-	switch {
-	case !ok:
-	case ro.Halt != "" && (c.Held || ro.Halt != model.RolloutStopped):
-		return "rollout " + ro.ID + " is " + string(ro.Halt)
+	if !ok {
+		return ""
+	}
+	switch halt := ro.HaltIn(r.Epoch()); {
+	case halt != "" && (c.Held || halt != model.RolloutStopped):
+		return "rollout " + ro.ID + " is " + string(halt)
 	case c.Held:
 		return "waits for its wave of rollout " + ro.ID
 	}
@@ -33,12 +40,22 @@ func MaySend(r state.Reader, a *model.Agent) bool {
 	if first == nil || Withheld(r, first) != "" {
 		return false
 	}
+	return first.Rollout == "" || !Offline(r, a)
+}
+
+// Offline reports whether an agent is known to be disconnected.
+func Offline(r state.Reader, a *model.Agent) bool {
 	p, known := state.Get[model.Presence](r, a.ID)
-	return first.Rollout == "" || !known || p.Up
+	return known && !p.Up
 }
 
 // DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
+	if result == model.RolloutCancelled {
+		if err := recordWithdrawn(tx, c); err != nil {
+			return err
+		}
+	}
 	state.Delete[model.Change](tx, c.ID)
 	row, ok := editRolloutHost(tx, c)
 	if !ok {
@@ -75,6 +92,11 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 			result, reason = model.RolloutFailed, ""
 		case c.Failed() && result != model.RolloutFailed:
 			result = model.RolloutCancelled
+		}
+	}
+	if row.State == model.RolloutPending && !row.Follows {
+		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok && ro.Action != nil { // the action is still to be carried out
+			return state.Put(tx, row)
 		}
 	}
 	return EndRolloutHost(tx, row, result, reason)

@@ -103,6 +103,10 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	}
 	if _, ok := state.Get[model.NotAppliedRow](r, h.ID); ok || applied.Compare {
 		for _, u := range plan.NotApplied(r, applied) {
+			if u.Conflict { // no command repairs it
+				out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncNotApplied, Message: u.Sentence()})
+				continue
+			}
 			add(u, rebuild)
 		}
 	}

@@ -220,7 +220,7 @@ func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) 
 		}
 	}
 	if c != nil {
-		s.Drift = c.Message
+		s.Drift, s.Path = c.Message, c.Path
 	}
 	return s
 }

@@ -46,7 +46,7 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 }
 
 // Drift returns a page of the compliance errors of the hosts in groups, by default those with the most hosts first. If resource is not
-// empty, only errors with this id or name count. The cursor of the result is the position for the next page. Error: Invalid.
+// empty, only errors with this id, name or path count. The cursor of the result is the position for the next page. Error: Invalid.
 func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList, error) {
 	list := model.DriftList{All: len(s.Hosts), Items: []model.DriftGroup{}, Warnings: s.Warnings}
 	by, req.Sort = cmp.Or(by, byResource), cmp.Or(req.Sort, "-hosts")
@@ -58,7 +58,9 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 		return list, model.Errorf(model.Invalid, "sort: %v", unknown("order", order, known))
 	}
 	id, groups := s.query.resourceIDs(), map[string][]finding{}
-	wanted := func(c *model.ComplianceRow) bool { return resource == "" || resource == c.Name || resource == id(c) }
+	wanted := func(c *model.ComplianceRow) bool {
+		return resource == "" || resource == c.Name || resource == c.Path || resource == id(c)
+	}
 	drifted := s.narrowed(func(h *Host) bool { return slices.ContainsFunc(h.drift, wanted) })
 	drifted.SortByName()
 	for _, h := range drifted.Hosts {
@@ -144,6 +146,7 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		g.Environments = insertSorted(g.Environments, f.host.Summary.Environment)
 	}
 	if by == byResource || by == byNothing {
+		g.Path = first.Path
 		g.Name, g.Type, g.Application = first.Name, first.Type, cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
 	}
 	if by == byHost || by == byNothing {
@@ -155,7 +158,7 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		if slices.ContainsFunc(findings, func(f finding) bool { return f.Sync != model.SyncUnchecked }) {
 			verb = "differs"
 		}
-		g.Message, g.Query = fmt.Sprintf("%s %s on %s", first.Name, verb, plural(hosts, "host")), model.Term(keyDrift, first.resource)
+		g.Message, g.Query = fmt.Sprintf("%s %s on %s", first.Title(), verb, plural(hosts, "host")), model.Term(keyDrift, first.resource)
 	case byHost:
 		g.Name, g.Message = host.Name, g.ID+" has "+plural(len(findings), "drifted resource")
 	case byEnvironment:

@@ -126,7 +126,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	// Thousands of hosts wait for a rollout, and each wave writes it. They depend only on whether it is halted.
 	halt := memoize(func(key string) model.RolloutState {
 		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
-			return rollout.Halt
+			return rollout.HaltIn(view.Epoch())
 		}
 		return ""
 	})

@@ -50,7 +50,7 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 			t.Errorf("%s does not select the %d hosts of its group", g.Query, g.Count)
 		}
 	}
-	if want := []string{"", "Apply service nginx failed", "agent offline", "site.conf drifted"}; !slices.Equal(reasons, want) {
+	if want := []string{"", "/etc/site.conf drifted", "Apply service nginx failed", "agent offline"}; !slices.Equal(reasons, want) {
 		t.Errorf("the reasons are %q", reasons)
 	}
 }
@@ -83,7 +83,7 @@ func TestDriftIsGroupedByResourceOrHost(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
 	for _, c := range []struct{ by, resource, want string }{
-		{"", "", "site.conf differs on 1 host"}, {"host", "", "mode 0600 instead of 0644"}, {"", "other", `"errors":0`},
+		{"", "", "/etc/site.conf differs on 1 host"}, {"host", "", "mode 0600 instead of 0644"}, {"", "other", `"errors":0`},
 	} {
 		list, err := f.selection("").Drift(c.by, c.resource, fleet.PageRequest{Limit: 10})
 		f.Must(err)

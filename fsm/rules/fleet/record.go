@@ -191,6 +191,9 @@ func (rec *record) readStatus(r state.Reader) {
 		s.Status = model.StatusUpdating
 		if c := agents.FirstOpen(r, s.UUID); c != nil {
 			s.Reason, since, rec.rollout = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c)), c.Created, c.Rollout
+			if host.State == model.HostUpdating && halted(r, c) {
+				s.Status = model.StatusNotApplied
+			}
 		}
 	case len(host.Failed) > 0:
 		s.Status = model.StatusFailed
@@ -219,6 +222,15 @@ func (rec *record) readStatus(r state.Reader) {
 	s.Reason, s.Since = shorten(s.Reason), model.FormatTime(since)
 }
 
+// halted reports whether a change waits for a user to resume its rollout.
+func halted(r state.Reader, c *model.Change) bool {
+	if c.Order != "" || agents.HeldBack(r, c) == "" {
+		return false
+	}
+	ro, _ := state.Get[model.RolloutRow](r, c.Rollout) // it holds the change back
+	return ro.HaltIn(r.Epoch()) != ""
+}
+
 // currentStep describes the step at which an open change is, or returns "" if the change waits.
 func currentStep(r state.Reader, c *model.Change) string {
 	if c.Order == "" || c.Cancelled || agents.HostWaits(r, c.HostID) != "" {
@@ -227,7 +239,7 @@ func currentStep(r state.Reader, c *model.Change) string {
 	tasks := lookup.WithTasks(r, c).Tasks
 	for i := range tasks {
 		if tasks[i].Status == model.TaskPending {
-			return fmt.Sprintf("Step %d of %d: %s", i+1, len(tasks), tasks[i].Description)
+			return fmt.Sprintf("Step %d of %d: %s", i+1, len(tasks), tasks[i].Title())
 		}
 	}
 	return ""
@@ -237,7 +249,7 @@ func currentStep(r state.Reader, c *model.Change) string {
 func failedStep(r state.Reader, c *model.Change) string {
 	for _, t := range lookup.WithTasks(r, c).Tasks {
 		if t.Status == model.TaskError && !t.Resolved && t.Error != model.SkippedText && !t.Secret {
-			return t.Description
+			return t.Title()
 		}
 	}
 	return c.Description
@@ -249,9 +261,9 @@ func driftReason(drift []*model.ComplianceRow) (reason string, since time.Time) 
 	case len(drift) > 1:
 		return fmt.Sprintf("%d drifted resources", len(drift)), first.Since
 	case first.Sync == model.SyncUnchecked:
-		return first.Name + " cannot be checked", first.Since
+		return first.Title() + " cannot be checked", first.Since
 	}
-	return first.Name + " drifted", first.Since
+	return first.Title() + " drifted", first.Since
 }
 
 func shorten(text string) string {

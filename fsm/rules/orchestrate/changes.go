@@ -60,7 +60,7 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: hostID, OrderNum: counter.Next, Description: d.Description, Created: tx.Now(), Actor: from.Actor, Cause: from.Cause,
-		Tasks: d.Tasks, Epoch: tx.Epoch(), Rollout: deferred, Retries: d.Retries, Secrets: counter.Secrets, Warnings: d.Warnings,
+		Tasks: d.Tasks, Epoch: tx.Epoch(), Rollout: deferred, Retries: d.Retries, Secrets: counter.Secrets, Warnings: d.Warnings, Keys: d.Keys,
 	}
 	counter.Next++
 	if err := state.Put(tx, counter); err != nil {
@@ -158,6 +158,9 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		v.Tasks[i] = model.TaskView{
 			OrderNum: t.OrderNum, Description: t.Description, Status: t.Status, Error: t.Error,
 			Interrupted: t.Interrupted, Changed: t.Changed, Output: t.Output,
+		}
+		if title := t.Title(); title != t.Description {
+			v.Tasks[i].Title = title
 		}
 		if t.Status != model.TaskPending {
 			continue
@@ -300,6 +303,7 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	if len(d.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}
+	d.Keys = old.Keys
 	c, err := QueueChange(tx, hostID, d)
 	if err == nil && c == nil {
 		err = cmp.Or(checkHasAgent(tx, h), document.NoInstance(model.Conflict, h))

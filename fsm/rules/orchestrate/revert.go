@@ -73,7 +73,7 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 	var files []string
 	for _, f := range app.New.Document.Files {
 		if app.Old.Files[f.Name] != app.New.Files[f.Name] {
-			files = append(files, f.Name)
+			files = append(files, f.Path)
 		}
 	}
 	if len(files) == 1 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -18,7 +19,7 @@ const defaultBatch = "10%"
 
 // NewRollout returns the row of a rollout that begins now. It does not store it.
 func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
-	return &model.RolloutRow{ID: strings.ToLower(model.NewID()[:12]), OrgID: orgID, Created: tx.Now(), Actor: tx.Actor()}
+	return &model.RolloutRow{ID: strings.ToLower(model.NewID()[:12]), OrgID: orgID, Created: tx.Now(), Actor: tx.Actor(), Epoch: tx.Epoch()}
 }
 
 // SetWaves sets the waves of a new rollout. What the write did not ask for comes from the rollout that it replaces, and then, if it may
@@ -58,13 +59,16 @@ func checkDefaultWaves(w model.Waves) error {
 }
 
 // BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves. Call it after all
-// other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern the canary), Unavailable.
+// other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern the canary), Conflict (it would
+// take a paused rollout along), Unavailable.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, error) {
-	changes, titled := OwnChanges(tx), ro.Title != ""
-	plans := slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool { return p.Unsent })
+	if err := supersedeActions(tx, ro.OrgID); err != nil {
+		return false, err
+	}
+	changes, plans, titled := OwnChanges(tx), ownPlans(tx), ro.Title != ""
 	switch {
 	case len(plans) > 0:
-		ro.Title, ro.LastPlan = cmp.Or(ro.Title, document.DescribeDeferred(tx, plans[0]).Description), plans[len(plans)-1].Key()
+		ro.Title = cmp.Or(ro.Title, document.DescribeDeferred(tx, plans[0]).Description)
 	case len(changes) > 0:
 		ro.Title = cmp.Or(ro.Title, changes[0].Description)
 	case !ro.Reverts:
@@ -80,28 +84,62 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	if ro.Edit != nil && ro.Edit.ContextID == "" && !titled {
 		ro.Title = describeEdit(tx, ro.Edit)
 	}
-	if err := replaceStopped(tx, ro); err != nil {
+	hosts, samples := countHosts(changes, plans), sampleChanges(tx, ro.OrgID, changes, plans)
+	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return false, err
 	}
-	several := len(plans) > 0 || slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID != changes[0].HostID })
-	SetWaves(tx.Untracked(), ro, asked, several)
+	SetWaves(tx.Untracked(), ro, asked, hosts > 1)
+	for _, c := range samples {
+		if err := inheritWaves(tx.Untracked(), ro, c, hosts, asked != model.Waves{}); err != nil {
+			return false, err
+		}
+	}
 	if err := cmp.Or(checkNoLeak(tx, ro), state.Put(tx, ro)); err != nil {
 		return false, err
 	}
-	for _, p := range plans {
-		edit := *p
-		edit.Rollout = ro.Key()
-		if err := state.Put(tx, &edit); err != nil {
-			return false, err
-		}
+	if err := EnlistOwn(tx, ro); err != nil {
+		return false, err
 	}
-	for _, c := range changes {
-		if err := enlist(tx, ro, c); err != nil {
-			return false, err
-		}
-	}
-	return true, nil
+	return true, state.Put(tx, ro)
 }
+
+// countHosts returns how many hosts have one of the changes, or may get one from the plans. A plan counts as several.
+func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
+	hosts := map[string]bool{}
+	for _, c := range changes {
+		hosts[c.HostID] = true
+	}
+	n := len(hosts)
+	for _, p := range plans {
+		n += max(p.Hosts, 2)
+	}
+	return n
+}
+
+// EnlistOwn adds to a rollout the changes and deferred plans that a transaction has caused. The caller stores ro afterwards.
+func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
+	for _, p := range ownPlans(tx) {
+		edit := *p
+		edit.Rollout, ro.LastPlan = ro.Key(), p.Key()
+		if err := state.Put(tx, &edit); err != nil {
+			return err
+		}
+	}
+	for _, c := range OwnChanges(tx) {
+		if err := enlist(tx, ro, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ownPlans returns the deferred plans of a transaction that send changes and belong to no rollout yet.
+func ownPlans(tx *state.Tx) []*model.DeferredPlan {
+	return slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool { return p.Unsent || p.Rollout != "" })
+}
+
+// ChangedHosts returns how many hosts a transaction may change. If it has deferred plans, that is more than one.
+func ChangedHosts(tx *state.Tx) int { return countHosts(OwnChanges(tx), ownPlans(tx)) }
 
 // OwnChanges returns, by number, the changes that a transaction has caused and that belong to no rollout yet. It leaves out those that
 // hosts get in this transaction for earlier writes.
@@ -136,24 +174,6 @@ func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	return nil
 }
 
-// replaceStopped makes ro the correction of the oldest stopped rollout that edited the same application or setting. The changes of later
-// ones wait behind its own, so they are taken over, too.
-func replaceStopped(tx *state.Tx, ro *model.RolloutRow) error {
-	if ro.Edit == nil || ro.Reverts {
-		return nil
-	}
-	active := state.List[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))
-	slices.SortFunc(active, func(a, b *model.RolloutRow) int { return a.Created.Compare(b.Created) })
-	for _, found := range active {
-		if found.Halt == model.RolloutStopped && found.ReplacedBy == "" && ro.Edit.Overlaps(found.Edit) {
-			old := *found
-			ro.Replaces, old.ReplacedBy, old.Outcome = old.ID, ro.ID, model.RolloutReplaced
-			return state.Put(tx, &old)
-		}
-	}
-	return nil
-}
-
 // NewRolloutHost returns the row of a host that waits for its turn. It does not store it.
 func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRow {
 	return &model.RolloutHostRow{Rollout: ro.Key(), OrgID: ro.OrgID, HostID: h.ID, EnvID: h.EnvID(), Name: h.Name, State: model.RolloutPending}
@@ -163,74 +183,33 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	c := *queued
 	c.Rollout, c.Held = ro.Key(), ro.InWaves()
-	if ro.Replaces != "" {
-		needed, err := takeOver(tx, ro, &c)
-		if err != nil {
-			return err
-		}
-		if !needed {
-			state.Delete[model.Change](tx, c.ID)
-			return agents.CompareApplied(tx, c.HostID)
-		}
+	needed, err := takeOver(tx, ro, &c)
+	if err != nil {
+		return err
+	}
+	for _, w := range withdrawnIn(tx.Untracked(), &c) {
+		c.Keys = union(c.Keys, w.Keys)
 	}
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), c.HostID))
 	if !ok {
 		h, _ := state.Get[model.HostRow](tx, c.HostID) // it has just got the change
 		row = NewRolloutHost(ro, h)
-		row.First = c.OrderNum
+		row.First, row.Linked, row.Follows = c.OrderNum, ro.Action != nil, ro.Action != nil
 	}
-	row.State, row.Changes = model.RolloutPending, append(row.Changes, c.OrderNum)
-	if !c.Held {
+	switch {
+	case !needed, ro.Action != nil && row.State == model.RolloutFailed: // a retry renders the files again
+		return cmp.Or(agents.DeleteUnsent(tx, &c, model.RolloutCancelled, ""), agents.CompareApplied(tx, c.HostID))
+	case ro.Action != nil && row.State == model.RolloutRunning:
+		c.Held = false
+	case ro.Action != nil && row.State != model.RolloutPending: // a link gives it another turn
+		c.Held, row.State, row.Follows, row.Changes, row.Reason, row.Ended = true, model.RolloutPending, true, nil, "", time.Time{}
+	case ro.Action != nil || c.Held:
+		c.Held, row.State = true, model.RolloutPending
+	default:
 		row.State, row.Started = model.RolloutRunning, tx.Now()
 	}
+	row.Changes, row.Idle = append(row.Changes, c.OrderNum), false
 	return cmp.Or(state.Put(tx, row), state.Put(tx, &c))
-}
-
-// takeOver merges into c what its host has not got of the rollout that ro replaces, so that the host never gets the state in between. It
-// returns false if c reverts something that never reached the host.
-func takeOver(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (needed bool, err error) {
-	old, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), c.HostID))
-	if !ok {
-		return true, nil
-	}
-	own := lookup.WithTasks(tx, c).Tasks
-	app := own[0].Origin.Application
-	needed = !ro.Reverts || !old.Started.IsZero()
-	var lists [][]model.Task
-	for _, earlier := range agents.ByNumber(state.List[model.Change](tx, model.ChangesOf(c.HostID))) {
-		if earlier.OrderNum < old.First || earlier.OrderNum >= c.OrderNum {
-			continue
-		}
-		earlier = lookup.WithTasks(tx, earlier)
-		apps, replaced := applicationsOf(earlier), earlier.Rollout == old.Rollout
-		if !slices.Contains(apps, app) {
-			continue
-		}
-		needed = needed || !replaced
-		switch {
-		case earlier.Done && earlier.Failed() && !ro.Reverts && slices.Contains(old.Changes, earlier.OrderNum):
-			h, _ := state.Get[model.HostRow](tx, c.HostID)
-			rest := plan.Retry(tx, h, earlier, true)
-			err = storeContents(tx, ro.OrgID, rest)
-			lists, c.Retries, c.Secrets = append(lists, rest.Tasks), earlier.ID, model.AddOwners(c.Secrets, rest.Secrets)
-		case earlier.Done || earlier.Order != "":
-		case len(apps) > 1:
-			err = cmp.Or(agents.DeleteUnsent(tx, earlier, model.RolloutCancelled, "it contained the edit of rollout "+ro.Replaces), agents.CompareApplied(tx, c.HostID))
-		case replaced && ro.Reverts:
-			err = agents.DeleteUnsent(tx, earlier, model.RolloutCancelled, "reverted before its turn")
-		default:
-			lists = append(lists, earlier.Tasks)
-			err = agents.DeleteUnsent(tx, earlier, model.RolloutSkipped, "rollout "+ro.ID+" took over")
-		}
-		if err != nil {
-			return false, err
-		}
-	}
-	if len(lists) == 0 {
-		return needed, nil
-	}
-	c.Tasks = plan.MergeTasks(append(lists, own)...)
-	return true, agents.CreateChange(tx, c)
 }
 
 // applicationsOf returns the names of the applications in a change with tasks.
@@ -251,7 +230,7 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	}
 	var apps []string
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		if c.Order != "" || c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
+		if c.Order != "" || ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
 			continue
 		}
 		reason, own := "", applicationsOf(lookup.WithTasks(tx, c))
@@ -278,7 +257,7 @@ func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 			continue
 		}
 		later, ok := state.Get[model.RolloutRow](r, c.Rollout)
-		if !ok || later.Reverts || !c.Held && later.Halt != model.RolloutPaused {
+		if !ok || later.Reverts || !c.Held && later.HaltIn(r.Epoch()) != model.RolloutPaused {
 			continue
 		}
 		var apps []string // none if the changes were deleted

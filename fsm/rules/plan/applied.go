@@ -63,19 +63,28 @@ type Unapplied struct {
 	Title  string        // "/etc/motd", "service nginx"
 	Why    string        // without values
 	Secret []model.Owner // if it depends on secrets: owners of those that its application reads
+	// Conflict is true if two applications describe it differently, so that no change can apply both. Why is then a whole sentence.
+	Conflict bool
 }
 
 // Sentence returns the text for users: "/etc/motd: not applied: content changed".
-func (u Unapplied) Sentence() string { return u.Title + ": not applied: " + u.Why }
+func (u Unapplied) Sentence() string {
+	if u.Conflict {
+		return u.Why
+	}
+	return u.Title + ": not applied: " + u.Why
+}
 
 // NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A resource that several
-// applications declare is applied if it is as one of them says.
+// applications declare is applied if it is as one of them says. Contradictions between them come first in the result.
 func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 	applied, declared, matches := lastTasks(r, a), map[resourceKey]bool{}, map[resourceKey]bool{}
 	var keys []resourceKey
 	first := map[resourceKey]Unapplied{}
+	var out []Unapplied
 	for _, ctx := range ContextsByPosition(r, a.HostID) {
 		d := Apply(r, ctx)
+		out = addConflicts(out, r, ctx, d)
 		for i := range d.Tasks {
 			t := &d.Tasks[i]
 			key := keyOfTask(t)
@@ -92,7 +101,6 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			declared[key] = true
 		}
 	}
-	var out []Unapplied
 	for _, key := range keys {
 		if !matches[key] {
 			out = append(out, first[key])
@@ -103,6 +111,21 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 		out = append(out, Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: "it was removed from the description"})
 	}
 	return out
+}
+
+// addConflicts adds the contradictions between the draft of a context and other applications of its host, unless they are listed.
+func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draft) []Unapplied {
+	p := newPlanner(r, ctx)
+	if p == nil {
+		return all
+	}
+	p.draft = d
+	for _, text := range p.conflicts() {
+		if !slices.ContainsFunc(all, func(u Unapplied) bool { return u.Why == text }) {
+			all = append(all, Unapplied{Origin: model.Origin{Application: p.app.Name}, Why: text, Conflict: true})
+		}
+	}
+	return all
 }
 
 // awaitsUpload reports whether a task is that of a file without a content yet, which hosts get with its first upload.
@@ -198,6 +221,13 @@ const maxNamed = 3
 
 // Summarize returns one short text about resources that are not applied, which all who may read the host may see.
 func Summarize(all []Unapplied) string {
+	if len(all) > 0 && all[0].Conflict {
+		text, rest := all[0].Why, slices.DeleteFunc(slices.Clone(all), func(u Unapplied) bool { return u.Conflict })
+		if len(rest) > 0 {
+			text += "; " + Summarize(rest)
+		}
+		return text
+	}
 	if slices.ContainsFunc(all, func(u Unapplied) bool { return len(u.Secret) > 0 }) {
 		return SecretsNotApplied
 	}

@@ -79,7 +79,7 @@ func (p *planner) conflicts() (warnings []string) {
 			}
 			if what != "" {
 				const format = "applications %s and %s describe %.200s differently, so each undoes the other: describe it in one of them"
-				warnings = slices.Compact(append(warnings, model.PlainText(fmt.Sprintf(format, p.app.Name, other.app.Name, what))))
+				warnings = slices.Compact(append(warnings, model.PlainText(fmt.Sprintf(format, min(p.app.Name, other.app.Name), max(p.app.Name, other.app.Name), what))))
 			}
 		}
 	}

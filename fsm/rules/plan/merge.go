@@ -103,3 +103,8 @@ func phase(t *model.Task, early bool) int {
 		string(model.AfterServices), last,
 	}, kind)
 }
+
+// RunsPrograms reports whether one of the tasks executes a file.
+func RunsPrograms(tasks []model.Task) bool {
+	return slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Collection == collectionExecutables })
+}

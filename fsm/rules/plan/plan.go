@@ -31,6 +31,7 @@ type Draft struct {
 	Contents    map[int][]byte // by orderNum; none for a verbatim file, whose content is stored already
 
 	Compare   bool              // the tasks may leave the description ahead of the machine
+	Keys      []string          // see model.Change
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
@@ -47,7 +48,7 @@ func (d *Draft) noteTemplate(t *model.Task, template string) {
 
 // Size estimates the size of the draft in a commit.
 func (d *Draft) Size() int {
-	n := 512
+	n := 512 + 32*len(d.Keys)
 	for i := range d.Tasks {
 		n += 256 + len(d.Tasks[i].Want) + len(d.Tasks[i].Args)
 	}

@@ -347,7 +347,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = is.templates
-		out.Warnings = p.conflicts()
+		out.Keys, out.Warnings = editedResources(out.Tasks, was), p.conflicts()
 	}
 	return p.draft
 }

@@ -133,6 +133,10 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 	slices.Sort(named)
 	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
+	p.draft.Keys, p.draft.Warnings = keys, p.conflicts()
+	if len(keys) > maxEdited {
+		p.draft.Keys = []string{model.KeySettings}
+	}
 	return p.draft
 }
 
@@ -194,4 +198,22 @@ func (p *planner) inputs(f *model.File) string {
 		}
 	}
 	return state.Digest(model.ToJSON(all))
+}
+
+// maxEdited is how many edited settings or resources a change names.
+const maxEdited = 16
+
+// editedResources returns model.Change.Keys for the tasks of an edit of an application. was has the tasks before it, by doneKey.
+func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []string) {
+	for i := range tasks {
+		t := &tasks[i]
+		old, key := was[doneKey(t)], model.KeyResource+t.Collection+"/"+t.Resource
+		if t.Verb == verbAct || slices.Contains(keys, key) || old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t) {
+			continue
+		}
+		if keys = append(keys, key); len(keys) > maxEdited {
+			return []string{model.KeyResource}
+		}
+	}
+	return keys
 }

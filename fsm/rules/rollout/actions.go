@@ -62,6 +62,7 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 }
 
 // carryOut does the action of a rollout on a host, and returns the action that undoes it. After an error nothing is written.
+// If the host gets the edit of another rollout with it, ro gets the limits of that one.
 func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
@@ -90,6 +91,7 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 			return nil, skip(why)
 		}
 	}
+	limited := *ro
 	err = tx.Atomic(func() error {
 		switch err := def.run(t); {
 		case def.absent != "" && model.CodeOf(err) == model.NotFound:
@@ -97,11 +99,15 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 		case err != nil:
 			return err
 		}
-		return orchestrate.CatchUp(tx, hostID) // a large change was left to a deferred plan
+		if err := orchestrate.CatchUp(tx, hostID); err != nil { // a large change was left to a deferred plan
+			return err
+		}
+		return orchestrate.InheritWaves(tx, &limited)
 	})
 	if err != nil {
 		return nil, err
 	}
+	*ro = limited
 	return t.undo, nil
 }
 
@@ -356,7 +362,11 @@ func (t *target) noMachine() string {
 }
 
 func (t *target) pause() error {
-	return orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
+	err := orchestrate.PauseHost(t.tx, t.host.OrgID, t.host.ID, t.For, t.Reason)
+	if model.CodeOf(err) == model.Conflict && !t.alone {
+		return skip("it has a longer maintenance window already")
+	}
+	return err
 }
 
 func (t *target) notPaused() string {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -27,12 +28,18 @@ type status struct {
 }
 
 func load(r state.Reader, ro *model.RolloutRow) status {
-	return status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), action: actionOf(ro)}
+	s := status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), action: actionOf(ro)}
+	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
+		restored := *ro
+		restored.Halt, restored.Reason = halt, "the cluster was restored or began a new epoch: check that it was not cancelled or reverted meanwhile"
+		s.RolloutRow = &restored
+	}
+	return s
 }
 
 // planning reports whether hosts are still being added to a rollout.
 func planning(r state.Reader, ro *model.RolloutRow) bool {
-	if ro.LastPlan == "" {
+	if ro.LastPlan == "" || ro.Unlisted > 0 {
 		return ro.Unlisted > 0
 	}
 	_, deferred := state.Get[model.DeferredPlan](r, ro.LastPlan)
@@ -97,6 +104,18 @@ func StateOf(r state.Reader, orgID, id string) model.RolloutState {
 	return load(r, ro).state()
 }
 
+// ListOpen returns the rollouts of all organizations in which work remains, the oldest of each first.
+func ListOpen(r state.Reader) (open []*model.RolloutRow) {
+	for _, org := range lookup.Organizations(r) {
+		for _, ro := range slices.Backward(newestFirst(state.List[model.RolloutRow](r, model.ObjectsOf(org.ID)))) {
+			if load(r, ro).state().Open() {
+				open = append(open, ro)
+			}
+		}
+	}
+	return open
+}
+
 // verbs returns what can be done with the rollout now.
 func (s status) verbs(r state.Reader) []string {
 	now, verbs := s.state(), []string{}
@@ -140,14 +159,15 @@ func (s status) check(r state.Reader, verb string) error {
 // Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the new row. With a hostID, only that host is
 // retried. The Runner does the work on the hosts, whose progress does not conflict with the transaction. Error: Conflict.
 func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.RolloutRow, error) {
-	if err := load(tx.Before(), old).check(tx.Before(), verb); err != nil {
+	s := load(tx.Before(), old)
+	if err := s.check(tx.Before(), verb); err != nil {
 		return nil, err
 	}
-	ro := *old
-	ro.Active = true
+	ro := *s.RolloutRow
+	ro.Active, ro.Epoch = true, tx.Epoch()
 	switch {
 	case verb == VerbPause:
-		ro.Halt = model.RolloutPaused
+		ro.Halt, ro.Reason = model.RolloutPaused, ""
 	case verb == VerbResume:
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
@@ -227,7 +247,7 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 			hosts = append(hosts, h)
 		}
 	}
-	ro.Action = &model.HostAction{Action: actionRevert}
+	ro.Action, ro.Subjects = &model.HostAction{Action: actionRevert}, of.Subjects
 	found, err = w.start(tx, ro, hosts, waves)
 	return ro, found, err
 }

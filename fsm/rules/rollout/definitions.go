@@ -240,6 +240,8 @@ func machineActions() []Action {
 			return orchestrate.LockInstance(tx, orgID, hostID, locked)
 		}
 	}
+	destroy := plain("destroy", "Destroy the machine", Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
+	destroy.driver = true
 	return []Action{
 		{
 			ActionDefinition: operate("provision", "Create a machine for the host"),
@@ -255,7 +257,7 @@ func machineActions() []Action {
 			},
 			title: "Power: {verb}", run: (*target).power, skip: (*target).hasPower, machine: true, noAgent: true, driver: true,
 		},
-		plain("destroy", "Destroy the machine", Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy),
+		destroy,
 		plain("forget", "Forget the machine", Route{Name: comodit + "forget"}, orchestrate.DeleteInstance),
 		plain("lock", "Lock the machine", Route{Name: comodit + "lock"}, lock(true)),
 		plain("unlock", "Unlock the machine", Route{Name: comodit + "unlock"}, lock(false)),

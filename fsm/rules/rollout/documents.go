@@ -46,7 +46,8 @@ func (v Viewer) load(ro *model.RolloutRow) status {
 		return s // the Runner reports it
 	}
 	for _, id := range (*ids)[:ro.Unlisted] {
-		if h, ok := state.Get[model.HostRow](v.State, id); ok {
+		_, superseded := state.Get[model.RolloutHostRow](v.State, model.RolloutHostKey(ro.Key(), id))
+		if h, ok := state.Get[model.HostRow](v.State, id); ok && !superseded {
 			s.rows = append(s.rows, orchestrate.NewRolloutHost(ro, h))
 		}
 	}
@@ -90,6 +91,7 @@ func (v Viewer) may(s status, verb string) bool {
 	case len(s.rows) == 0 || s.planning && s.Action == nil:
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
 	}
+	s.rows = s.where(func(row *model.RolloutHostRow) bool { return !row.Linked })
 	return len(v.permitted(s, v.MayOperate)) == len(s.rows)
 }
 
@@ -139,7 +141,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Reason = "cancelled: hosts that have begun finish first"
 	case doc.State == model.RolloutStopped && !all.has(model.RolloutFailed):
 		doc.Reason = "its failed hosts are repaired: resume it"
-	case doc.State == model.RolloutStopped:
+	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:
 		doc.Reason = s.Reason
 	case all.stalled(v.State):
 		doc.Reason = "hosts became unreachable during their wave: wait for them, or resume without them"
@@ -262,7 +264,7 @@ func (v Viewer) findStep(doc *model.RolloutHost, row *model.RolloutHostRow, want
 	for _, c := range agents.ChangesOf(v.State, row) {
 		tasks := agents.VisibleTasks(lookup.WithTasks(v.State, c), v.See)
 		if i := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Status == want }); i >= 0 {
-			doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Description)
+			doc.Step = fmt.Sprintf("%d of %d: %s", i+1, len(tasks), tasks[i].Title())
 			return c, tasks[i]
 		}
 	}

@@ -13,42 +13,106 @@ import (
 )
 
 // release begins the turn of a host: it lets its held changes go, repeats its failed ones, or carries the action out.
-func (w World) release(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	changes, retry := agents.ChangesOf(tx, row), row.State == model.RolloutFailed && len(row.Changes) > 0
-	var err error
-	switch {
-	case retry:
-		err = tx.Atomic(func() error { return repeat(tx, row, changes) })
-		changes = orchestrate.OwnChanges(tx)
-	case ro.Action != nil && row.State == model.RolloutPending && moved(tx, row):
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
-	case ro.Action != nil:
-		row.Undo, err = w.carryOut(tx, ro, row.HostID)
-		changes = orchestrate.OwnChanges(tx)
+func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
+	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
+		return err
 	}
-	if isSkip(err) {
+	row, ok := state.Edit[model.RolloutHostRow](tx, decided.Key())
+	if !ok || row.State != decided.State {
+		return nil
+	}
+	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !unsent(c) })
+	var err error
+	planned := *ro
+	switch {
+	case row.State == model.RolloutFailed && len(row.Changes) > 0:
+		err = tx.Atomic(func() error { return repeat(tx, row, agents.ChangesOf(tx, row)) })
+		held = orchestrate.OwnChanges(tx)
+	case row.Destroys != "":
+		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
+			_, err = orchestrate.RetryMachine(tx, row.OrgID, row.Destroys)
+		}
+	case ro.Action == nil || row.Follows:
+	case row.State != model.RolloutPending || !moved(tx, row):
+		err = w.act(tx, ro, row)
+	case len(held) == 0:
+		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+	}
+	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
+		ro.WaveSize, row.State, row.Follows = 0, model.RolloutPending, true
+		return enlistCaused(tx, ro, row)
+	}
+	if isSkip(err) && len(held) == 0 {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
-	row.State, row.Wave, row.Reason = model.RolloutRunning, ro.Wave, ""
+	row.State, row.Wave, row.Reason, row.Changes = model.RolloutRunning, ro.Wave, "", nil
 	row.Started, row.Ended = tx.Now(), time.Time{}
-	if err != nil {
-		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+	if err != nil && !isSkip(err) {
+		return fail(tx, ro, row, err)
 	}
-	row.Changes = nil
-	for _, queued := range changes {
+	return begin(tx, ro, row, held)
+}
+
+// act carries the action of a rollout out on a host.
+func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (err error) {
+	i, had := state.Get[model.InstanceRow](tx, row.HostID)
+	if row.Undo, err = w.carryOut(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
+		return err
+	}
+	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has {
+		row.Destroys = i.ID
+	}
+	return nil
+}
+
+// sameLimits reports whether two states of a rollout have the same waves, and take turns with the same rollouts.
+func sameLimits(a, b *model.RolloutRow) bool {
+	return a.Waves == b.Waves && len(a.Carries) == len(b.Carries)
+}
+
+// begin lets the changes of a running host go.
+func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
+	for _, queued := range held {
 		c := *queued
 		c.Rollout, c.Held, c.Cause = ro.Key(), false, ro.Cause
 		if err := state.Put(tx, &c); err != nil {
 			return err
 		}
-		if c.HostID == row.HostID { // other hosts may follow through links
-			row.Changes = append(row.Changes, c.OrderNum)
+		row.Changes = append(row.Changes, c.OrderNum)
+	}
+	return enlistCaused(tx, ro, row)
+}
+
+// enlistCaused stores a host, and adds to the rollout the changes that its turn has caused, on linked hosts too. Without any work left,
+// the host has succeeded.
+func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+	for _, queued := range orchestrate.OwnChanges(tx) {
+		c := *queued
+		c.Cause = ro.Cause
+		if err := state.Put(tx, &c); err != nil {
+			return err
 		}
 	}
+	if err := orchestrate.EnlistOwn(tx, ro); err != nil {
+		return err
+	}
+	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
 	if len(row.Changes) == 0 && !actionOf(ro).driver {
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 	}
-	return state.Put(tx, row)
+	return nil
+}
+
+// fail ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any more.
+func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
+	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
+		return err
+	}
+	row.Wave = ro.Wave
+	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
 
 // moved reports whether a host has left the environment in which it was selected, and in which the rights to it were checked.
@@ -110,6 +174,10 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	if row.State != model.RolloutRunning || len(row.Changes) > 0 {
 		return false
 	}
+	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts
+		work, working := state.Get[model.MachineWork](r, row.Destroys)
+		return !working || work.Error != ""
+	}
 	i, ok := state.Get[model.InstanceRow](r, row.HostID)
 	if !ok || i.State == model.InstanceError {
 		return true
@@ -123,7 +191,12 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
-	switch {
+	switch work, destroying := state.Get[model.MachineWork](tx, row.Destroys); {
+	case destroying && work.Error == "": // it was retried meanwhile
+		return nil
+	case destroying:
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
+	case row.Destroys != "":
 	case !ok:
 		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "its machine was deleted")
 	case i.Error != "" || i.State == model.InstanceError:

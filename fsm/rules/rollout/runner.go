@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -74,7 +73,10 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
 	served := map[string]bool{}
-	for _, ro := range slices.Backward(newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))) {
+	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
+	// Hosts are listed before any turn begins, since an action may replace an earlier one on them.
+	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
+	for _, ro := range slices.Backward(active) {
 		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) {
 			continue
 		}
@@ -126,7 +128,7 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 // advance commits the next step of a rollout and returns 0, or returns how long the rollout waits at most.
 func (u Runner) advance(ctx context.Context, view *state.View, ro *model.RolloutRow) (time.Duration, error) {
 	if ro.Unlisted > 0 {
-		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return listHosts(tx, ro.Key()) })
+		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return u.World.listHosts(tx, ro.Key()) })
 	}
 	if planning(view, ro) {
 		return maxIdle, nil
@@ -149,8 +151,7 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		return 0, err
 	}
 	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-		row.Wave = ro.Wave
-		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+		return fail(tx, ro, row, err)
 	}
 	return 0, u.Store.Update(ctx, commit)
 }
@@ -162,7 +163,8 @@ func overLimit(err error) bool {
 
 // apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
-	ro, began := s.rollout, time.Now()
+	own, began := *s.rollout, time.Now() // the transaction may run again
+	ro := &own
 	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
 	if !ok {
 		return nil
@@ -174,7 +176,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 				return err
 			}
 		}
-		if tx.Size() > commitBytes || time.Since(began) > commitTime {
+		if !sameLimits(ro, s.rollout) || tx.Size() > commitBytes || time.Since(began) > commitTime {
 			break
 		}
 	}
@@ -207,7 +209,7 @@ func unchanged[T any, P interface {
 }
 
 // listHosts creates rows for some of the selected hosts.
-func listHosts(tx *state.Tx, key string) error {
+func (w World) listHosts(tx *state.Tx, key string) error {
 	ro, ok := state.Edit[model.RolloutRow](tx, key)
 	if !ok || ro.Unlisted == 0 {
 		return nil
@@ -216,16 +218,35 @@ func listHosts(tx *state.Tx, key string) error {
 	if err != nil {
 		return fmt.Errorf("read the selected hosts: %w", err)
 	}
-	from := max(ro.Unlisted-commitRows, 0)
-	for _, id := range (*ids)[from:ro.Unlisted] {
-		if h, ok := state.Get[model.HostRow](tx.Before(), id); ok {
-			if err := state.Put(tx, orchestrate.NewRolloutHost(ro, h)); err != nil {
-				return err
-			}
+	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
+	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
+	for began, last := time.Now(), max(ro.Unlisted-commitRows, 0); ro.Unlisted > last && time.Since(began) < commitTime; {
+		ro.Unlisted--
+		h, ok := state.Get[model.HostRow](tx.Before(), (*ids)[ro.Unlisted])
+		if !ok {
+			continue
+		}
+		if err := orchestrate.Supersede(tx, earlier, h.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
+			return err
+		}
+		row := orchestrate.NewRolloutHost(ro, h)
+		if _, superseded := state.Get[model.RolloutHostRow](tx, row.Key()); superseded {
+			continue
+		}
+		row.Idle = ro.Waves.IsShare() && w.idle(tx.Before(), *ro, h.ID)
+		if err := state.Put(tx, row); err != nil {
+			return err
 		}
 	}
-	if ro.Unlisted = from; from == 0 {
+	if ro.Unlisted == 0 {
 		ro.Selected = ""
 	}
 	return state.Put(tx, ro)
+}
+
+// idle reports whether an action would skip a host, or send its agent nothing.
+func (w World) idle(view *state.View, ro model.RolloutRow, hostID string) bool {
+	trial := state.DryRun(view, ro.Actor)
+	_, err := w.carryOut(trial, &ro, hostID)
+	return isSkip(err) || err == nil && !actionOf(&ro).noAgent && orchestrate.ChangedHosts(trial) == 0
 }

@@ -29,6 +29,7 @@ const (
 // Start does so itself for the first hosts, and returns what it found. Errors: Invalid, Conflict (too many rollouts are open).
 func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
 	ro := orchestrate.NewRollout(tx, orgID)
+	ro.Subjects = req.Subjects()
 	ro.Action, ro.Query = &req.HostAction, strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
 	var err error
 	if ro.Title, err = describe(ro.Action); err != nil {
@@ -37,6 +38,7 @@ func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts 
 	if err := validate(tx, orgID, ro.Action); err != nil {
 		return nil, model.Plan{}, err
 	}
+	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
 	found, err := w.start(tx, ro, hosts, waves)
 	return ro, found, err
 }
@@ -61,12 +63,18 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
 		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
 	}
-	ids := idsOf(hosts)
-	if err := w.try(tx, ro, ids, waves.Canary); err != nil {
+	ids, tried := idsOf(hosts), *ro
+	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
 		return found, err
 	}
 	k := actionOf(ro)
-	orchestrate.SetWaves(tx.Untracked(), ro, waves, len(hosts) > 1 && (!k.noAgent || k.driver))
+	several := len(hosts) > 1
+	if len(hosts) == 1 {
+		trial := state.DryRun(tx.Before(), tx.Actor())
+		_, err := w.carryOut(trial, &tried, ids[0])
+		several = err == nil && orchestrate.ChangedHosts(trial) > 1
+	}
+	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!k.noAgent || k.driver))
 	ro.Active, ro.Unlisted = true, len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
 		return found, err
@@ -205,6 +213,16 @@ func describe(a *model.HostAction) (string, error) {
 		title += ": " + a.Resource
 	}
 	return model.PlainText(title), nil
+}
+
+// withPath replaces the id of a file at the end of a title by its path.
+func withPath(r state.Reader, orgID, title, resource string) string {
+	origin, _ := orchestrate.ParseResource(resource) // "" is no file
+	app, err := lookup.ByName[model.ApplicationRow](r, orgID, origin.Application)
+	if err != nil || origin.Type != model.TypeFiles || app.Document.File(origin.Name) == nil {
+		return title
+	}
+	return strings.TrimSuffix(title, resource) + model.PlainText(app.Document.File(origin.Name).Path)
 }
 
 func describeLabels(labels map[string]*string) string {

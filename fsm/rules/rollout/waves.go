@@ -90,7 +90,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 			return step{at: until}
 		}
 	}
-	rows := s.candidates(r, onlyRetries, ro.Waves.Size(len(s.rows)))
+	rows := s.candidates(r, onlyRetries, s.waveSize())
 	if len(rows) > 0 && s.needsCanary() {
 		rows, ro.Waves.Canary = rows[:1], rows[0].HostID
 	}
@@ -101,15 +101,30 @@ func (w World) nextWave(r state.Reader, s status) step {
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
 
-// siblingAtWork reports whether hosts are working on a wave of another edit of the same application or setting. Such rollouts take
-// turns, so that their batches do not add up.
+// waveSize returns how many hosts may be in the next wave. A share counts only the hosts that have work.
+func (s status) waveSize() int {
+	working := s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped })
+	return s.Waves.Size(cmp.Or(len(working), len(s.rows)))
+}
+
+// sharesEdit reports whether two rollouts edit the same application or setting, or take the same edit to hosts.
+func sharesEdit(a, b *model.RolloutRow) bool {
+	inB := func(id string) bool { return id == b.ID || slices.Contains(b.Carries, id) }
+	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB)
+}
+
+// siblingAtWork reports whether hosts are working on a wave of a rollout that shares an edit with s. Such rollouts take turns, so that
+// their batches do not add up.
 func (s status) siblingAtWork(r state.Reader) bool {
 	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)), func(ro *model.RolloutRow) bool {
-		if ro.ID == s.ID || ro.Wave == 0 || ro.Halt != "" || !s.Edit.Overlaps(ro.Edit) {
+		if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
 			return false
 		}
 		other := load(r, ro)
-		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool { return other.waitsFor(r, row) == "" })
+		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
+			first := agents.FirstOpen(r, row.HostID)
+			return first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
+		})
 	})
 }
 
@@ -195,7 +210,7 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*mod
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || s.action.noAgent || !hasMachine(r, h.ID) {
+	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) {
 		return ""
 	}
 	if h.Pause != nil {
@@ -205,7 +220,8 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 		if c.Rollout == s.Key() {
 			break
 		}
-		if why := agents.Withheld(r, c); why != "" && unsent(c) {
+		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
+		if why := agents.Withheld(r, c); why != "" && unsent(c) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
 		}
 	}

@@ -139,7 +139,7 @@ func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
 	s.Lead()
 	s.Work()
 	control(s, first, rollout.VerbPause)
-	second := s.Begin(waves{Batch: model.BatchAll}, s.SetPort("82"))
+	second := s.Begin(waves{Batch: model.BatchAll}, s.SetTemplate("port ${port};"))
 	s.Expect(first, "paused", counts{Succeeded: 2, Pending: 4})
 	s.ExpectFiles("h05")
 	s.Expect(control(s, first, rollout.VerbResume), "running", counts{Succeeded: 4, Pending: 2})
@@ -148,7 +148,7 @@ func TestWavesPassOverOfflineAndPausedHosts(t *testing.T) {
 	s.Advance(2 * time.Hour)
 	s.Expect(second, "succeeded", counts{Succeeded: 6})
 	for _, name := range s.Names {
-		s.ExpectFiles(name, "listen 81;", "listen 82;")
+		s.ExpectFiles(name, "listen 81;", "port 81;")
 	}
 }
 
@@ -201,14 +201,15 @@ func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	s.Begin(waves{Batch: "1"}, s.SetTemplate("one"))
+	s.Lead()
 	s.Expect(s.Begin(waves{Batch: "1"}, s.SetTemplate("two")), "succeeded", counts{Succeeded: 2})
-	s.ExpectWaves(1, 1, 1, 1)
+	s.ExpectWaves(1, 1)
 	for _, template := range []string{"broken 1", "broken 2", "broken 3", "broken 4"} {
 		s.Begin(waves{Canary: "h00"}, s.SetTemplate(template))
 	}
 	s.Settle()
 	s.Expect(s.Begin(waves{}, s.SetTemplate("good")), "succeeded", counts{Succeeded: 2})
-	s.ExpectFiles("h01", "one", "two", "good")
+	s.ExpectFiles("h01", "two", "good")
 }
 
 func TestWavesContinueWhileARetryCannotBegin(t *testing.T) {

@@ -66,7 +66,9 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r.muster("cluster", "snapshot", "restore", file, "--yes")
+		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out, "muster rollout resume|cancel|revert") != 2 {
+			t.Errorf("the two open rollouts are not listed:\n%s", out)
+		}
 		if agentStopped {
 			r.checkWaitReason("victim")
 			if err := a.Start(); err != nil {

@@ -40,5 +40,5 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.waitDrift(1)
 	r.muster("drift", "reapply", "applications/shop/files/conf", "-q", "app:shop", "--wait")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
-		"Edit file conf of application shop, by admin", "failed", "reverted rollout", "files/conf has drifted", "files/conf is in sync again"))
+		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout", "files/conf has drifted", "files/conf is in sync again"))
 }

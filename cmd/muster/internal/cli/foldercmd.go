@@ -84,7 +84,8 @@ depends on an earlier one, like a host in an environment that does not exist yet
 
 With --wait the exit status is 0 only if the hosts have what the folder says, even if there was nothing to write.
 
-With --batch, --max-failures or --canary, each object must have reached its hosts before the next is written.
+With --batch, --max-failures, --canary or a default of the organization (muster rollout default), each object must have reached
+its hosts before the next is written. --batch all does not wait.
 
 If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6): see
 muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
@@ -297,7 +298,7 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	if line.clear(); err != nil {
 		return fmt.Errorf("%w; nothing was done", err)
 	}
-	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(&line), Before: func(d *folder.Difference) {
+	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(org, &line), Before: func(d *folder.Difference) {
 		n++
 		line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
 	}})

@@ -206,6 +206,21 @@ func (s *session) noteNextSteps(ro model.Rollout) {
 	}
 }
 
+// notePausedRollouts lists the rollouts in the response to a restore.
+func (s *session) notePausedRollouts(response []byte) error {
+	var restored spec.Restored
+	if err := json.Unmarshal(response, &restored); err != nil {
+		return fmt.Errorf("the snapshot was restored, but the list of its paused rollouts is unreadable: %w", err)
+	}
+	if len(restored.Paused) > 0 {
+		s.note("these rollouts were open in the snapshot, and are paused; later changes of their hosts wait behind them:")
+	}
+	for _, ro := range restored.Paused {
+		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel|revert %s -O %s   # %s", ro.ID, model.ShellWord(ro.Organization), ro.Description)))
+	}
+	return nil
+}
+
 func showRollout(s *session) error {
 	op, err := s.rolloutOp("rollouts.show", "")
 	if err != nil {

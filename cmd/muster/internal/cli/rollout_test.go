@@ -147,6 +147,18 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 }
 
 func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
+	expectPacedApply(t, "--max-failures 2", "", 2)
+}
+
+func TestApplyStopsAtTheDefaultLimitOfTheOrganization(t *testing.T) {
+	expectPacedApply(t, "", `{"batch": "1"}`, 1)
+	expectPacedApply(t, "", `{"batch": "1", "maxFailures": 2}`, 2)
+	expectPacedApply(t, "--batch all", `{"batch": "1"}`, 3)
+}
+
+// expectPacedApply applies three objects whose hosts fail, and checks how many are written. defaults are the organization's waves.
+func expectPacedApply(t *testing.T, flags, defaults string, want int) {
+	t.Helper()
 	writes := make(chan string, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -154,6 +166,9 @@ func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
 		case r.Method != http.MethodGet:
 			writes <- r.URL.Path
 			w.Header().Set(spec.HeaderRollout, strings.Repeat("a", len(writes)))
+		case defaults != "" && strings.HasSuffix(r.URL.Path, "/organizations/o"):
+			_, _ = io.WriteString(w, `{"name": "o", "waves": `+defaults+`}`)
+			return
 		case !strings.Contains(r.URL.Path, "/rollouts/"):
 			w.WriteHeader(http.StatusNotFound)
 		}
@@ -171,7 +186,7 @@ func TestApplyInWavesStopsAtTheLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if out := sh.ask("apply --max-failures 2 -f " + dir); len(writes) != 2 || !strings.Contains(out, "hosts have failed") {
-		t.Errorf("%d writes, want 2: %s", len(writes), out)
+	if out := sh.ask("apply -f " + dir + " " + flags); len(writes) != want || strings.Contains(out, "hosts have failed") != (want < 3) {
+		t.Errorf("%d writes, want %d: %s", len(writes), want, out)
 	}
 }

@@ -55,8 +55,8 @@ of the cluster remain. So a snapshot of three nodes can be restored into one, in
 takes over the id and the CA that agents pin, so they connect to it by themselves. The secrets in the snapshot need the key of the
 cluster in which it was saved: for another cluster, give the key with --key-file, and export that cluster's own keys afterwards.
 
-A new epoch begins, so older cursors and ETags are invalid. Changes that were open in the snapshot continue: those that had
-not been sent are sent now, even if they were done since, so check them first. Users and passwords are those of the
+A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and listed,
+since they may have been cancelled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
 snapshot. The file is checked before anything changes, here and by the node.`},
 			{use: "inspect FILE", short: "Show the content of a snapshot", access: offline, run: func(s *session) error { return inspectSnapshot(s, true) },
 				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and size. For a damaged snapshot, show
@@ -124,12 +124,13 @@ func restoreSnapshot(s *session) error {
 	}
 	defer f.Close() //nolint:errcheck // read only
 	m := s.meter(io.Discard, "sent")
-	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)), int64(sum.Bytes)+int64(len(keys)), io.Discard)
+	var response bytes.Buffer
+	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)), int64(sum.Bytes)+int64(len(keys)), &response)
 	m.end()
 	if err != nil {
 		return err
 	}
-	return s.printSummary(sum, false)
+	return errors.Join(s.printSummary(sum, false), s.notePausedRollouts(response.Bytes()))
 }
 
 // confirm asks the user to type a word, unless --yes is given.

@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -143,7 +147,7 @@ func (s *session) waitForRollout() error {
 		case err != nil || controls == "cancel":
 		case end.Failed > 0:
 			return failedError(end.Failed, "change")
-		case controls != "retry" && (end.Counts.Cancelled > 0 || end.State == model.RolloutStopped):
+		case controls != "retry" && (end.Counts.Cancelled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
 			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
 		return err
@@ -173,13 +177,29 @@ func (s *session) noteWaves() {
 }
 
 // paceWrites returns a function that waits for the command's writes so far, and fails if no more may follow. Otherwise writes to one host
-// each would reach all hosts at once. It returns nil unless the command asks for waves.
-func (s *session) paceWrites(line *statusLine) func() error {
-	if len(s.waves()) == 0 || s.text("batch") == model.BatchAll {
+// each would reach all hosts at once. It returns nil unless the command or the organization's default asks for waves.
+func (s *session) paceWrites(org string, line *statusLine) func() error {
+	if s.text("batch") == model.BatchAll {
 		return nil
 	}
-	limit, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+	defaults := sync.OnceValues(func() (model.Waves, error) { // after the first write, which may be that of the default
+		var doc model.Organization
+		op := client.Op{Name: "organizations.show", Params: map[string]string{"org": org}, Query: url.Values{"obfuscate": {"true"}}}
+		err := s.cl.Call(s.ctx, op, &doc)
+		return doc.Waves, err
+	})
 	return func() error {
+		waves, err := defaults()
+		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden { // rights in one environment do not show the default
+			err = nil
+		}
+		if err != nil || len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll {
+			return err
+		}
+		limit := waves.MaxFailures
+		if s.cmd.Flags().Changed("max-failures") {
+			limit, _ = s.cmd.Flags().GetInt("max-failures") // the flag is there
+		}
 		return s.wait(func(ctx context.Context) error {
 			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
 				if len(p.Waiting) > 0 {

@@ -1,0 +1,166 @@
+package rollout_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// newSiteWithTwoSettings returns a site whose file has the settings port and size.
+func newSiteWithTwoSettings(t *testing.T, hosts int) *rulestest.Site {
+	t.Helper()
+	w := rulestest.New(t)
+	w.Set(w.Owner(model.LevelEnvironment, w.Env), rulestest.PlainSetting("size", "1"))
+	w.Content(w.App(rulestest.NginxApp), "site.conf", "${port} ${size}")
+	return w.EnrolHosts(hosts)
+}
+
+func setSize(s *rulestest.Site, size string) rulestest.Write {
+	return s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "size", size)
+}
+
+// deferred returns the write with changes that are planned later.
+func deferred(write rulestest.Write) rulestest.Write {
+	return func(tx *state.Tx) error {
+		orchestrate.DeferChanges(tx)
+		return write(tx)
+	}
+}
+
+func TestCorrectionOfAPausedRolloutReplacesWhatWasNotSent(t *testing.T) {
+	t.Parallel()
+	for _, planned := range []func(rulestest.Write) rulestest.Write{rulestest.As, deferred} {
+		s := rulestest.NewSite(t, 3)
+		bad := s.Begin(waves{Batch: "1"}, s.SetPort("BAD"))
+		s.Lead()
+		s.Work()
+		control(s, bad, rollout.VerbPause)
+		s.Expect(s.Begin(waves{}, planned(s.SetPort("GOOD"))), "succeeded", counts{Succeeded: 3})
+		s.Expect(bad, "replaced", counts{Succeeded: 1, Skipped: 2})
+		s.ExpectWaves(1, 1, 1, 1)
+		s.ExpectFiles("h02", "listen GOOD;")
+	}
+}
+
+func TestCorrectionOnOneHostLeavesTheRolloutPaused(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	bad := control(s, s.Begin(waves{Batch: "1"}, s.SetPort("BAD")), rollout.VerbPause)
+	s.Expect(s.Begin(waves{}, setOwnPort(s, "h01", "GOOD")), "succeeded", counts{Succeeded: 1})
+	s.Expect(bad, "paused", counts{Pending: 2, Skipped: 1})
+	s.Expect(s.Act(waves{Batch: "1"}, `"action": "set", "key": "port", "value": "BETTER"`), "succeeded", counts{Succeeded: 3})
+	s.ExpectFiles("h01", "listen GOOD;", "listen BETTER;")
+	s.ExpectFiles("h02", "listen BETTER;")
+}
+
+func TestHostThatComesBackGetsOnlyTheLastValue(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	s.SetOnline("h00", false)
+	s.Do(func(tx *state.Tx) error { return orchestrate.PauseHost(tx, s.Org, s.IDs["h01"], "1h", "") })
+	s.Begin(waves{}, s.SetPort("BAD"))
+	id := s.Begin(waves{}, s.SetPort("GOOD"))
+	s.SetOnline("h00", true)
+	s.Advance(2 * time.Hour)
+	s.Expect(id, "succeeded", counts{Succeeded: 2})
+	s.ExpectFiles("h00", "listen GOOD;")
+	s.ExpectFiles("h01", "listen GOOD;")
+}
+
+func TestCorrectionDoesNotTakeAPausedEditAlong(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithTwoSettings(t, 2)
+	s.Begin(waves{Batch: "2"}, s.SetPort("BAD"))
+	between := control(s, s.Begin(waves{Batch: "1"}, setSize(s, "2")), rollout.VerbPause)
+	s.Refused(model.Conflict, "resume, cancel or revert it first", s.InWaves(waves{}, s.SetPort("GOOD"), nil))
+	control(s, between, rollout.VerbResume)
+	s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 2})
+	s.ExpectWaves(1, 1)
+	s.ExpectFiles("h01", "GOOD 2")
+}
+
+func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 4)
+	old := s.Act(waves{Batch: "1"}, `"action": "set", "key": "port", "value": "OLD"`)
+	s.Begin(waves{}, setOwnPort(s, "h01", "NEW")) // before the hosts are listed
+	s.Lead()
+	s.Begin(waves{}, setOwnPort(s, "h02", "NEW"))
+	s.Expect(old, "succeeded", counts{Succeeded: 2, Skipped: 2})
+	s.ExpectFiles("h01", "listen NEW;")
+	s.ExpectFiles("h02", "listen NEW;")
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(old), model.RolloutSkipped), "a later request wrote the same")
+
+	remove := s.Act(waves{Batch: "1"}, `"action": "remove", "application": "web"`)
+	s.Lead()
+	s.Expect(s.Act(waves{}, `"action": "install", "application": "web"`), "succeeded", counts{Succeeded: 1, Skipped: 3})
+	s.Expect(remove, "succeeded", counts{Succeeded: 1, Skipped: 3})
+}
+
+func TestWriteThatContainsACancelledEditGetsItsWaves(t *testing.T) {
+	t.Parallel()
+	for name, write := range map[string]func(*rulestest.Site) string{
+		"setting":  func(s *rulestest.Site) string { return s.Begin(waves{}, setSize(s, "2")) },
+		"deferred": func(s *rulestest.Site) string { return s.Begin(waves{Batch: "3"}, deferred(setSize(s, "2"))) },
+		"template": func(s *rulestest.Site) string { return s.Begin(waves{}, s.SetTemplate("port ${port}")) },
+		"reapply":  func(s *rulestest.Site) string { return s.Act(waves{}, `"action": "reapply"`) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSiteWithTwoSettings(t, 4)
+			bad := s.Begin(waves{Batch: "1"}, s.SetPort("broken"))
+			s.Settle()
+			s.Expect(control(s, bad, rollout.VerbCancel), "cancelled", counts{Failed: 1, Cancelled: 3})
+			id := write(s)
+			s.Settle()
+			if got := s.Viewer().Describe(s.Rollout(id)); got.State != model.RolloutStopped || got.Counts.Pending < 2 {
+				t.Errorf("the write went on: %s", model.ToJSON(got))
+			}
+			s.ExpectFiles("h03")
+		})
+	}
+}
+
+func TestWavesOfACancelledEditEndWithItsRevert(t *testing.T) {
+	t.Parallel()
+	s := newSiteWithTwoSettings(t, 3)
+	bad := control(s, s.Begin(waves{Batch: "1"}, s.SetPort("81")), rollout.VerbCancel)
+	s.Settle()
+	s.Revert(bad)
+	s.Expect(s.Begin(waves{}, setSize(s, "2")), "succeeded", counts{Succeeded: 3})
+	s.ExpectWaves(3)
+}
+
+func TestRestorePausesOpenRollouts(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	for _, name := range s.Names {
+		s.Connected(name, true)
+	}
+	ended := s.Begin(waves{}, s.SetPort("81"))
+	s.Settle()
+	plain, inWaves := s.Begin(waves{}, setOwnPort(s, "h01", "BAD")), s.Begin(waves{Batch: "1"}, s.SetTemplate("bad"))
+	s.DB.Restore(t, s.DB.Save(t))
+	for _, name := range s.Names {
+		s.Do(func(tx *state.Tx) error {
+			a, _ := state.Get[model.Agent](tx, name)
+			known := agents.KnownUpTo(tx, a)
+			return rulestest.Err(agents.RecordSyncState(tx, name, agents.SyncState{Epoch: tx.Epoch(), Above: known, Highest: known, Journal: "J", Complete: true}))
+		})
+	}
+	s.Expect(ended, "succeeded", counts{Succeeded: 2})
+	s.Expect(plain, "paused", counts{Pending: 1})
+	s.Expect(inWaves, "paused", counts{Pending: 2})
+	s.ExpectJSON(s.Viewer().Describe(s.Rollout(inWaves)), "the cluster was restored")
+	if open := rollout.ListOpen(s.DB.Local()); len(open) != 2 || open[0].ID != plain {
+		t.Errorf("the open rollouts are %s", model.ToJSON(open))
+	}
+	s.Revert(inWaves)
+	s.Expect(control(s, plain, rollout.VerbResume), "succeeded", counts{Succeeded: 1})
+	s.ExpectFiles("h00", "listen 81;")
+}
