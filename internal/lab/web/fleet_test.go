@@ -69,11 +69,11 @@ func TestEditedFileShowsEverywhereUntilItIsReapplied(t *testing.T) {
 	m.edit("web1")
 	waitText(p, ".diff .del, .diff .add", "8 − client_max_body_size 8m;|8 + client_max_body_size 512m;")
 	waitText(p, ".sidebar .count.drift, .head .status", "1|Drifted")
-	overview.See("1 of 2 hosts are in sync", "site.conf differs from its template")
+	overview.See("1 of 2 hosts are in sync", "/etc/nginx/site.conf differs from its template")
 	must(t, os.WriteFile(m.file("web1"), []byte(strings.Replace(expected, " 8m;", " 1g;", 1)), 0o644))
 	waitText(p, ".diff .add b", "client_max_body_size 1g;")
 
-	p.See("Plan: Update file site.conf")
+	p.See("Plan: Update file /etc/nginx/site.conf")
 	p.Click("Reapply")
 	p.See("No drift")
 	waitText(p, ".sidebar .count.drift, .head .status", "In sync")
@@ -256,6 +256,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	}
 	m.power(drivers.Start, "web2")
 	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
+	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "2 not applied")
 
 	m.unblock("web2")
 	p.Click("Revert")

@@ -22,7 +22,7 @@ function Step(task) {
   return html`
     <li class=${state}>
       <span role="img" aria-label=${sentence(state)}><${Icon} name=${{ succeeded: "check", failed: "close" }[state] ?? "pending"} /></span>
-      <b>${sentence(task.description)}</b>
+      <b>${sentence(task.title ?? task.description)}</b>
       <span class="muted num">${task.changed === false && state === "succeeded" ? "unchanged" : took(task)}</span>
       ${task.waiting && !task.waiting.startsWith("behind task") && html`<small>${sentence(task.waiting)}</small>`}
       ${[task.error, task.output].filter(Boolean).map((text) => html`<small class="mono" tabindex="0">${text}</small>`)}

@@ -14,10 +14,10 @@ const firstRows = 5;
 const resourceURL = (org, { environment, host, resource }) => withQuery(hostURL(org, environment, host, "drift"), { resource });
 
 /** revokeWaiver asks whether to end a waiver. */
-export async function revokeWaiver(org, { environment: env, host, resource }) {
+export async function revokeWaiver(org, { environment: env, host, resource, path = "" }) {
   const { confirmWrite } = await import("../parts/write.js");
   confirmWrite({
-    title: `Revoke the waiver for ${parseResource(resource).name} on ${host}`,
+    title: `Revoke the waiver for ${path || parseResource(resource).name} on ${host}`,
     verb: "Revoke",
     text: "The drift counts again. If the resource is enforced, the agent corrects it.",
     request: { method: "PUT", path: hostPath(org, env, host, "drift", "_revoke"), body: { resource } },
@@ -31,7 +31,12 @@ function Answers({ org, q, kind, title, columns }) {
   const rows = useData(withQuery(orgPath(org, `${kind}s`, ""), { q }), { on: [kind, "environment", "application"] }).data?.items;
   if (!rows?.length) return null;
   const subject = [
-    { title: "Resource", class: "truncate", value: (row) => parseResource(row.resource).name, href: (row) => resourceURL(org, row) },
+    {
+      title: "Resource",
+      class: "truncate",
+      value: (row) => row.path ?? parseResource(row.resource).name,
+      href: (row) => resourceURL(org, row),
+    },
     { title: "Host", class: "truncate", width: 112, value: (row) => row.host },
   ];
   return html`

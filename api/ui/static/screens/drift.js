@@ -27,7 +27,7 @@ async function driftCSV(org, q) {
   let cursor;
   do {
     const { data } = await send({ path: driftPath(org, { q, group: "none", limit: 1000, cursor }) });
-    rows.push(...data.items.map((item) => [item.environment, item.host, item.application, item.name, item.message, item.since]));
+    rows.push(...data.items.map((item) => [item.environment, item.host, item.application, item.path ?? item.name, item.message, item.since]));
     cursor = data.cursor;
   } while (cursor);
   return csv(rows);
@@ -62,7 +62,7 @@ function columnsOf(org, group) {
     const open = param("open") === item.id;
     return html`
       <a class="expander" href=${urlWith({ open: open ? "" : item.id })} data-replace aria-expanded=${open}>
-        <${Icon} name="right" /><b>${item.name}</b>
+        <${Icon} name="right" /><b>${item.path ?? item.name}</b>
         <span class="muted truncate">${group === "resource" ? `${parseResource(item.id).noun} of ${item.application}` : count(item.errors, "resource")}</span>
       </a>
     `;
@@ -75,7 +75,7 @@ function columnsOf(org, group) {
   };
   const hosts = (item) => html`<a href=${hostsURL(org, item.q)}>${count(item.hosts, "host")}</a>`;
   return [
-    { title: sentence(group), key: "name", class: "truncate", value: (item) => item.name, cell: toggle },
+    { title: sentence(group), key: "name", class: "truncate", value: (item) => item.path ?? item.name, cell: toggle },
     { title: "Hosts", class: "nowrap optional", width: 100, value: (item) => item.hosts, cell: hosts },
     { title: "Environment", class: "muted truncate optional", width: 160, cell: (item) => item.environments.join(", ") },
     {

@@ -64,13 +64,14 @@ function Reapply({ host, path, item, online, children }) {
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
   const tasks = plan?.hosts.flatMap((entry) => entry.changes).flatMap((change) => change.tasks) ?? [];
-  const steps = tasks.map((task) => task.description + (task.error ? ` (would fail: ${task.error}).` : "."));
+  const describe = (task) => (item.type === "files" ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`) : task.description);
+  const steps = tasks.map((task) => describe(task) + (task.error ? ` (would fail: ${task.error}).` : "."));
   const ready = steps.length > 0 && !saving;
   async function reapply() {
     if (!ready) return;
     setSaving(true);
     setFailure(undefined);
-    await write(request, `Reapply ${item.name} on ${host}`).catch(setFailure);
+    await write(request, `Reapply ${item.title} on ${host}`).catch(setFailure);
     setSaving(false);
   }
   return html`

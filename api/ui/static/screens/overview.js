@@ -32,12 +32,17 @@ function Summary({ org, fleet: { total, states } }) {
   const heading = usePage({ title: "Overview", command: command("host", "count", { by: "environment", org }) });
   const history = useData(orgPath(org, "hosts", "_history") + "?since=24h", { on: ["drift"] }).data?.items ?? [];
   const points = history.map((sample) => ({ time: sample.time, value: sample.states.drifted ?? 0 }));
+  // A host has one status, so those that have also failed or are being updated do not count as drifted there. The sidebar counts them.
+  const withDrift = useData(orgPath(org, "drift", "") + "?limit=1", onHosts).data?.hosts ?? 0;
+  const twice = Math.max(withDrift - (states.drifted ?? 0), 0);
+  const counts = { ...states, drifted: (states.drifted ?? 0) + twice };
   const key = (state) => html`
-    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, `state:${state}`)}>
-      <strong>${number(states[state])}</strong> ${hostStates[state].word.toLowerCase()}
+    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, state === "drifted" && twice ? "drift:*" : `state:${state}`)}>
+      <strong>${number(counts[state])}</strong> ${hostStates[state].word.toLowerCase()}
+      ${state === "drifted" && twice > 0 && ` (${number(twice)} also with another status)`}
     </a>
   `;
-  const present = exceptions.filter((state) => states[state]);
+  const present = exceptions.filter((state) => counts[state]);
   return html`
     <section class="card summary" aria-label="Fleet">
       <div>
@@ -60,7 +65,7 @@ function useCauses(org) {
   const drifted = drift.items.map((item) => ({
     ...item,
     status: "drifted",
-    cause: item.type === "files" ? `${item.name} differs from its template` : sentence(item.differences[0].message),
+    cause: item.type === "files" ? `${item.path ?? item.name} differs from its template` : sentence(item.differences[0].message),
     origin: `${parseResource(item.id).noun}, ${item.application}`,
     firstHost: item.differences[0].hosts[0].name,
     review: withQuery(orgURL(org, "drift"), { open: item.id }),
@@ -138,7 +143,7 @@ function Environments({ org, environments }) {
   return html`<${Card} title="Environments"><${Table} label="Environments" rows=${environments} columns=${columns} rowKey=${(row) => row.value} /><//>`;
 }
 
-function RunningRollouts({ org }) {
+function OpenRollouts({ org }) {
   const rollouts = useOpenRollouts(org).data?.items;
   const entry = (rollout) => html`
     <a key=${rollout.id} class="rollout" href=${orgURL(org, "rollouts", rollout.id)}>
@@ -147,16 +152,16 @@ function RunningRollouts({ org }) {
         <span class="num muted">${number(finished(rollout))} of ${number(rollout.hosts)}</span>
       </div>
       <${ProgressBar} rollout=${rollout} />
+      ${rollout.state !== "running" && html`<div class="small differs">${sentence([rollout.state, rollout.reason].filter(Boolean).join(": "))}</div>`}
       <div class="row small muted">
-        ${rollout.state !== "running" && html`<span class="differs">${sentence(rollout.state)}</span>`}
-        <span class="truncate grow">${rollout.environment} ${rollout.actor && `by ${rollout.actor}`}</span>
+        <span class="truncate grow">${rollout.environment} ${rollout.actor && `started by ${rollout.actor}`}</span>
         ${rollout.counts.failed > 0 && html`<span class="removed">${number(rollout.counts.failed)} failed</span>`}
       </div>
     </a>
   `;
   return html`
-    <${Card} title="Running rollouts" actions=${link(orgURL(org, "rollouts"), "All rollouts")}>
-      ${rollouts?.slice(0, 5).map(entry)}${rollouts?.length === 0 && html`<p class="padded muted">No rollout is running.</p>`}
+    <${Card} title="Open rollouts" actions=${link(orgURL(org, "rollouts"), "All rollouts")}>
+      ${rollouts?.slice(0, 5).map(entry)}${rollouts?.length === 0 && html`<p class="padded muted">No rollout is open.</p>`}
     <//>
   `;
 }
@@ -176,7 +181,7 @@ export default function Overview({ org }) {
           <${Screen} file="drift-answers" props=${{ org }} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
-        <div class="stack"><${RunningRollouts} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
+        <div class="stack"><${OpenRollouts} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
       </div>
     </div>
   `;
