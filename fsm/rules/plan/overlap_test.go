@@ -29,3 +29,27 @@ func TestEntriesThatWouldUndoEachOtherAreRefused(t *testing.T) {
 	w.Do(withEntries(w, entry("archives", "a", shop+`, "exclude": ["conf"]`), key("/opt/shop-1/conf/a.ini"), host("a", `"a"`),
 		checkout, entry("lines", "l", `"path": "/srv/.env", "line": "A=1", "create": true`)))
 }
+
+func TestOtherGroupsOrOverlapOfTwoApplicationsShowInTheHostsStatus(t *testing.T) {
+	t.Parallel()
+	for second, want := range map[string]string{
+		`"users": [{"name": "u", "groups": ["b", "a"]}]`:                              "",
+		`"users": [{"name": "u", "groups": ["a", "c"]}]`:                              "describe user u differently",
+		`"resources": [` + entry("lines", "l", `"path": "/opt/a", "line": "x"`) + `]`: "may be a member of",
+	} {
+		s := rulestest.NewSite(t, 1)
+		h := s.IDs["h00"]
+		s.App(`{"name": "first", "users": [{"name": "u", "groups": ["a", "b"]}], "resources": [` + entry("archives", "a", `"path": "/opt", "source": "/a"`) + `]}`)
+		s.App(`{"name": "second", ` + second + `}`)
+		for _, name := range []string{"first", "second"} {
+			s.Do(s.Install(h, name))
+			s.Settle()
+		}
+		if want == "" {
+			s.ExpectSync("h00", model.InSync)
+			continue
+		}
+		s.ExpectSync("h00", model.SyncNotApplied)
+		s.ExpectJSON(s.HostDoc(h), want)
+	}
+}
