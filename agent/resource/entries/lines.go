@@ -118,12 +118,19 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: state an anchor that matches with before or after",
 				errAmbiguous, nameLines(a.Path, []int{i}))
 		}
+		if at := placeLine(all, a); len(indexes) == 0 && !s.absent && at > 0 && endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
+			return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: state another anchor, or indent the line if you mean that",
+				errAmbiguous, nameLines(a.Path, []int{at - 1}))
+		}
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
 			return err
 		}
 		return s.apply(ctx, old)
 	}, err
 }
+
+// isContinuation reports whether a line is written like a part of a longer one.
+func isContinuation(line string) bool { return indentation(line) != "" || endsWithBackslash(line) }
 
 // isMisplaced reports whether the file has lines of the set, but an edit in place would leave none in its region.
 func isMisplaced(s *set, all []string, indexes []int) bool {

@@ -19,6 +19,7 @@ func anchoredEdits() []edit {
 		{"absent in a section", "lines", `{"ensure":"absent",` + port[1:], "[a]\nport=1\n[b]\nport=1\n", "[a]\nport=1\n[b]\n"},
 		{"moved up", "lines", `{"path":"/f","match":"^x","line":"x2","before":"^exit"}`, "a\nexit\nb\nx1\n", "a\nx2\nexit\nb\n"},
 		{"moved down", "lines", `{"path":"/f","line":"x","after":"^a"}`, "x\na\nb\n", "a\nx\nb\n"},
+		{"part of a long line", "lines", `{"path":"/f","line":"-c \\","after":"^a"}`, "a \\\n-b\n", "a \\\n-c \\\n-b\n"},
 		{"anchor is replaced", "lines", `{"path":"/f","match":"^#?x","line":"x2","after":"^#x"}`, "x1\n#x\nb\n", "x2\nb\n"},
 		{"anchor matches the line", "lines", `{"path":"/f","line":"x2","before":"^x"}`, "x1\nx2\n", "x1\nx2\n"},
 	}
@@ -69,6 +70,7 @@ func TestAmbiguousEditIsRefusedAndNamesTheLines(t *testing.T) {
 		{"lines", `{"path":"/f","match":"^#?x","line":"x2"}`, "#x\nMatch User a\nx2\n", "lines 1, 3 of /f match"},
 		{"lines", `{"path":"/f","line":"x"}`, "a\nMatch User a\n b\n", "block that starts in line 2 of /f"},
 		{"lines", `{"path":"/f","line":"x","after":"^\\[b"}`, "[a]\n", "block that starts in line 1 of /f"},
+		{"lines", `{"path":"/f","line":"User=a","after":"^Exec"}`, "Exec=a \\\n -b\n", "line 1 of /f ends with a backslash"},
 		{"ini", key, "[s]\na_b=1\n[t]\n[s]\na_b=2\n", "lines 2, 5 of /f give the key different values"},
 		{"ini", key, "[s]\na_b=1\n  c=1\n", "line 3 of /f is indented deeper"},
 		{"ini", key, "[s]\nenv=\n  a_b=1\n", "line 3 of /f is indented deeper"},

@@ -74,6 +74,7 @@ type change struct {
 	found     entry
 	linkable  bool // the target of a hard link is a regular file
 	displaces bool // a file or directory is in the way
+	loops     bool // the target of a symbolic link leads back to it
 	diff      resource.Diff
 }
 
@@ -111,11 +112,41 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		}
 		ch.owner.Compare(c.sys, ch.found.Info, &ch.diff)
 	}
+	ch.loops = wanted && !ch.Hard() && ch.Target != ch.found.target && c.leadsBack(id, ch.Target)
 	return ch, nil
+}
+
+// maxLinks is the number of symbolic links that the kernel follows.
+const maxLinks = 40
+
+// leadsBack reports whether a symbolic link at name would be on the way to its own target, as /bin/sh to /usr/bin/sh where /bin is a
+// link to /usr/bin.
+func (c *Collection) leadsBack(name, target string) bool {
+	self := c.sys.RealPath(name)
+	for at, n := self, 0; target != "" && n < maxLinks; n++ {
+		if !path.IsAbs(target) {
+			target = path.Join(path.Dir(at), target)
+		}
+		next := ""
+		for part := path.Clean(target); part != "/"; part = path.Dir(part) {
+			real := c.sys.RealPath(part)
+			if real == self {
+				return true
+			}
+			if e, err := c.inspect(real); err == nil && e.target != "" && next == "" {
+				at, next = real, e.target
+			}
+		}
+		target = next
+	}
+	return false
 }
 
 // refusal returns why the change must not be made, or nil.
 func (ch change) refusal() error {
+	if ch.loops {
+		return fmt.Errorf("the target %s leads to the link %s itself on this machine: change one of the paths", ch.Target, ch.Path)
+	}
 	if ch.displaces && !ch.Force {
 		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or state "force": true`, ch.Path)
 	}

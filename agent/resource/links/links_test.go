@@ -49,6 +49,18 @@ func TestDataIsReplacedOnlyByForceAndComesBack(t *testing.T) {
 	}
 }
 
+func TestLinkThatLeadsToItselfReplacesNothing(t *testing.T) {
+	d := start(t)
+	d.Sh("echo data > link; ln -s . here; ln -s link back; ln -s loop loop")
+	for _, target := range []string{"here/link", "$D/here/link", "back", "here/back/below"} {
+		d.Refuses(`{"path":"$D/link","target":"`+target+`","force":true}`, "itself")
+	}
+	d.Expect("cat link", "data")
+	d.Sh("ln -sf a link")
+	d.Refuses(`{"path":"$D/link","target":"here/link"}`, "itself")
+	d.Apply(`{"path":"$D/link","target":"loop"}`)
+}
+
 func TestHardLinkToReplacedTargetIsDriftAndStays(t *testing.T) {
 	d := start(t)
 	const want = `{"path":"$D/link","target":"$D/a","type":"hard"}`
