@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // defaultConfig is the configuration file of an installed agent.
@@ -56,7 +59,7 @@ func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 // decodeConfig validates a configuration file and returns the values of its keys.
 func decodeConfig(data []byte) (map[string][]string, error) {
 	var nodes map[string]yaml.Node
-	if err := yaml.Unmarshal(data, &nodes); err != nil {
+	if err := ordered.UnmarshalYAML(bytes.NewReader(data), &nodes); err != nil {
 		return nil, fmt.Errorf(`write lines like "bus: amqps://HOST:5671": %w`, err)
 	}
 	known := flag.NewFlagSet("", flag.ContinueOnError)

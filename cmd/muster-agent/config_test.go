@@ -36,11 +36,12 @@ func TestFlagsWinOverTheConfiguration(t *testing.T) {
 func TestWrongConfigurationIsExplained(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"name: a\nbuss: x":   `line 2: there is no setting "buss"`,
-		"name: [a, b]":       "line 1: give one value for name",
-		"bus:":               "line 1: give one value for bus",
-		"step-timeout: soon": `"soon" is no value for step-timeout`,
-		"BUS=amqps://a":      "write lines like",
+		"name: a\nbuss: x":     `line 2: there is no setting "buss"`,
+		"name: [a, b]":         "line 1: give one value for name",
+		"name: a\n---\nbus: b": "line 3: there is a second document",
+		"bus:":                 "line 1: give one value for bus",
+		"step-timeout: soon":   `"soon" is no value for step-timeout`,
+		"BUS=amqps://a":        "write lines like",
 	} {
 		if code, _, stderr := run(t, "run", "--config", writeConfig(t, text)); code != exitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%q: status %d, %s", text, code, stderr)

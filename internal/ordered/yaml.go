@@ -18,26 +18,31 @@ const maxYAMLNodes = 1_000_000
 // DecodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It refuses
 // duplicate keys and a second document. Errors name the line.
 func DecodeYAML(text []byte) (any, error) {
-	in := yaml.NewDecoder(bytes.NewReader(text))
 	var doc yaml.Node
-	if err := in.Decode(&doc); errors.Is(err, io.EOF) {
-		return nil, nil
-	} else if err != nil {
+	if err := UnmarshalYAML(bytes.NewReader(text), &doc); err != nil || doc.IsZero() {
 		return nil, err
-	}
-	for {
-		var next yaml.Node
-		if err := in.Decode(&next); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return nil, err
-		}
-		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" {
-			return nil, fmt.Errorf("line %d: there is a second document: give one for each command", first.Line)
-		}
 	}
 	left := maxYAMLNodes
 	return fromYAML(&doc, &left, 0)
+}
+
+// UnmarshalYAML is yaml.Unmarshal, but refuses a second document, which that ignores. Empty input leaves into as it is.
+func UnmarshalYAML(r io.Reader, into any) error {
+	in := yaml.NewDecoder(r)
+	err := in.Decode(into)
+	for err == nil {
+		var next yaml.Node
+		if err = in.Decode(&next); err != nil {
+			break
+		}
+		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" {
+			return fmt.Errorf("line %d: there is a second document: give only one", first.Line)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // DecodeText decodes JSON or YAML. For text that is neither, the error is that of the format which it looks like.

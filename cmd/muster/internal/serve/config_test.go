@@ -93,6 +93,7 @@ func TestInvalidConfiguration(t *testing.T) {
 		want []string
 	}{
 		"unknown key":              {file: "name: n1\nhtpt: ':1'\n", want: []string{`there is no setting "htpt"`, "line 2", "names of the flags"}},
+		"a second document":        {file: "name: n1\n---\njoin: a:1\n", want: []string{"line 3", "second document"}},
 		"no YAML":                  {file: "name: [n1\n", want: []string{"muster.yaml", "line 1"}},
 		"a word for a number":      {file: "bootstrap-expect: many\n", want: []string{"line 1", "many"}},
 		"no address":               {args: []string{"--http", "8000"}, want: []string{"--http", `"8000"`, ":8000"}},

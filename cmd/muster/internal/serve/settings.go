@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // settings are the definitions of a configuration. Each setting is a flag, an environment variable (MUSTER_ and the flag's name in
@@ -136,7 +138,7 @@ func readSettings(file string) (map[string]yaml.Node, error) {
 
 func decodeSettings(r io.Reader, file string) (map[string]yaml.Node, error) {
 	values := map[string]yaml.Node{}
-	if err := yaml.NewDecoder(r).Decode(&values); err != nil && !errors.Is(err, io.EOF) {
+	if err := ordered.UnmarshalYAML(r, &values); err != nil {
 		return nil, fmt.Errorf("configuration %s: %w", file, err)
 	}
 	for name, node := range values {
