@@ -44,6 +44,9 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	}
 	o, sent := state.Get[model.Order](r, c.Order)
 	if why := Withheld(r, c); why != "" && !sent {
+		if also := WaitsFor(r, c.HostID); also != "" {
+			return why + "; " + also
+		}
 		return why
 	}
 	began, trial := sent && o.Answered, ""

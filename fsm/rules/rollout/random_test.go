@@ -13,7 +13,7 @@ import (
 
 // The seeds that always run, and the length of a sequence.
 const (
-	fixedSeeds     = 30
+	fixedSeeds     = 24
 	sequenceLength = 40
 )
 

@@ -256,7 +256,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	}
 	m.power(drivers.Start, "web2")
 	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
-	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "2 not applied")
+	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "started by admin", "1 drifted (1 also with another status)")
 
 	m.unblock("web2")
 	p.Click("Revert")

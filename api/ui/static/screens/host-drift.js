@@ -64,7 +64,8 @@ function Reapply({ host, path, item, online, children }) {
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
   const tasks = plan?.hosts.flatMap((entry) => entry.changes).flatMap((change) => change.tasks) ?? [];
-  const describe = (task) => (item.type === "files" ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`) : task.description);
+  const describe = (task) =>
+    item.type === "files" ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`) : task.description;
   const steps = tasks.map((task) => describe(task) + (task.error ? ` (would fail: ${task.error}).` : "."));
   const ready = steps.length > 0 && !saving;
   async function reapply() {

@@ -36,8 +36,9 @@ function Summary({ org, fleet: { total, states } }) {
   const withDrift = useData(orgPath(org, "drift", "") + "?limit=1", onHosts).data?.hosts ?? 0;
   const twice = Math.max(withDrift - (states.drifted ?? 0), 0);
   const counts = { ...states, drifted: (states.drifted ?? 0) + twice };
+  const query = (state) => (state === "drifted" && twice ? "drift:*" : `state:${state}`);
   const key = (state) => html`
-    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, state === "drifted" && twice ? "drift:*" : `state:${state}`)}>
+    <a key=${state} class="status ${hostStates[state].kind}" href=${hostsURL(org, query(state))}>
       <strong>${number(counts[state])}</strong> ${hostStates[state].word.toLowerCase()}
       ${state === "drifted" && twice > 0 && ` (${number(twice)} also with another status)`}
     </a>
@@ -145,6 +146,7 @@ function Environments({ org, environments }) {
 
 function OpenRollouts({ org }) {
   const rollouts = useOpenRollouts(org).data?.items;
+  const halt = ({ state, reason }) => sentence(state) + (reason ? `: ${reason}` : "");
   const entry = (rollout) => html`
     <a key=${rollout.id} class="rollout" href=${orgURL(org, "rollouts", rollout.id)}>
       <div class="row">
@@ -152,7 +154,7 @@ function OpenRollouts({ org }) {
         <span class="num muted">${number(finished(rollout))} of ${number(rollout.hosts)}</span>
       </div>
       <${ProgressBar} rollout=${rollout} />
-      ${rollout.state !== "running" && html`<div class="small differs">${sentence([rollout.state, rollout.reason].filter(Boolean).join(": "))}</div>`}
+      ${rollout.state !== "running" && html`<div class="small differs">${halt(rollout)}</div>`}
       <div class="row small muted">
         <span class="truncate grow">${rollout.environment} ${rollout.actor && `started by ${rollout.actor}`}</span>
         ${rollout.counts.failed > 0 && html`<span class="removed">${number(rollout.counts.failed)} failed</span>`}
