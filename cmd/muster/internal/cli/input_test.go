@@ -44,8 +44,10 @@ func TestCredentialsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
 	sh.expect("user list --user admin --appkey-file "+sh.file("key", "x"), exitUsage, "instead of a user")
+	sh.env["XDG_CONFIG_HOME"] = sh.dir
+	sh.ok("login")
 	delete(sh.env, "MUSTER_USER")
-	sh.expect("user list --password-file "+sh.env["MUSTER_PASSWORD_FILE"], exitUsage, "give --user")
+	sh.expect("user list --password-file "+sh.env["MUSTER_PASSWORD_FILE"], exitDone, "--password-file has no effect here")
 }
 
 func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
