@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -44,14 +45,16 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 		return nil, "", fmt.Errorf("%s %w", name, ErrNotRegular)
 	}
 	at := "/proc/self/fd/" + strconv.Itoa(fd)
-	if real, err = os.Readlink(at); err != nil {
+	// The link of the file itself ends in " (deleted)" once the file is replaced.
+	dir, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(w.at().fd))
+	if err != nil {
 		return nil, "", fmt.Errorf("find the place of %s: %w", name, err)
 	}
 	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0) // the file that was checked, even if name was replaced
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 	}
-	return os.NewFile(uintptr(again), name), real, nil
+	return os.NewFile(uintptr(again), name), filepath.Join(dir, base), nil
 }
 
 // withPath replaces the path in an error by the one that the caller gave.

@@ -3853,14 +3853,14 @@ func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer, opts ...Option) 
 	return c.request("cluster.snapshot.save", "", opts).copyTo(ctx, w)
 }
 
-// RestoreSnapshot replaces the whole state with the snapshot in the body.
+// RestoreSnapshot replaces the whole state with the snapshot in the body, and pauses the rollouts that are open in it.
 //
 //	PUT /cluster/snapshot
 //
 // Options:
 //   - [WithKeys]: Size in bytes of a file of cluster keys that precedes the snapshot in the body.
-func (c *Client) RestoreSnapshot(ctx context.Context, cluster string, body io.Reader, size int64, opts ...Option) error {
-	return c.request("cluster.snapshot.restore", "", opts, cluster).stream(body, size).run(ctx)
+func (c *Client) RestoreSnapshot(ctx context.Context, cluster string, body io.Reader, size int64, opts ...Option) (spec.Restored, error) {
+	return result[spec.Restored](ctx, c.request("cluster.snapshot.restore", "", opts, cluster).stream(body, size))
 }
 
 // GetAccount returns the caller's account and rights.

@@ -50,7 +50,7 @@ type ClusterMember struct {
 	SnapshotAge    int64  `json:"snapshotAgeMs,omitempty"`                  // of its newest snapshot
 	DiskFree       int64  `json:"diskFree,omitempty"`                       // free space for its data
 	DiskTotal      int64  `json:"diskTotal,omitempty"`                      // size of the disk with its data
-	CertExpires    string `json:"certificateExpires,omitempty"`             // when its certificate for other nodes expires; it renews that itself
+	CertExpires    string `json:"certificateExpires,omitempty"`             // when its certificate for other nodes expires; the node replaces it in time
 	APICertExpires string `json:"apiCertificateExpires,omitempty"`          // when the certificate of its API expires; absent without TLS
 	Bus            string `json:"bus,omitempty"`                            // state of its message bus
 }
