@@ -121,3 +121,8 @@ func phase(t *model.Task, early bool) int {
 		model.TypePackages, string(model.BeforeFiles), string(model.BeforeServices), model.TypeServices, string(model.AfterServices), last,
 	}, kind)
 }
+
+// RunsPrograms reports whether one of the tasks executes a file.
+func RunsPrograms(tasks []model.Task) bool {
+	return slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Collection == collectionExecutables })
+}
