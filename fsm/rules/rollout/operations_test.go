@@ -177,16 +177,16 @@ func (f *fleet) lead(move) error {
 	return f.runDuties()
 }
 
-// runDuties is Site.Lead, with a look at the hosts after each step.
+// runDuties is Site.Lead, with a look at the hosts before each step.
 func (f *fleet) runDuties() error {
 	for range 1000 {
+		for _, host := range f.Names {
+			f.noteTurns(host)
+		}
 		_, more, planErr := orchestrate.NewPlanner(f.DB).Step(f.T.Context())
 		idle, err := f.Runner().Step(f.T.Context(), state.NewWatchSet())
 		if err := errors.Join(planErr, err); err != nil {
 			return err
-		}
-		for _, host := range f.Names {
-			f.noteTurns(host)
 		}
 		if f.decided = f.DB.Local(); idle < time.Minute {
 			f.Advance(idle)

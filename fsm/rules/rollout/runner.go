@@ -64,7 +64,7 @@ func (u Runner) Run(ctx context.Context) error {
 }
 
 // Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is nothing to do
-// unless something in ws changes. An error of one rollout does not delay the others.
+// unless something in ws changes. An error of one rollout delays only those that take turns with it.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -73,11 +73,13 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
 	served := map[string]bool{}
+	var unknown []*model.RolloutRow // their commits have failed, but may have begun a wave that the view lacks
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
 	// Hosts are listed before any turn begins, since an action may replace an earlier one on them.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
-		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) {
+		shares := func(other *model.RolloutRow) bool { return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other) }
+		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) || slices.ContainsFunc(unknown, shares) {
 			continue
 		}
 		var wait time.Duration
@@ -90,7 +92,7 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 			continue
 		}
 		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
+			err, unknown = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed)), append(unknown, ro)
 			continue
 		}
 		idle, served[ro.OrgID] = min(idle, wait), wait == 0
