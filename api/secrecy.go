@@ -10,16 +10,17 @@ import (
 )
 
 // checkSecrecy refuses a write that would later show its caller a secret: a link to settings that are hidden from the caller, or
-// a parameter that stops being secret while settings have its key.
+// a parameter that stops being secret while settings have its key. A caller who may see secrets gets a warning about the parameter.
 func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
 	}
 	top := at.grants.role("", "")
-	if !top.May(auth.ReadSecret) {
-		if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
+	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
+		if !top.May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden, "%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
 		}
+		c.addWarnings([]string{key + " stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
 	}
 	_, ofAll := at.grants.groups[at.org.ID]
 	if top == auth.Admin || c.endpoint.copies || len(at.grants.groups) == 1 && ofAll {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -193,5 +194,28 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 	s.play([]exchange{{"PUT", hook, `{"token": "s3cret"}`, 200, ""}})
 	if a := s.act("uwe", "PUT", hook, `{"serverName": "new.example.org"}`); a.status != 200 || !strings.Contains(a.body, "s3cret") {
 		t.Errorf("who sees them moves the webhook: %d %s", a.status, a.body)
+	}
+}
+
+func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	const vault = "/organizations/acme/applications/vault"
+	s.play([]exchange{
+		{"POST", "/organizations/acme/applications/", `{"name": "vault", "parameters": [{"name": "P", "key": "pw", "schema": {"secret": true}}]}`, 201, ""},
+		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret"}`, 201, ""},
+	})
+	for _, c := range []struct {
+		method, path, body string
+		warns              bool
+	}{
+		{"PUT", vault + "/parameters/P", `{"description": "a"}`, false},
+		{"PUT", vault + "/parameters/P?dry_run=true", `{"schema": {"secret": false}}`, true},
+		{"DELETE", vault, "", true},
+	} {
+		a := s.raw(c.method, c.path, c.body)
+		if got := a.header.Get(spec.HeaderWarning); a.status >= 300 || strings.Contains(got, "settings/pw stops being secret") != c.warns {
+			t.Errorf("%s %s: %d, warning %q", c.method, c.path, a.status, got)
+		}
 	}
 }
