@@ -245,17 +245,18 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 // cancelled there. If c replaces such an edit, waves that the write has asked for hold instead. Error: Conflict (one is paused).
 func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts int, asked bool) error {
 	for _, e := range outdated(r, ro, c) {
-		if agents.HeldBack(r, e) == "" || e.Rollout == ro.Key() {
+		other, ok := state.Get[model.RolloutRow](r, e.Rollout)
+		held := agents.HeldBack(r, e) != ""
+		if !ok || other.ID == ro.ID || !held && !other.InWaves() { // a released change gives its place in the wave away
 			continue
 		}
-		other, _ := state.Get[model.RolloutRow](r, e.Rollout) // it holds the change back
 		some, all := corrects(c, e.Keys)
 		switch halt := other.HaltIn(r.Epoch()); {
 		case other.ID == ro.Replaces && (ro.Reverts || other.Halt == model.RolloutStopped && len(other.Carries) == 0): // SetWaves has its waves
 		case all && (asked || hosts == 1):
 		case all:
 			slowDown(ro, other.Waves, hosts)
-		case !some && other.ID != ro.Replaces && (halt == model.RolloutPaused || halt == model.RolloutStopped):
+		case held && !some && other.ID != ro.Replaces && (halt == model.RolloutPaused || halt == model.RolloutStopped):
 			return model.Errorf(model.Conflict, "this write would take rollout %s, which is %s, to hosts that it has not reached: resume, cancel or revert it first", other.ID, halt)
 		default:
 			slowDown(ro, other.Waves, hosts, append(slices.Clip(other.Carries), other.ID)...)

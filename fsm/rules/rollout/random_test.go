@@ -33,7 +33,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 	for seed := range uint64(fixedSeeds) {
 		trySeed(t, seed)
 	}
-	for _, seed := range []uint64{761607315, 3244189987, 2965652202} { // these have found faults
+	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453} { // these have found faults
 		trySeed(t, seed)
 	}
 	if text := os.Getenv("MUSTER_ROLLOUTS"); text != "" {
