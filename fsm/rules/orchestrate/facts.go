@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 const (
@@ -25,10 +27,13 @@ func HasPendingFacts(r state.Reader) bool {
 	return len(state.Keys[model.FactsRow](r, model.PendingFacts)) > 0
 }
 
-// WorkOnFacts plans changed facts until ctx ends or the store fails. wait returns when there may be some.
+// WorkOnFacts plans changed facts until ctx ends or the store fails. wait returns when there may be some. Slow templates delay only their own
+// organization.
 func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) error) error {
+	slow := &limits.Background{}
+	defer slow.Wait()
 	for wait(ctx) == nil {
-		if err := PlanFacts(ctx, s); err != nil {
+		if err := PlanFacts(ctx, s, slow); err != nil {
 			return err
 		}
 		select {
@@ -39,16 +44,29 @@ func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) er
 	return nil
 }
 
-// PlanFacts plans the changed facts of the hosts that are due, each in a commit of its own. Errors are those of the store.
-func PlanFacts(ctx context.Context, s Store) error {
+// PlanFacts plans the changed facts of the hosts that are due, each in a commit of its own. With slow, it leaves organizations that take long
+// to the background. Errors are those of the store.
+func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error) {
 	view, err := s.View(ctx)
 	if err != nil {
 		return err
 	}
-	for _, hostID := range state.Keys[model.FactsRow](view, model.PendingFacts) {
-		if row, ok := state.Get[model.FactsRow](view, hostID); !ok || view.Now().Sub(row.Planned) < factsInterval {
-			continue
+	due := map[string][]string{} // ids of hosts, by organization
+	for _, row := range state.List[model.FactsRow](view, model.PendingFacts) {
+		if view.Now().Sub(row.Planned) >= factsInterval {
+			due[row.OrgID] = append(due[row.OrgID], row.HostID)
 		}
+	}
+	for orgID, hosts := range due {
+		if failure := slow.Do(orgID, func() error { return planFactsOf(ctx, s, hosts) }); !errors.Is(failure, limits.ErrPending) {
+			err = errors.Join(err, failure)
+		}
+	}
+	return err
+}
+
+func planFactsOf(ctx context.Context, s Store, hosts []string) error {
+	for _, hostID := range hosts {
 		err := s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, nil) })
 		if tooLarge := err; model.CodeOf(err) == model.TooLarge {
 			err = s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, tooLarge) })
@@ -68,7 +86,7 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 		return err
 	}
 	old, ok := state.Get[model.FactsRow](tx, hostID)
-	if !ok {
+	if !ok || !old.Pending {
 		return nil
 	}
 	facts := mergedFacts(tx, old)

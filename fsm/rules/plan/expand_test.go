@@ -57,12 +57,12 @@ func (w adapting) report(facts string) {
 		h, _ := state.Get[model.HostRow](tx, w.HostID)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(facts))
 	})
-	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB))
+	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
 }
 
 func (w adapting) aMinuteLater() {
 	w.Advance(time.Minute)
-	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB))
+	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
 }
 
 func (w adapting) set(key, value string) {
