@@ -248,6 +248,7 @@ func TestExpansionKeepsTypesAndTreatsSettingsAsData(t *testing.T) {
 		"files": [{"name": "f", "each": ["/a/b"], "path": "${item}", "content": "${raw}", "verbatim": true}],
 		"resources": [{"collection": "plugin.p", "name": "e", "attributes": {"list": "${more}", "text": "${text}"}},
 			{"collection": "ini", "name": "i", "attributes": {"path": "/i", "key": "k${text}", "value": "${uid}"}},
+			{"collection": "commands", "name": "c", "each": [5], "attributes": {"run": "echo ${HOME}", "check": "true", "environment": {"N": "${item}"}}},
 			{"collection": "sudoers", "name": "s", "each": ["a.b"], "attributes": {"ensure": "absent"}}],
 		"handlers": [{"on": ["text"], "do": [{"action": "restart", "resource": "service://s-${item}"}]}]}`)
 	w.set("text", `"${uid}"`)
@@ -257,7 +258,7 @@ func TestExpansionKeepsTypesAndTreatsSettingsAsData(t *testing.T) {
 	w.ExpectJSON(doc, `"users":[{"groups":["a","b","c"],"name":"u900","system":true,"uid":900}]`,
 		`"packages":[{"name":"p","risky":{"timeout":900},"version":"900"},{"name":"q",`, `"services":[{"enabled":true,"name":"s-b"}]`,
 		`"content":"${raw}","name":"f[_a_b~`, `{"list":["b","c"],"text":"${uid}"}`, `{"key":"k${uid}","path":"/i","value":"900"}`,
-		`"do":[{"action":"restart","resource":"service://s-b"}]`)
+		`{"check":"true","environment":{"N":"5"},"run":"echo ${HOME}"}`, `"do":[{"action":"restart","resource":"service://s-b"}]`)
 }
 
 func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
