@@ -876,7 +876,6 @@ func (c *Client) CreateEnvironment(ctx context.Context, org string, body model.E
 //	GET /organizations/{org}/environments/{env}
 //
 // Options:
-//   - [WithContents]: With format 2, add the content to each file, if it is text. Up to 512 KiB are added.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -890,7 +889,6 @@ func (c *Client) GetEnvironment(ctx context.Context, org string, env string, opt
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
-//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.
 func (c *Client) UpdateEnvironment(ctx context.Context, org string, env string, body model.Environment, opts ...Option) (model.Environment, error) {
 	return result[model.Environment](ctx, c.request("environments.update", "", opts, org, env).json(body))
 }
@@ -1773,6 +1771,7 @@ func (c *Client) CreateApplication(ctx context.Context, org string, body model.A
 //	GET /organizations/{org}/applications/{app}
 //
 // Options:
+//   - [WithContents]: With format 2, add the content to each file, if it is text. Up to 512 KiB are added.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -1786,6 +1785,7 @@ func (c *Client) GetApplication(ctx context.Context, org string, app string, opt
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.
 func (c *Client) UpdateApplication(ctx context.Context, org string, app string, body model.Application, opts ...Option) (model.Application, error) {
 	return result[model.Application](ctx, c.request("applications.update", "", opts, org, app).json(body))
 }
