@@ -1,6 +1,8 @@
 package document
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -114,6 +116,7 @@ const maxInlineBytes = 512 << 10
 // AddContents adds the contents to the files of an application of format 2, as far as they are text and fit.
 func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application) {
 	room := maxInlineBytes
+	doc.Files = slices.Clone(doc.Files) // they are those of the row
 	for i := 0; i < len(doc.Files) && room > 0 && doc.IsTemplate(); i++ {
 		f := &doc.Files[i]
 		if digest := a.Files[f.Name].Content; digest != "" {
