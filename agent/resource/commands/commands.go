@@ -52,7 +52,7 @@ func (c *Collection) run(ctx context.Context, w collection.Command, attribute, s
 		Cwd: w.Directory, Env: w.Environment, User: w.User, Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
 	})
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
-		exit.Stderr = strings.TrimSpace(out.Stdout) + "\n" + out.Stderr
+		exit.Stderr = strings.TrimSpace(out.Stdout) + "\n" + out.Stderr // never empty, so that a step reports the whole error
 		return out, fmt.Errorf("its %s %w", attribute, exit)
 	} else if err != nil {
 		return out, fmt.Errorf("its %s: %w", attribute, err)

@@ -249,7 +249,14 @@ func (e *Editor) RunValidator(ctx context.Context, command []string, candidate s
 
 // Validate returns an error unless a program accepts a content for a file, which is not changed.
 func (e *Editor) Validate(ctx context.Context, command []string, name string, content []byte) error {
-	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error { return e.RunValidator(ctx, command, candidate) })
+	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error {
+		err := e.RunValidator(ctx, command, candidate)
+		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" { // the step would report only the status
+			exit.Stderr = "no output"
+			return fmt.Errorf("%s %w", command[0], exit)
+		}
+		return err
+	})
 }
 
 // Run runs a program and returns its standard output. A status other than 0 is a *resource.ExitError.

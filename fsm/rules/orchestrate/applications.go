@@ -182,6 +182,11 @@ func LockApplication(tx *state.Tx, orgID, appID string, locked bool) error {
 // renameInHandlers updates the handlers of an application after a file was renamed.
 func renameInHandlers(doc *model.Application, was, is string) {
 	for i := range doc.Handlers {
+		for j, on := range doc.Handlers[i].On {
+			if on == "file://"+was {
+				doc.Handlers[i].On[j] = "file://" + is
+			}
+		}
 		for j := range doc.Handlers[i].Do {
 			do := &doc.Handlers[i].Do[j]
 			if kind, name, _ := strings.Cut(do.Resource, "://"); kind == "file" && name == was {
