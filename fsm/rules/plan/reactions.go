@@ -122,7 +122,7 @@ type reacting struct {
 
 // reactions returns those of the current application.
 func (p *planner) reactions() reacting {
-	if p.app.Document.Format != model.Format2 {
+	if p.app == nil || p.app.Document.Format != model.Format2 { // a host may have no application
 		return reacting{}
 	}
 	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.ctx.ID == p.ctx.ID })
