@@ -164,9 +164,9 @@ func definitionEndpoints() map[string]endpoint {
 		t, _ := model.TypeNamed(name)
 		maps.Copy(all, storedEndpoints(t, of))
 	}
-	for _, name := range []string{"selectors.create", "selectors.update", "selectors.delete"} {
+	for _, name := range []string{"roles.create", "roles.update", "roles.delete"} {
 		e := all[name]
-		e.write = checkingSelectors(e.write)
+		e.write = checkingRoles(e.write)
 		all[name] = e
 	}
 	return all

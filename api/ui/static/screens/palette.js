@@ -25,8 +25,8 @@ export function resultURL({ type, name, path }) {
     case "environment":
     case "hostgroup":
       return hostsURL(org, term(type, name));
-    case "selector":
-      return hostsURL(org, term("group", name));
+    case "role":
+      return hostsURL(org, term("role", name));
     case "setting":
       return withQuery(levelAt(org, ...parts.slice(0, -2)).url, { key: name });
     case "file":

@@ -85,7 +85,7 @@ func commandLines(file string) map[string]string {
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "hostgroup", all)
-	nounLines(lines, "selectors", "host selector", all)
+	nounLines(lines, "roles", "host role", all)
 	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
 	nounLines(lines, "webhooks", "notification webhook", all)

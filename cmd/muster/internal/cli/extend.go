@@ -43,8 +43,6 @@ func (n noun) extend(c *command) {
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
 	case "environment":
 		c.alias = "env"
-	case "selector":
-		c.alias = "rule"
 	case "application":
 		c.alias = "app"
 		c.sub = append(c.sub, treeCommand(), collectionCommand())

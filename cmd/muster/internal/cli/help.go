@@ -26,7 +26,7 @@ func helpGroups() map[string][]helpGroup {
 		"muster host": {
 			{"Look", "list show timeline count trend render link orchestrations"},
 			{"Act", "install uninstall reapply run-handler pause resume service package"},
-			{"Describe", "create update edit clone label move delete application platform distribution selector"},
+			{"Describe", "create update edit clone label move delete application platform distribution role"},
 		},
 		"muster cluster": {
 			{"Members", "status token join leave remove transfer-leadership reset-time"},

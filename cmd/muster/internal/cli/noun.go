@@ -25,7 +25,7 @@ type noun struct {
 // nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an environment are
 // subcommands of their owner. Some others are subcommands of a related command.
 func nounCommands() []command {
-	related := []string{"flavor", "invitation", "machine", "quota", "selector", "webhook"}
+	related := []string{"flavor", "invitation", "machine", "quota", "role", "webhook"}
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
@@ -110,7 +110,7 @@ func (n noun) verbs() []command {
 func (n noun) words() (one, many string) {
 	word := cmp.Or(map[string]string{
 		"enrol-token": "enrolment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
-		"notification": "channel", "selector": "saved selector",
+		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
 	one, many = "a "+word, word+"s"
 	if strings.ContainsAny(word[:1], "aeio") {

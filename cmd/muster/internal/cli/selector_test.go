@@ -32,16 +32,16 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 
 func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("host selector create z -q web* --label tier=front")
-	sh.ok("host selector create m -q group:z")
-	sh.ok("host selector create a -q group:m")
+	sh.ok("host role create z -q web* --label tier=front")
+	sh.ok("host role create m -q role:z")
+	sh.ok("host role create a -q role:m")
 	folder := t.TempDir()
 	sh.ok("export " + folder)
 	for _, name := range []string{"a", "m", "z"} {
-		sh.ok("host selector delete " + name)
+		sh.ok("host role delete " + name)
 	}
 	sh.ok("apply -f " + folder)
-	if out := sh.ok("host list group:a label.tier:front -o name"); out != "Dev/web1\n" {
+	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
 }
