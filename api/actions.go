@@ -196,7 +196,7 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 			return err
 		}
 	}
-	return nil
+	return at.mayJoinRoles(r, hosts, a)
 }
 
 // mayAct checks the rights that an action needs beyond changing its host.

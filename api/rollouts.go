@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -173,7 +174,7 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) { // their parameters may no longer hide them
 			return model.Errorf(model.Forbidden, "the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
 		}
-		return at.mayAct(tx.Before(), h, a)
+		return cmp.Or(at.mayAct(tx.Before(), h, a), at.mayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a))
 	}
 	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
 		return nil, err

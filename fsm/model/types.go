@@ -210,7 +210,7 @@ func hostType() Type {
 	return Type{
 		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
 		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "instance"},
+		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "roles", "instance"},
 		Command: Command{
 			Noun: "host", Argument: "HOST", Summary: "Hosts: find them, install applications, and see their history",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
@@ -230,7 +230,7 @@ func hostType() Type {
 func contextType() Type {
 	return Type{
 		Name: "context", Title: "application on host", Owner: "host", Path: "applications", Route: "host.applications", Param: "app", NameField: "application",
-		New: func() any { return &ApplicationContext{} }, Settings: true, Computed: []string{"application", "environment", "host"},
+		New: func() any { return &ApplicationContext{} }, Settings: true, Computed: []string{"application", "environment", "host", "byRole"},
 	}
 }
 

@@ -24,7 +24,7 @@ func (f *seededFleet) expectQuestions(cases map[string]string) {
 func (f *seededFleet) save(name, selector string, labels model.Labels) {
 	f.T.Helper()
 	f.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.Roles().Create(tx, f.Org, f.Org, model.Role{Name: name, Query: selector, Labels: labels}, true))
+		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
 	})
 }
 

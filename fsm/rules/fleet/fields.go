@@ -101,6 +101,7 @@ func single(value func(h *Host) string) valuesFunc {
 
 // field returns what a key means, or an error with a proposal.
 func (q *query) field(key string) (*field, error) {
+	q.noteKey(key)
 	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
 		return f, nil
 	}

@@ -142,7 +142,7 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 	for n, want := range []model.Code{"", model.Invalid} {
 		err := db.Update(t.Context(), func(tx *state.Tx) error {
 			rule := model.Role{Name: fmt.Sprint("rule", n), Query: strings.Repeat(`{name matches "a{999}"} `, 15), Labels: model.Labels{"a": "b"}}
-			_, err := orchestrate.Roles().Create(tx, orgID, orgID, rule, true)
+			_, err := orchestrate.CreateRole(tx, orgID, rule)
 			must(t, err)
 			return new(fleet.Index).Get(tx, orgID).CheckRoles(tx, fleet.FullAccess())
 		})

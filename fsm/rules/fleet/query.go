@@ -34,6 +34,7 @@ type query struct {
 	hosts       []*Host // that the caller may read
 
 	within   []*model.RoleRow // the roles that are being compiled, outermost first
+	keys     *[]string        // collects the keys that are read; nil if nobody asks
 	terms    int
 	work     int // that is left
 	regexps  int // cost of the regular expressions that were compiled
@@ -165,6 +166,9 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 
 // word compiles a pattern of names, or a bare word.
 func (q *query) word(v selector.Value) (predicate, error) {
+	if v.Pattern && v.Text == "*" && q.keys != nil { // no name can escape it
+		return allOf(), nil
+	}
 	if v.Pattern {
 		return q.compareKey(keyName, selector.Equal, v)
 	}
@@ -172,6 +176,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 		return nil, errors.New("a word is empty: give * for all hosts")
 	}
 	q.doubts = unsafe
+	q.noteKey(keyWord)
 	word, id := strings.ToLower(v.Text), strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
@@ -179,9 +184,9 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	}, nil
 }
 
-// role compiles the role with a name.
+// role compiles the role with a name. The hosts of an assigned role are those that have its applications and settings.
 func (q *query) role(name selector.Value) (predicate, error) {
-	if !q.typed() && len(q.within[len(q.within)-1].Document.Labels) > 0 {
+	if !q.typed() && len(q.within[len(q.within)-1].Labels) > 0 {
 		return nil, errors.New("a rule cannot use role:, since others may change that role: repeat its terms")
 	}
 	if !q.access.Read("", "") {
@@ -190,6 +195,9 @@ func (q *query) role(name selector.Value) (predicate, error) {
 	row, err := lookup.ByName[model.RoleRow](q.shared, q.orgID, name.Text)
 	if err != nil {
 		return nil, unknown(keyRole, name.Text, objectNames[model.RoleRow](q, nil))
+	}
+	if q.noteKey(keyRole); row.Assigned {
+		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
 	return q.saved(row)
 }
@@ -201,7 +209,7 @@ func (q *query) saved(row *model.RoleRow) (predicate, error) {
 	q.within = append(q.within, row)
 	defer func() { q.within = q.within[:len(q.within)-1] }()
 	var matches predicate
-	tree, err := selector.Parse(row.Document.Query)
+	tree, err := selector.Parse(row.Query)
 	if err == nil {
 		matches, err = q.compile(tree)
 	}

@@ -32,18 +32,18 @@ type rule struct {
 
 // HasRules reports whether an organization has label rules.
 func HasRules(r state.Reader, orgID string) bool {
-	return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(orgID)), func(s *model.RoleRow) bool { return len(s.Document.Labels) > 0 })
+	return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(orgID)), func(s *model.RoleRow) bool { return len(s.Labels) > 0 })
 }
 
 func readRules(own, shared state.Reader, orgID string) *rules {
 	all, count := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}, 0
 	for _, row := range lookup.All[model.RoleRow](shared, orgID) {
-		if len(row.Document.Labels) == 0 {
+		if len(row.Labels) == 0 {
 			continue
 		}
 		all.query.terms, all.query.work = 0, maxWork
 		matches, err := all.query.saved(row)
-		if count += len(row.Document.Labels); count > maxRuleLabels {
+		if count += len(row.Labels); count > maxRuleLabels {
 			err = errRuleLabels()
 		}
 		if err != nil {
@@ -51,7 +51,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 			all.warnings = append(all.warnings, fmt.Sprintf("the rule %q labels no hosts: %v", row.Name, err))
 			continue
 		}
-		all.list = append(all.list, rule{matches, row.Document.Labels})
+		all.list = append(all.list, rule{matches, row.Labels})
 	}
 	return all
 }
@@ -103,11 +103,13 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 	var broken error
 	labels := 0
 	for _, row := range lookup.All[model.RoleRow](tx, f.orgID) {
-		labels += len(row.Document.Labels)
+		labels += len(row.Labels)
 		old, existed := state.Get[model.RoleRow](f.view, row.ID)
 		written := !existed || old.Version != row.Version
 		if written {
-			if _, err := f.Select(row.Document.Query, access); err != nil {
+			q := f.newQuery(access)
+			q.shared = tx.Untracked() // it may name what the transaction creates
+			if _, err := f.selectWith(q, row.Query); err != nil {
 				return err
 			}
 		}

@@ -165,16 +165,21 @@ func (f *seededFleet) checked(write rulestest.Write) rulestest.Write {
 	}
 }
 
-func TestFleetGroupsAndRules(t *testing.T) {
+func TestFleetRolesAndRules(t *testing.T) {
 	t.Parallel()
-	f, saved := newSeededFleet(t, 10), orchestrate.Roles()
+	f := newSeededFleet(t, 10)
+	id := func(name string) string {
+		row, err := lookup.ByName[model.RoleRow](f.DB.Local(), f.Org, name)
+		f.Must(err)
+		return row.ID
+	}
 	create := func(name, selector string, labels model.Labels) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error {
-			return rulestest.Err(saved.Create(tx, f.Org, f.Org, model.Role{Name: name, Query: selector, Labels: labels}, true))
+			return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
 		})
 	}
 	remove := func(name string) rulestest.Write {
-		return f.checked(func(tx *state.Tx) error { return saved.Delete(tx, f.Org, f.Org, name) })
+		return f.checked(func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, f.Org, id(name)) })
 	}
 	f.Do(create("shop", "app:web env:prod", nil))
 	f.Do(create("north", "role:shop lon", nil))
@@ -185,7 +190,7 @@ func TestFleetGroupsAndRules(t *testing.T) {
 	f.Refused(model.Invalid, "give a selector", create("x", "", nil))
 	f.Refused(model.Invalid, "a rule cannot", create("x", "role:shop", model.Labels{"a": "b"}))
 	f.Refused(model.Invalid, "uses itself", f.checked(func(tx *state.Tx) error {
-		return rulestest.Err(saved.Update(tx, f.Org, f.Org, "shop", []byte(`{"q": "role:north"}`), true))
+		return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id("shop"), []byte(`{"q": "role:north"}`)))
 	}))
 	f.Refused(model.Conflict, "north", remove("shop"))
 

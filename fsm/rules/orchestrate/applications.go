@@ -138,6 +138,9 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first", a.Name, len(hosts)); err != nil {
 		return err
 	}
+	if err := checkNoRoleGives(tx, a); err != nil {
+		return err
+	}
 	if err := checkNotOrchestrated(tx, appID, "application", a.Name); err != nil {
 		return err
 	}

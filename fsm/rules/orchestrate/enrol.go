@@ -203,13 +203,13 @@ func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model
 		if err != nil || h.EnvID() != token.EnvID {
 			return nil, model.Errorf(model.Forbidden, "the host of this enrolment token was deleted or moved: ask for a new one")
 		}
-		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, properties(e.Facts), e.Report)
+		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
 	if !hostNames().MatchString(e.Name) {
 		return nil, model.Errorf(model.Invalid, "the host name %q is invalid: give one of letters, digits, dots and dashes with --name", e.Name)
 	}
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
-	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, properties(e.Facts), e.Report)
+	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)
 	if err != nil || !described || token.TakeOver || !plan.HasSecrets(tx, h) { // after the adoption, which renders the files
 		return h, err
 	}

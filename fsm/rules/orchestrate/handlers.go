@@ -23,7 +23,11 @@ func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write f
 	if len(keys) == 0 {
 		return write()
 	}
-	return withChanges(tx, model.DeferredPlan{OrgID: o.OrgID, Kind: model.DeferredSettings, Owner: o, Keys: keys, Force: t.Force, Unsent: !t.Handlers}, write)
+	err := withChanges(tx, model.DeferredPlan{OrgID: o.OrgID, Kind: model.DeferredSettings, Owner: o, Keys: keys, Force: t.Force, Unsent: !t.Handlers}, write)
+	if err != nil || o.Level != model.LevelRole {
+		return err
+	}
+	return followRoleSettings(tx, o.ID, t)
 }
 
 // hostVariableChanged follows a write that changed what templates read as _host at or below an owner, such as a name. Nothing is sent: the
@@ -55,7 +59,7 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	}
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) {
+	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {
 		return deferPlan(tx, p)
 	}
 	contexts, size := scope.Contexts(), 0

@@ -18,7 +18,7 @@ import (
 func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	for _, w := range tx.WritesByKind() {
 		switch table, _, _ := strings.Cut(w.Kind, "."); table {
-		case "organization", "environment", "host", "hostgroup":
+		case "organization", "environment", "host", "hostgroup", "role":
 			return nil, nil
 		}
 	}

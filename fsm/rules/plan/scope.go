@@ -77,11 +77,14 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	return out
 }
 
-// OwnerIDs returns the ids of the owners of the written settings, and of those that link to them.
+// OwnerIDs returns the ids of the owners of the written settings, of those that link to them, and of the hosts that a role lists.
 func (s *Scope) OwnerIDs() map[string]bool {
 	ids := map[string]bool{}
 	for _, p := range s.places {
 		ids[p.owner.ID] = true
+	}
+	for _, id := range s.Write.HostIDs {
+		ids[id] = true
 	}
 	return ids
 }
@@ -146,6 +149,8 @@ func hostsBelow(r state.Reader, o model.Owner) (int, bool) {
 		if g, ok := state.Get[model.HostgroupRow](r, o.ID); ok {
 			return len(g.Hosts), true
 		}
+	case model.LevelRole:
+		return len(state.Keys[model.MembershipRow](r, model.MembersOf(o.ID))), true
 	}
 	return 1, true
 }
@@ -184,7 +189,7 @@ func contextsFor(r state.Reader, o model.Owner, appID string) []*model.ContextRo
 		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok && ctx.AppID == appID {
 			return []*model.ContextRow{ctx}
 		}
-	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		return state.List[model.ContextRow](r, model.ContextsOfApplication(appID))
 	}
 	return nil
@@ -204,6 +209,8 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 		case model.LevelHostgroup:
 			g, ok := state.Get[model.HostgroupRow](r, o.ID)
 			return ok && slices.Contains(g.Hosts, ctx.HostID)
+		case model.LevelRole:
+			return slices.Contains(lookup.Membership(r, ctx.HostID).Roles, o.ID)
 		}
 		return ctx.ID == o.ID
 	}
@@ -255,6 +262,9 @@ func (s *Scope) Affects(hostID string, differ bool) bool {
 func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
 		return false
+	}
+	if _, listed := slices.BinarySearch(s.Write.HostIDs, hostID); listed || s.Write.ManyHosts {
+		return true
 	}
 	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)), func(ctx *model.ContextRow) bool {
 		return s.Write.Kind == model.DeferredApplication && ctx.AppID == s.Write.AppID || len(s.keys(ctx, differ)) > 0

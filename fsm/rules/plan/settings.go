@@ -27,15 +27,17 @@ func (s *Scope) Readers() []string {
 	keys = slices.Compact(keys)
 	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
 		app, ok := state.Get[model.ApplicationRow](s.after, id)
-		if ok && app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(s.after, app).uses.Reads) {
-			return false
-		}
-		if ok && slices.ContainsFunc(keys, entryUses(s.after, app.Document.Entries...).Reads) {
-			return false
-		}
-		return !ok || !slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
-			return freemarker.MayUse(string(storedContent(s.after, app, f.Name)), keys...) && mayRead(s.after, app, f, keys)
-		})
+		return !ok || !readsAny(s.after, app, keys)
+	})
+}
+
+// readsAny reports whether the templates of an application may read one of some keys.
+func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
+	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
+		return true
+	}
+	return slices.ContainsFunc(keys, entryUses(r, app.Document.Entries...).Reads) || slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+		return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
 	})
 }
 
@@ -50,7 +52,7 @@ func installedBelow(r state.Reader, o model.Owner) (apps []string) {
 		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
 			apps = append(apps, ctx.AppID)
 		}
-	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
 			if len(state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))) > 0 {
 				apps = append(apps, id)

@@ -10,11 +10,11 @@ import { WriteDialog } from "../parts/write.js";
 export default function SaveView({ org, q, onClose }) {
   const [name, setName] = useState("");
   const request = name ? { method: "POST", path: orgPath(org, "roles", ""), body: { name, q } } : null;
-  const group = term("role", name || "NAME");
+  const role = term("role", name || "NAME");
   return html`
     <${WriteDialog} title="Save view" request=${request} command=${command("host", "role", "create", name, { q, org })} onClose=${onClose}
-      onDone=${() => setParams({ q: group })}>
-      <${Field} label="Name" help="Everybody in the organization can then use ${group} in queries." value=${name} onInput=${setName} />
+      onDone=${() => setParams({ q: role })}>
+      <${Field} label="Name" help="Everybody in the organization can then use ${role} in queries." value=${name} onInput=${setName} />
       <code>${q}</code>
     <//>
   `;

@@ -125,7 +125,7 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 
 // onSelection prints the plan of an action on the hosts that -q selects, and begins it on exactly these hosts.
 func (s *session) onSelection(action string, complete actionFunc) (err error) {
-	for _, flag := range []string{"host", "hostgroup", "platform", "distribution", "no-handlers", "property"} {
+	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
 		if s.cmd.Flags().Changed(flag) {
 			return usagef("give -q or --%s, not both", flag)
 		}
