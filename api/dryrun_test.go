@@ -61,7 +61,7 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 		{"POST", inAcme + "/jobs/", `{"name": "nightly", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
 	})
 	for _, level := range []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all"} {
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts"} {
 		s.do("POST", level+"/settings/", `{"key": "port", "value": "81"}`)
 	}
 	seeded := s.seedInventory()

@@ -90,7 +90,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 		{"POST", o + "/orchestrations/roll/handlers/", `{"name": "reload", "triggers": ["port"]}`, 201, ""},
 	})
 	for _, owner := range []string{o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
-		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all"} {
+		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
 		s.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", `{"key": "port", "value": "8080"}`, 201, ""}})
 	}
 	for _, kit := range []string{o + "/platforms/cloud", o + "/distributions/os"} {

@@ -120,6 +120,11 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 	return f.trees(ctx, o)
 }
 
+// onlyByRole reports whether an object is an application on a host of which its roles say everything.
+func onlyByRole(o *Object) bool {
+	return o.Doc.Get("byRole") == true && len(order(o.Doc, "settings"))+len(order(o.Doc, "services")) == 0
+}
+
 // subtree reads an object and everything in it, and returns the objects in the order of creation.
 func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	var below []*Object
@@ -134,7 +139,7 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	for i, sub := range below {
 		g.Go(func() (err error) {
-			if err = f.show(ctx, sub); err == nil {
+			if err = f.show(ctx, sub); err == nil && !onlyByRole(sub) {
 				all[i], err = f.subtree(ctx, sub)
 			}
 			return err

@@ -53,7 +53,7 @@ func settingsAt(level string) string {
 	return map[string]string{
 		"": "", "organization": "", "environment": " -E e", "host": " -E e --host h", "context": " -E e --host h --application a",
 		"platformcontext": " -E e --host h --platform p", "distributioncontext": " -E e --host h --distribution d",
-		"platform": " --platform p", "distribution": " --distribution d", "application": " --application a", "hostgroup": " --hostgroup g",
+		"platform": " --platform p", "distribution": " --distribution d", "application": " --application a", "hostgroup": " --hostgroup g", "role": " --role r",
 	}[level]
 }
 
@@ -114,7 +114,7 @@ func commandLines(file string) map[string]string {
 			lines[level+kind+".list"] = "muster log " + kind + flags
 		}
 	}
-	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution"} {
+	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution", "role"} {
 		settingLines(lines, "settings.", "@"+level, settingsAt(level))
 		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)
