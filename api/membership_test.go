@@ -31,7 +31,8 @@ func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 		{"PUT", dev + "/hosts/web1", `{"labels": {"plain": "yes"}}`, 200, `"roles":["plain"]`},
 		{"POST", dev + "/enroltokens/", `{"labels": {"plain": "yes"}}`, 201, ""},
 		{"GET", inAcme + "/roles/", "", 200, "vault"},
-		{"GET", dev + "/hosts/safe/explanations/", "", 200, "roles/vault"},
+		{"GET", dev + "/hosts/safe/explanations/", "", 200, ""},
+		{"GET", dev + "/hosts/web1/explanations/", "", 200, "roles/plain"},
 	} {
 		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
 			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)

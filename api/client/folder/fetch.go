@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -147,8 +148,11 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	}
 	err := g.Wait()
 	out := []*Object{o}
-	for _, list := range all {
+	for i, list := range all {
 		out = append(out, list...)
+		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil { // it was left to its roles
+			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool { return name == below[i].name }))
+		}
 	}
 	return out, err
 }
