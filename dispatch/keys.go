@@ -13,7 +13,7 @@ import (
 
 // foreignKeyProblem is shown for an agent that would refuse every order.
 const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, as after a restore without the newest cluster key: " +
-	"run muster cluster key import on the nodes, or muster machine reenrol"
+	"restore with the newest exported keys, or run muster machine reenrol"
 
 // keysFor returns the keys for the messages between an agent and its organization.
 func keysFor(r state.Reader, a *model.Agent) (wire.Orchestrator, error) {

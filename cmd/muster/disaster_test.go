@@ -154,6 +154,12 @@ parameters:
 	id := first.status(first.passwordFile()).Cluster
 	d.run(first, asFormerAdministrator+d.backUp)
 
+	// The agents get keys that the snapshot lacks, and only the keys are exported again.
+	_, export, _ := strings.Cut(d.backUp, "\n")
+	file := strings.Fields(export)[4]
+	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster organization key rotate acme; muster setting set round rotated\nrm "+file+"\n"+export)
+	have("s3cret rotated", "web0", "web1", "web2")
+
 	lose()
 	first, _ = d.startNodes("the secret of the second cluster")
 	if out := d.run(first, d.restore); !strings.Contains(out, "does not open the snapshots that this cluster saves") {

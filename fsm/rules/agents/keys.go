@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/seal"
 )
 
 // Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be missing from a
@@ -22,6 +23,9 @@ import (
 // maxSealingKeys bounds the keys that a message of an agent is tried with. An agent with an older one repeats its messages after it
 // has got the current keys.
 const maxSealingKeys = 8
+
+// maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it overflow.
+const maxLostRotations = 1 << 20
 
 // Keys are the keys with which an organization talks to its agents.
 type Keys struct {
@@ -58,6 +62,9 @@ func (k Keys) SigningKeyOf(r state.Reader, keys model.OrgPublicKeys) ed25519.Pri
 }
 
 func (k Keys) secretOf(r state.Reader, keys model.OrgPublicKeys) []byte {
+	if keys.Generation > k.Public.Generation+maxLostRotations {
+		return nil
+	}
 	for _, secret := range slices.Concat(k.row.Secrets, state.DeriveSecrets(r, k.row.Seed)) {
 		if bytes.Equal(signingKey(secret, keys.Generation).Public().(ed25519.PublicKey), keys.Signing) {
 			return secret
@@ -124,6 +131,37 @@ func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error
 	row, _ := state.Edit[model.OrgKey](tx, orgID)
 	row.Secrets = withFirst(row.Secrets, secret)
 	return putGeneration(tx, row, trusted.Generation+1)
+}
+
+// organizationsPerCommit bounds a commit of RememberSecrets.
+const organizationsPerCommit = 50
+
+// RememberSecrets lets all organizations in view recognize the signing keys that were derived from the keys of another cluster. A restore
+// needs that if that cluster rotated its keys after the snapshot. The cluster keys themselves are not stored.
+func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *seal.Keyring) error {
+	for batch := range slices.Chunk(state.Keys[model.OrganizationRow](view, model.AllOrganizations), organizationsPerCommit) {
+		err := db.Update(ctx, func(tx *state.Tx) error {
+			for _, orgID := range batch {
+				row, ok := state.Edit[model.OrgKey](tx, orgID)
+				if !ok {
+					continue
+				}
+				current := row.Secrets[0]
+				for _, k := range ring.Keys() {
+					row.Secrets = withFirst(row.Secrets, k.Derive(row.Seed))
+				}
+				row.Secrets = withFirst(row.Secrets, current)
+				if err := state.Put(tx, row); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // RecordKeys records which keys of its organization an agent trusts, and the agent's sealing key if its serial is higher than the

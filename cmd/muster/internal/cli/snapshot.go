@@ -115,9 +115,6 @@ func restoreSnapshot(s *session) error {
 		keys = ring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
 	}
-	if ring != nil && !ring.Has(st.Key.ID) {
-		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes", s.text("key-file"))
-	}
 	f, _, err := openSnapshot(s.args[0])
 	if err != nil {
 		return err
@@ -129,6 +126,10 @@ func restoreSnapshot(s *session) error {
 	m.end()
 	if err != nil {
 		return err
+	}
+	s.note("the snapshot was restored; users and passwords are now those of the snapshot")
+	if ring != nil && !ring.Has(st.Key.ID) {
+		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes", s.text("key-file"))
 	}
 	return errors.Join(s.printSummary(sum, false), s.notePausedRollouts(response.Bytes()))
 }

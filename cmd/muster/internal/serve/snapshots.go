@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 )
 
 // snapshotAPI implements api.Snapshots.
@@ -30,5 +31,11 @@ func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.R
 	if err != nil {
 		return model.Errorf(model.Invalid, "the file of cluster keys: %v; nothing was changed", err)
 	}
-	return s.n.RestoreSealed(ctx, r, ring)
+	if err := s.n.RestoreSealed(ctx, r, ring); err != nil {
+		return err
+	}
+	if err := agents.RememberSecrets(ctx, s.n, s.n.Local(), ring); err != nil {
+		return model.Errorf(model.Unknown, "the snapshot was restored, but agents with newer keys may not return: restore it again: %v", err)
+	}
+	return nil
 }
