@@ -79,11 +79,11 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 	r.dir = filepath.Join(o.State, "standalone", archive.FileName(r.app.Name, ".d"))
 	if !o.DryRun {
-		lock, err := lockState(r.dir)
+		unlock, err := lockState(r.dir)
 		if err != nil {
 			return r.summary, err
 		}
-		defer lock.Close()
+		defer unlock()
 	}
 	if r.history, r.stored, err = readHistory(r.dir); err != nil {
 		return r.summary, err
@@ -109,10 +109,10 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	return r.summary, err
 }
 
-// lockState creates the directory of an application, and excludes other runs of all applications until the result is closed.
-func lockState(dir string) (io.Closer, error) {
+// lockState creates the directory of an application, and excludes other runs of all applications until unlock is called.
+func lockState(dir string) (unlock func(), err error) {
 	// Below another root, the directories above the state may be resources or lie above some.
-	err := errors.Join(os.MkdirAll(filepath.Join(dir, "../../.."), 0o755), os.MkdirAll(dir, 0o700))
+	err = errors.Join(os.MkdirAll(filepath.Join(dir, "../../.."), 0o755), os.MkdirAll(dir, 0o700))
 	if err != nil {
 		return nil, fmt.Errorf("the state directory cannot be created; name another with --state: %w", err)
 	}
@@ -124,7 +124,10 @@ func lockState(dir string) (io.Closer, error) {
 		_ = lock.Close()
 		return nil, fmt.Errorf("another muster-agent apply is using %s; wait until it ends: %w", lock.Name(), err)
 	}
-	return lock, nil
+	return func() {
+		_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN) // a forked child keeps the lock of a closed file until it executes its program
+		_ = lock.Close()
+	}, nil
 }
 
 func (r *run) content(digest string) ([]byte, error) {
