@@ -151,7 +151,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 	f.Set(f.environment("staging"), model.Setting{Key: "port", Value: rulestest.Value("4"), Schema: rulestest.Value(`{"type": "integer", "final": true}`)})
 	f.expect(map[string]string{
 		"setting.port:8443": "0", "setting.port:1": "1", "setting.port:2": "2", "setting.port:3": "3", "setting.port:4": "49", "setting.port:80": "5678",
-		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostrole:g": "2",
+		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2",
 	})
 }
 
