@@ -19,6 +19,7 @@ import (
 // tried has the bodies for dry runs, by route name, or by name and level. Each would change
 // something. Routes without a body are missing.
 var tried = map[string]string{
+	"sites.apply":    `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,

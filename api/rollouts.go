@@ -111,7 +111,7 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 
 // beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
 func (c *call) beginRollout(tx *state.Tx, at scope) error {
-	if at.org == nil || c.rollout != nil {
+	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
 	}
 	waves, err := c.waves(tx.Before(), at)
@@ -121,6 +121,9 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	if c.adoption != nil {
 		ro.Title = "Adopt " + c.adoption.Resource
+	}
+	if ro.Site = c.site; c.site != "" {
+		ro.Title = "Apply site " + c.site
 	}
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if begun {

@@ -13,6 +13,7 @@ const (
 	DeferredSettings    DeferredKind = "settings"    // settings changed: files are written and handlers run where effective values differ
 	DeferredApplication DeferredKind = "application" // an application was edited: its hosts get the differences
 	DeferredRole        DeferredKind = "role"        // a role was written: hosts join and leave it
+	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
 )
 
 // DeferredPlan is a write that affects too many hosts to plan their changes in its own transaction. It is immutable: a duty of
@@ -37,6 +38,24 @@ type DeferredPlan struct {
 	ManyHosts bool         `json:"manyHosts,omitempty"` // they are too many to list
 	Undo      []byte       `json:"undo,omitempty"`
 	Content   string       `json:"content,omitempty"` // digest of the undo, if it is too long for a row
+
+	Site     string      `json:"site,omitempty"`     // name of the site
+	Settings []OwnerKeys `json:"settings,omitempty"` // that the site wrote
+	AppIDs   []string    `json:"appIds,omitempty"`   // of the applications that the site edited
+}
+
+// OwnerKeys names settings of one owner.
+type OwnerKeys struct {
+	Owner Owner    `json:"owner"`
+	Keys  []string `json:"keys"`
+}
+
+// Edited returns the ids of the applications that the write edited.
+func (p *DeferredPlan) Edited() []string {
+	if p.Kind == DeferredApplication {
+		return []string{p.AppID}
+	}
+	return p.AppIDs
 }
 
 // Table names the table of deferred plans.

@@ -267,7 +267,7 @@ func orchestrationType() Type {
 		New: func() any { return &Orchestration{} },
 		Command: Command{
 			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations over host groups, as stored definitions; they cannot be run yet",
-			Example: "  muster orchestration create roll -f roll.yaml -O acme\n  muster orchestration clone roll roll2",
+			Example: "  muster hostgroup orchestration create roll -f roll.yaml -O acme\n  muster hostgroup orchestration clone roll roll2",
 			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
 		},
@@ -280,7 +280,7 @@ func orchestrationHandlerType() Type {
 		NameField: "name", New: func() any { return &OrchestrationHandler{} }, Embedded: true,
 		Command: Command{
 			Noun: "handler", Argument: "HANDLER", Summary: "Settings that trigger an orchestration",
-			Example: "  muster orchestration handler create on-port --orchestration roll -f handler.yaml",
+			Example: "  muster hostgroup orchestration handler create on-port --orchestration roll -f handler.yaml",
 			Columns: []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
 			Flags:   []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
 		},

@@ -154,7 +154,9 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	if err != nil {
 		return err
 	}
-	if err := checkNotOfRole(tx, ctx); err != nil {
+	if err := checkNotOfRole(tx, ctx); err != nil && !ctx.ByRole && collectedBy(tx).active {
+		return leaveToRoles(tx, ctx)
+	} else if err != nil {
 		return err
 	}
 	if err := uninstall(tx, ctx, t); err != nil || !ctx.ByRole {

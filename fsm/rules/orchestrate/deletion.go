@@ -63,7 +63,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, string(model.LevelEnvironment), &model.EnrolToken{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
-	add(false, org, &model.MachineTimeline{})
+	add(false, org, &model.MachineTimeline{}, &model.SiteRow{})
 	add(false, org, deferred, &model.RolloutRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})

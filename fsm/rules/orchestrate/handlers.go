@@ -53,10 +53,18 @@ func deferring(tx *state.Tx) *bool {
 
 // withChanges runs write and queues the resulting changes on hosts, or creates the deferred plan p.
 func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
+	if collect(tx, p) {
+		return write()
+	}
 	before := tx.Snapshot()
 	if err := write(); err != nil {
 		return err
 	}
+	return planChanges(tx, before, p)
+}
+
+// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p.
+func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
 	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {

@@ -126,3 +126,44 @@ func phase(t *model.Task, early bool) int {
 func RunsPrograms(tasks []model.Task) bool {
 	return slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Collection == collectionExecutables })
 }
+
+// JoinTasks is MergeTasks for lists that may have tasks of several applications. The applications keep the order in which they first appear.
+// A failed expansion is dropped if a later list has tasks of its application.
+func JoinTasks(lists ...[]model.Task) (out []model.Task) {
+	var names []string
+	byApp := map[string][][]model.Task{}
+	for _, list := range lists {
+		for from, to := 0, 0; from < len(list); from = to {
+			name := list[from].Origin.Application
+			for to < len(list) && list[to].Origin.Application == name {
+				to++
+			}
+			if byApp[name] == nil {
+				names = append(names, name)
+			}
+			earlier := slices.DeleteFunc(byApp[name], func(l []model.Task) bool { return len(l) == 1 && l[0].Collection == collectionApplications })
+			byApp[name] = append(earlier, movedTasks(list[from:to], 0, -from))
+		}
+	}
+	for _, name := range names {
+		tasks := byApp[name][0]
+		if len(byApp[name]) > 1 {
+			tasks = MergeTasks(byApp[name]...)
+		}
+		out = append(out, movedTasks(tasks, len(out), len(out))...)
+	}
+	return out
+}
+
+// movedTasks returns pending copies of tasks that are numbered from first. Their references to other tasks move by an offset.
+func movedTasks(tasks []model.Task, first, offset int) []model.Task {
+	out := make([]model.Task, len(tasks))
+	for i, t := range tasks {
+		out[i] = resetTask(t, first+i)
+		out[i].Restart = slices.Clone(t.Restart)
+		for j := range t.Restart {
+			out[i].Restart[j] += offset
+		}
+	}
+	return out
+}

@@ -30,6 +30,9 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 	if write.Kind == model.DeferredSettings {
 		s.places = placesOf(write.Owner, write.Keys, before, after)
 	}
+	for _, written := range write.Settings {
+		s.places = append(s.places, placesOf(written.Owner, written.Keys, before, after)...)
+	}
 	return s
 }
 
@@ -119,8 +122,8 @@ func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
 
 // Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
 func (s *Scope) Size() (n int) {
-	if s.Write.Kind == model.DeferredApplication {
-		return len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
+	for _, id := range s.Write.Edited() {
+		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
 	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		below, bounded := hostsBelow(s.after, o)
@@ -157,10 +160,10 @@ func hostsBelow(r state.Reader, o model.Owner) (int, bool) {
 
 // Contexts returns the contexts that the write may affect, by host and order of installation.
 func (s *Scope) Contexts() []*model.ContextRow {
-	if s.Write.Kind == model.DeferredApplication {
-		return sortContexts(state.List[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
-	}
 	var out []*model.ContextRow
+	for _, id := range s.Write.Edited() {
+		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
+	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		for _, ctx := range contextsFor(s.after, o, app.ID) {
 			if s.within(o, ctx) {
@@ -267,7 +270,7 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 		return true
 	}
 	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)), func(ctx *model.ContextRow) bool {
-		return s.Write.Kind == model.DeferredApplication && ctx.AppID == s.Write.AppID || len(s.keys(ctx, differ)) > 0
+		return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
 	})
 }
 
@@ -282,17 +285,15 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if s.Write.Unsent {
 		return Draft{Compare: len(s.keys(ctx, false)) > 0}
 	}
-	if s.Write.Kind == model.DeferredSettings {
+	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)
-	}
-	if ctx.AppID != s.Write.AppID {
-		return Draft{}
 	}
 	was, p := newPlanner(s.before, ctx), newPlanner(r, ctx)
 	if was == nil || p == nil {
 		return Draft{}
 	}
-	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: changedDefaults(was, p), all: s.Write.Force}.draft()
+	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(was, p), s.keys(ctx, true)...))))
+	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
 	d.Compare = was.app.Document.Format == model.Format2 && p.holdsFacts()
 	return d
 }
