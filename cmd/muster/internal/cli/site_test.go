@@ -276,7 +276,8 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	e := exported{sh, filepath.Join(sh.dir, "new")}
-	e.ok("init " + e.folder)
+	e.ok("init -O other " + e.folder)
+	e.edit("muster.yaml", `organization: "other"`, "organization: acme")
 	e.expect("init "+e.folder, exitConflict, "exists already")
 	e.expect("validate "+e.folder, exitDone, "site new is valid")
 	e.ok("host label Dev/web1 role=example")
