@@ -36,7 +36,11 @@ function addRole(org) {
     fields,
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
     command: ({ name, q, applications = [], labels = [], description }) =>
-      command("host", "role", "create", name, ...applications.map((install) => ({ install })), ...labels.map((label) => ({ label })), { q, description, org }),
+      command("host", "role", "create", name, ...applications.map((install) => ({ install })), ...labels.map((label) => ({ label })), {
+        q,
+        description,
+        org,
+      }),
   });
 }
 
