@@ -3421,6 +3421,25 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 	return result[model.Rollout](ctx, c.request("rollouts.start", "", opts, org).json(body))
 }
 
+// ApplySite runs the writes of a site folder as one transaction, with one rollout and one change for each host.
+//
+//	POST /organizations/{org}/_apply
+//
+// Options:
+//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that gets the change first, and alone.
+func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrites, opts ...Option) (model.Site, error) {
+	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
+}
+
+// ListSites returns what the writes of each site folder have created.
+//
+//	GET /organizations/{org}/sites
+func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]model.Site, error) {
+	return items[model.Site](ctx, c.request("sites.list", "", opts, org))
+}
+
 // ListActions returns the actions that rollouts and jobs can run on hosts.
 //
 //	GET /organizations/{org}/actions
