@@ -52,6 +52,9 @@ func TestSecretThatComesLaterIsRefusedForRoleOfNames(t *testing.T) {
 		{"POST", inAcme + "/roles/webs/settings/", secretToken, 409, why},
 		{"POST", inAcme + "/applications/base/parameters/", `{"name": "p", "key": "p", "schema": {"secret": true}}`, 409, why},
 		{"POST", inAcme + "/applications/", `{"name": "other", "parameters": [{"name": "pin", "key": "pin", "schema": {"secret": true}}]}`, 409, why},
+		{"PUT", inAcme + "/roles/webs/settings/", `{"newOrUpdatedSettings": [{"key": "pin", "value": "2"}]}`, 200, ""},
+		{"GET", inAcme + "/hosts/?q=setting.pin:2", "", 200, `"name":"web1"`},
+		{"DELETE", inAcme + "/roles/webs/settings/pin", "", 204, ""},
 		{"DELETE", inAcme + "/roles/webs", "", 204, ""},
 		{"GET", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 404, ""},
 	})

@@ -32,7 +32,7 @@ type SiteRow struct {
 }
 
 // Table names the table of sites.
-func (*SiteRow) Table() string { return "site" }
+func (*SiteRow) Table() string { return "sitefolder" }
 
 // Key returns the organization's id and the name.
 func (s *SiteRow) Key() string { return s.OrgID + "/" + s.Name }
