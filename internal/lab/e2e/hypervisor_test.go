@@ -120,7 +120,7 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	anna.refused("setting set image "+secret+" --host web1", "only a distribution")
 	anna.refused("setting set libvirt.connectUrl lxc:///system --host web1", "only an administrator of the site")
 
-	r.run("group add admin anna --environment=")
+	r.run("group add admin anna --no-environment")
 	anna.refused("platform create mine --driver libvirt", "only an administrator of the site")
 	anna.refused("file upload libvirt.domain.fmt "+password+" --platform vms", "only an administrator of the site")
 	anna.run("setting set image " + secret + " --distribution os")
