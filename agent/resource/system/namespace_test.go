@@ -60,7 +60,7 @@ func TestMountBelowDirectoryOfUserFollowsNoLink(t *testing.T) {
 	h := newHost(t, sys.Options{})
 	installed := h.Install(t, "mounts", "x", data+`noexec"}`)
 	h.Install(t, "mounts", "x", data+`nodev"}`)
-	expect(t, `findmnt -no VFS-OPTIONS /run/db/15/data; findmnt -lno TARGET -t ext4 | grep ^/run`, "rw,nodev,relatime\n/run/db/15/data")
+	expect(t, `findmnt -no VFS-OPTIONS /run/db/15/data; findmnt -lno TARGET -t ext4 | grep ^/run/db`, "rw,nodev,relatime\n/run/db/15/data")
 	m, err := sys.New(sys.Options{})
 	if err == nil {
 		err = m.Chown("/run/db/15/data", 70, 70)
