@@ -34,13 +34,13 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 			return
 		case <-n.leaderClosed:
 		}
-		addr, id := n.raft.LeaderWithID()
+		_, id := n.raft.LeaderWithID()
 		if id == "" || id == n.serverID() {
 			continue
 		}
 		// A process that ends may close its connections before its port.
 		for wait := 10 * time.Millisecond; wait < 200*time.Millisecond; wait *= 2 {
-			if n.refused(ctx, string(addr)) {
+			if n.refused(ctx, id) {
 				n.electEarly(ctx, nameOf(id))
 				break
 			}
@@ -52,10 +52,10 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 }
 
 // refused reports whether a member refuses connections at all its addresses.
-func (n *Node) refused(ctx context.Context, addr string) bool {
+func (n *Node) refused(ctx context.Context, id raft.ServerID) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
-	_, addrs := n.locate(addr)
+	addrs := n.locate(id)
 	for _, a := range addrs {
 		if !n.mux.Refused(ctx, a) {
 			return false

@@ -212,22 +212,22 @@ func (n *Node) announceAddress(ctx context.Context) {
 	}
 }
 
-// locate returns the server that has an address in raft's configuration, and where it may be now: until
-// there is a leader, the configuration has the old addresses of members that have moved.
-func (n *Node) locate(addr string) (id raft.ServerID, addrs []string) {
+// locate returns where a server of raft's configuration may be now: until there is a leader, the configuration has
+// the old addresses of members that have moved.
+func (n *Node) locate(id raft.ServerID) []string {
 	if !n.authorizing.Load() { // raft is still starting
-		return "", nil
+		return nil
 	}
 	for _, s := range n.servers() {
-		now := n.peers.get(nameOf(s.ID)).Cluster
-		if string(s.Address) == addr && now != "" && now != addr {
-			return s.ID, []string{now, addr}
+		if s.ID != id {
+			continue
 		}
-		if string(s.Address) == addr || now == addr {
-			return s.ID, []string{addr}
+		if now := n.peers.get(nameOf(id)).Cluster; now != "" && now != string(s.Address) {
+			return []string{now, string(s.Address)}
 		}
+		return []string{string(s.Address)}
 	}
-	return "", nil
+	return nil
 }
 
 // joinGossip contacts all members that this node's gossip does not know yet.

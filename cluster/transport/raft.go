@@ -30,9 +30,8 @@ type RaftOptions struct {
 	Done      <-chan struct{} // closed when the node stops
 	Log       hclog.Logger
 
-	// Locate returns the server that has an address in raft's configuration, and the addresses at which it may be
-	// now.
-	Locate func(addr string) (id raft.ServerID, addrs []string)
+	// Locate returns the addresses at which a server of raft's configuration may be now.
+	Locate func(id raft.ServerID) []string
 	// Stalled reports whether this node must not act as a leader, because its log is stuck.
 	Stalled func() bool
 	// WaitForEntry waits until the log has an entry after index, and reports whether that happened within the
@@ -66,9 +65,23 @@ var errStalled = errors.New("this node's log is stuck, so it must not act as a l
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}, MaxPool: 3, Timeout: 5 * time.Second, Logger: o.Log,
+		ServerAddressProvider: byID{},
 	})
 	inner.TimeoutScale = 4 << 20 // bytes of a snapshot for each timeout, so that a peer which no longer reads is noticed
 	return newRaft(inner, o)
+}
+
+// byID makes raft dial and pool connections by the id of their server. With addresses, the replication to a removed server
+// could reach its successor at the same address, and a second snapshot would delete entries that the successor has committed.
+type byID struct{}
+
+func (byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
+	return raft.ServerAddress(id), nil
+}
+
+// EncodePeer returns the address itself, where raft's transport would return what byID gives.
+func (*RaftTransport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
+	return []byte(addr)
 }
 
 func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
@@ -220,18 +233,19 @@ type streamLayer struct {
 	net.Listener
 	mux       *Mux
 	advertise address
-	locate    func(addr string) (id raft.ServerID, addrs []string)
+	locate    func(id raft.ServerID) []string
 }
 
 // Addr returns the advertised address, which raft sends to other nodes.
 func (s *streamLayer) Addr() net.Addr { return s.advertise }
 
-// Dial opens a raft connection to the server that has this address in raft's configuration, wherever it is now. It
+// Dial opens a raft connection to the server whose id byID has given, wherever it is now. It
 // refuses other nodes, also one with the same name: raft would count their votes and acknowledgements as that server's.
-func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	id, addrs := s.locate(string(addr))
+func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	id := raft.ServerID(server)
+	addrs := s.locate(id)
 	var c net.Conn
-	err := fmt.Errorf("no member has the address %s", addr)
+	err := fmt.Errorf("%s is no member", id)
 	for i := 0; i < len(addrs) && err != nil; i++ {
 		c, err = s.dialNode(addrs[i], id, timeout/time.Duration(len(addrs)))
 	}

@@ -253,10 +253,9 @@ func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *
 func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	ca := authority(t)
 	a, b, c := node(t, ca, "alfa", transport.Options{}), node(t, ca, "bravo", transport.Options{}), node(t, ca, "charlie", transport.Options{})
-	at := map[string][]string{"moved": {c.Addr().String(), b.Addr().String()}, "taken": {c.Addr().String()}, "emptied": {b.Addr().String()}}
-	ids := map[string]raft.ServerID{"moved": "bravo/1", "taken": "bravo/1", "emptied": "bravo/0"}
+	at := map[raft.ServerID][]string{"bravo/1": {c.Addr().String(), b.Addr().String()}, "delta/1": {c.Addr().String()}, "bravo/0": {b.Addr().String()}}
 	tr := transport.NewRaft(a, transport.RaftOptions{
-		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(addr string) (raft.ServerID, []string) { return ids[addr], at[addr] },
+		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(id raft.ServerID) []string { return at[id] },
 	})
 	t.Cleanup(func() { _ = tr.Close() })
 	peer := transport.NewRaft(b, transport.RaftOptions{Advertise: "bravo.example:8001", Log: hclog.NewNullLogger()})
@@ -266,13 +265,15 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 			q.Respond(&raft.RequestVoteResponse{Granted: true}, nil)
 		}
 	}()
-	for addr, want := range map[string]string{
-		"moved": "", "taken": "is the address of charlie/1, not of bravo/1", "emptied": "of bravo/1, not of bravo/0", "unknown": "no member has the address",
+	// All have one address in raft's configuration. The connection to the first one is pooled, and must serve no other.
+	for _, c := range [][2]string{
+		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"}, {"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is no member"},
 	} {
 		var vote raft.RequestVoteResponse
-		err := tr.RequestVote("bravo", raft.ServerAddress(addr), &raft.RequestVoteRequest{}, &vote)
+		id, want := raft.ServerID(c[0]), c[1]
+		err := tr.RequestVote(id, raft.ServerAddress(b.Addr().String()), &raft.RequestVoteRequest{}, &vote)
 		if vote.Granted != (want == "") || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-			t.Errorf("%s: granted %t, %v", addr, vote.Granted, err)
+			t.Errorf("%s: granted %t, %v", id, vote.Granted, err)
 		}
 	}
 }
