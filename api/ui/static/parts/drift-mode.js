@@ -25,6 +25,7 @@ export function editDriftMode(name, path, flags) {
     pick: ({ drift = "", driftAttempts, driftWait }) => ({ drift, driftAttempts, driftWait }),
     toRequest: ({ drift = "", driftAttempts = 0, driftWait = 0 }) => ({ body: { drift, driftAttempts, driftWait } }),
     command: ({ drift, driftAttempts, driftWait }) =>
-      command("drift", "mode", drift || "inherit", { attempts: driftAttempts, backoff: driftWait && `${driftWait}s` }, flags) + noEnvironment,
+      command("drift", "mode", drift || "inherit", { attempts: driftAttempts, backoff: driftWait && `${driftWait}s` }, flags) +
+      noEnvironment,
   });
 }

@@ -27,7 +27,9 @@ async function driftCSV(org, q) {
   let cursor;
   do {
     const { data } = await send({ path: driftPath(org, { q, group: "none", limit: 1000, cursor }) });
-    rows.push(...data.items.map((item) => [item.environment, item.host, item.application, item.path ?? item.name, item.message, item.since]));
+    rows.push(
+      ...data.items.map((item) => [item.environment, item.host, item.application, item.path ?? item.name, item.message, item.since]),
+    );
     cursor = data.cursor;
   } while (cursor);
   return csv(rows);
