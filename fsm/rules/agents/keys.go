@@ -13,8 +13,8 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/seal"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be missing from a
