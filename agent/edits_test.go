@@ -162,9 +162,7 @@ func (r *editRig) edit(edits map[string]choice) {
 		if c.broken {
 			v.entries = strings.Replace(v.entries, "BREAK", v.broken, 1)
 		}
-		if strings.Contains(v.entries, "REPOSITORY") {
-			v.entries = strings.Replace(v.entries, "REPOSITORY", r.makeRepository(), 1)
-		}
+		v.entries = strings.Replace(v.entries, "REPOSITORY", r.makeRepository(), 1)
 		if v.entries != "" {
 			list = append(list, strings.ReplaceAll(v.entries, "BREAK", ""))
 		}
