@@ -77,7 +77,7 @@ func (w *unusedFinder) object(t reflect.Type) error {
 		at := slices.IndexFunc(known, func(f field) bool { return f.name == name })
 		switch {
 		case at < 0:
-			if len(w.found) < maxUnused && !isStoreField(t, name) {
+			if len(w.found) < maxUnused && !isOriginalField(t, name) {
 				w.report(w.dec.StackPointer().Parent(), unknownField(name, known))
 			}
 			err = w.dec.SkipValue()
@@ -102,8 +102,12 @@ func (w *unusedFinder) object(t reflect.Type) error {
 	return err
 }
 
-// isStoreField reports whether a field describes an object in ComodIT's store. Exports have them, and the server keeps them.
-func isStoreField(t reflect.Type, name string) bool {
+// isOriginalField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters of a file.
+// Exports of the published client have them.
+func isOriginalField(t reflect.Type, name string) bool {
+	if t == reflect.TypeFor[File]() {
+		return name == "parameters"
+	}
 	return slices.Contains([]reflect.Type{reflect.TypeFor[Application](), reflect.TypeFor[Distribution](), reflect.TypeFor[Platform]()}, t) &&
 		slices.Contains([]string{"url", "documentation", "license", "price", "canPull", "canPush", "publishedAs", "purchasedAs"}, name)
 }

@@ -21,6 +21,7 @@ func TestUnusedPartsOfADocumentAreNamed(t *testing.T) {
 		{app, `{"handlers": [{"on": ["_instal"]}]}`, `no setting is named "_instal"`},
 		{app, `{"handlers": [{"on": ["_install"], "risky": true}], "license": "MIT", "canPull": false}`, ""},
 		{setting, `{"key": "a", "value": {"valu": 1}, "link": "", "property": "p", "schema": {"secret": true, "title": "x"}}`, ""},
+		{reflect.TypeFor[Distribution](), `{"files": [{"name": "a", "parameters": []}]}`, ""},
 		{setting, `{"key": "a", "link": "l", "property": "p"}`, "neither counts"},
 		{setting, `{"key": "a", "schema": {"secrett": true}}`, `schema: there is no keyword "secrett": is "secret" meant?`},
 	} {
