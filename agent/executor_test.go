@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -71,12 +72,16 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 
 func TestStepTimesOut(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, testStepTimesOut) // on a busy machine, real timers can fire in any order
+}
+
+func testStepTimesOut(t *testing.T) {
 	s := newTestAgent(t)
 	s.start()
 	s.agent.stepTimeout = time.Millisecond
 	s.files.hook = func(call, id string) error {
 		if call == "apply" {
-			<-time.After(20 * time.Millisecond) // after the timeout, even on a busy machine
+			<-time.After(20 * time.Millisecond)
 			return errFake
 		}
 		return nil
