@@ -224,10 +224,10 @@ func TestExpiryUsesOrganizationClock(t *testing.T) {
 	s.stop()
 	s.start()
 	late := s.order(3, apply("files", "/c", "1"))
-	late.Epoch, late.Issued, late.Expires = 3, past.Issued, past.Expires
+	late.Epoch, late.Issued, late.Expires = 2, past.Issued, past.Expires
 	s.send(late)
 	end := s.order(4, apply("files", "/d", "1"))
-	end.Epoch = 4
+	end.Epoch = 2
 	s.send(end)
 	s.outcome("order-4")
 	if s.files.values["/a"] != "1" || s.files.values["/c"] != "" {
