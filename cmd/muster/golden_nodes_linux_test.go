@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -51,10 +52,23 @@ type farm struct{ d *simulate.Driver }
 // FarmCall is a request to the farm.
 type FarmCall struct {
 	Do     string
-	Call   drivers.Call
+	Call   FarmMachine
 	Spec   drivers.Spec
 	Action drivers.Action
 	Image  model.Image
+}
+
+// FarmMachine is the part of a drivers.Call that the farm needs. gob cannot encode the rest.
+type FarmMachine struct {
+	Key, Handle string
+	Epoch, Term uint64
+	Settings    map[string]json.RawMessage
+	Properties  map[string]string
+	Owner       drivers.Owner
+}
+
+func farmMachine(c drivers.Call) FarmMachine {
+	return FarmMachine{c.Key, c.Handle, c.Epoch, c.Term, c.Settings, c.Properties, c.Owner}
 }
 
 // FarmAnswer is the response of the farm.
@@ -70,29 +84,30 @@ type FarmAnswer struct {
 
 // Ask calls a method of the driver.
 func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
-	ctx := context.Background()
+	ctx, m := context.Background(), q.Call
+	call := drivers.Call{Key: m.Key, Handle: m.Handle, Epoch: m.Epoch, Term: m.Term, Settings: m.Settings, Properties: m.Properties, Owner: m.Owner}
 	var err error
 	switch q.Do {
 	case "describe":
 		a.About = f.d.Describe()
 	case "create":
-		a.Machine, err = f.d.Create(ctx, q.Call, q.Spec)
+		a.Machine, err = f.d.Create(ctx, call, q.Spec)
 	case "attach":
-		a.Machine, err = f.d.Attach(ctx, q.Call, q.Spec)
+		a.Machine, err = f.d.Attach(ctx, call, q.Spec)
 	case "status":
-		a.Machine, err = f.d.Status(ctx, q.Call)
+		a.Machine, err = f.d.Status(ctx, call)
 	case "destroy":
-		err = f.d.Destroy(ctx, q.Call)
+		err = f.d.Destroy(ctx, call)
 	case "power":
-		err = f.d.Power(ctx, q.Call, q.Action)
+		err = f.d.Power(ctx, call, q.Action)
 	case "console":
-		a.Console, err = f.d.Console(ctx, q.Call)
+		a.Console, err = f.d.Console(ctx, call)
 	case "images":
-		a.Images, err = f.d.Images(ctx, q.Call)
+		a.Images, err = f.d.Images(ctx, call)
 	case "parameters":
 		a.Parameters = f.d.ImageParameters()
 	case "image":
-		err = f.d.CreateImage(ctx, q.Call, q.Image)
+		err = f.d.CreateImage(ctx, call, q.Image)
 	default:
 		return fmt.Errorf("the farm does not %s", q.Do)
 	}
@@ -157,37 +172,37 @@ func (h farmhand) Describe() drivers.Description {
 }
 
 func (h farmhand) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
-	a, err := h.ask(ctx, FarmCall{Do: "create", Call: c, Spec: s})
+	a, err := h.ask(ctx, FarmCall{Do: "create", Call: farmMachine(c), Spec: s})
 	return a.Machine, err
 }
 
 func (h farmhand) Attach(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
-	a, err := h.ask(ctx, FarmCall{Do: "attach", Call: c, Spec: s})
+	a, err := h.ask(ctx, FarmCall{Do: "attach", Call: farmMachine(c), Spec: s})
 	return a.Machine, err
 }
 
 func (h farmhand) Status(ctx context.Context, c drivers.Call) (drivers.Machine, error) {
-	a, err := h.ask(ctx, FarmCall{Do: "status", Call: c})
+	a, err := h.ask(ctx, FarmCall{Do: "status", Call: farmMachine(c)})
 	return a.Machine, err
 }
 
 func (h farmhand) Destroy(ctx context.Context, c drivers.Call) error {
-	_, err := h.ask(ctx, FarmCall{Do: "destroy", Call: c})
+	_, err := h.ask(ctx, FarmCall{Do: "destroy", Call: farmMachine(c)})
 	return err
 }
 
 func (h farmhand) Power(ctx context.Context, c drivers.Call, action drivers.Action) error {
-	_, err := h.ask(ctx, FarmCall{Do: "power", Call: c, Action: action})
+	_, err := h.ask(ctx, FarmCall{Do: "power", Call: farmMachine(c), Action: action})
 	return err
 }
 
 func (h farmhand) Console(ctx context.Context, c drivers.Call) (drivers.Console, error) {
-	a, err := h.ask(ctx, FarmCall{Do: "console", Call: c})
+	a, err := h.ask(ctx, FarmCall{Do: "console", Call: farmMachine(c)})
 	return a.Console, err
 }
 
 func (h farmhand) Images(ctx context.Context, c drivers.Call) ([]model.Image, error) {
-	a, err := h.ask(ctx, FarmCall{Do: "images", Call: c})
+	a, err := h.ask(ctx, FarmCall{Do: "images", Call: farmMachine(c)})
 	return a.Images, err
 }
 
@@ -197,7 +212,7 @@ func (h farmhand) ImageParameters() []model.Parameter {
 }
 
 func (h farmhand) CreateImage(ctx context.Context, c drivers.Call, image model.Image) error {
-	_, err := h.ask(ctx, FarmCall{Do: "image", Call: c, Image: image})
+	_, err := h.ask(ctx, FarmCall{Do: "image", Call: farmMachine(c), Image: image})
 	return err
 }
 
