@@ -178,7 +178,6 @@ const (
 	LevelPlatform            Level = "platform"
 	LevelDistribution        Level = "distribution"
 	LevelHostgroup           Level = "hostgroup"
-	LevelRole                Level = "role"
 )
 
 // Owner identifies an owner of settings or groups, with its organization.

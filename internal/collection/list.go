@@ -19,6 +19,5 @@ func List() []Definition {
 		hostname(),
 		timezone(),
 		certificates(),
-		commands(),
 	}
 }

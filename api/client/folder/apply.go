@@ -52,8 +52,7 @@ type applier struct {
 	d   *Difference
 	tag string // tag of the checked object; "" after the first write
 
-	trial  *trial             // nil unless the writes are dry runs
-	writes *[]model.SiteWrite // unless nil, the writes are added here, and not sent
+	trial *trial // nil unless the writes are dry runs
 }
 
 func (a *applier) apply(ctx context.Context) error {
@@ -95,9 +94,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 
 // call does a write. A dry run is no error.
 func (a *applier) call(ctx context.Context, op client.Op, body any) error {
-	if op.Body, a.tag = body, ""; a.writes != nil {
-		return a.record(op, nil)
-	}
+	op.Body, a.tag = body, ""
 	return a.tried(a.c.Call(ctx, op, nil))
 }
 
@@ -111,21 +108,11 @@ func (a *applier) tried(err error) error {
 
 // upload uploads a file or a picture.
 func (a *applier) upload(ctx context.Context, o *Object, content string) error {
-	if o.isInline(content) {
-		return nil
-	}
-	if err := a.send(ctx, o.contentOp("set", a.org, content), content, o.Contents[content]); err != nil {
+	a.tag = ""
+	if err := a.tried(a.c.Upload(ctx, o.contentOp("set", a.org, content), content, o.Contents[content])); err != nil {
 		return fmt.Errorf("%s: %w", content, err)
 	}
 	return nil
-}
-
-// send does a write whose body is a file.
-func (a *applier) send(ctx context.Context, op client.Op, name string, content []byte) error {
-	if a.tag = ""; a.writes != nil {
-		return a.record(op, content)
-	}
-	return a.tried(a.c.Upload(ctx, op, name, content))
 }
 
 // create creates an object with its lists, and uploads its files.
@@ -134,7 +121,7 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	if o.Type.Single {
 		verb = ".set"
 	}
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil || a.trial != nil {
+	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.newDoc(a.org)); err != nil || a.trial != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -179,9 +166,6 @@ func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
 	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings
 		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
-	}
-	if o.whole && o.Type.Files {
-		return a.replaceApplication(ctx)
 	}
 	var settings []any
 	document := false

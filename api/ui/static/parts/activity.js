@@ -13,7 +13,7 @@ const nouns = {
   machine: "the machine",
   notifications: "channel",
   rollouts: "a rollout",
-  roles: "role",
+  selectors: "view",
 };
 const pastTense = {
   cancel: "cancelled",

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -73,10 +72,10 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
-	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(),
+	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(), searchCommand(),
 		accountCommand(), logCommand(), clusterCommand(), webCommand())
 	var cmds []*cobra.Command
-	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
+	for _, c := range append(all, folderCommands()...) {
 		cmds = append(cmds, c.build(env, true))
 	}
 	return append(cmds, loginCommand().build(env, true), logoutCommand().build(env, true), contextCommand(env))
