@@ -128,6 +128,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				want = "refused"
 			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"
+			case r.Name == "jobs.update" && m.group == model.GroupAuditors: // the job runs with the rights of an administrator
+				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
 			}

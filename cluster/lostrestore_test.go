@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -59,9 +60,11 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 3*time.Second, 3*time.Second
 	}))
 	var backup []byte
+	var keys *seal.Keyring
 	if further {
 		other := clustertest.New(t, 1)
 		backup = backupOf(t, other.Node(0), 100)
+		keys = exportedKeys(t, other)
 		other.Kill(0)
 	} else {
 		backup = backupOf(t, c.Leader(), 100)
@@ -74,7 +77,7 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 	n := c.Node(leader)
 	lone, epoch = (leader+1)%5, n.Store().Epoch()
 	done := make(chan error, 1)
-	go func() { done <- n.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
+	go func() { done <- n.RestoreSealed(t.Context(), bytes.NewReader(backup), keys) }()
 	poll.Until(t, "the restored state at the leader", func() bool { return n.Store().Epoch() > epoch || len(done) > 0 })
 	for i := range 5 {
 		if i != leader && i != lone {
