@@ -37,7 +37,7 @@ func (n *Node) waitFormed(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// checkVoters adds a problem to s if it has fewer voters than a member was told to expect.
+// checkVoters adds a problem to s if it has fewer voters than the --bootstrap-expect of a member.
 func (s *Status) checkVoters(infos map[string]info) {
 	expect := 0
 	for _, in := range infos {

@@ -111,7 +111,7 @@ func readJoin(r io.Reader, v any) error {
 const joinTimeout = 5 * time.Second
 
 // serveJoin answers the requests on Join connections, a few at a time, until the listener is closed. It verifies the
-// proof of a request, and adds its own only if that was right: a stranger learns nothing about the secret.
+// proof of a request, and adds its own only if that was right: a client without the secret learns nothing about it.
 func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req joinRequest, remote string) *joinAnswer) {
 	var wg sync.WaitGroup
 	defer wg.Wait()

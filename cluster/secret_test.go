@@ -137,15 +137,15 @@ func TestNodesThatDisagreeCreateNoCluster(t *testing.T) {
 	seek(t, "alfa", freeAddr(t), joinSecret, 2, "127.0.0.1:1").waitsBecause(t, "too few addresses")
 }
 
-// A stranger listens at an address of --join. It relays the proof that it gets, and pretends to be a cluster.
-func TestStrangerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
+// An attacker listens at an address of --join. It relays the proof that it gets, and pretends to be a cluster.
+func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	t.Parallel()
 	_, addrs := foundPair(t)
-	ca, err := pki.NewAuthority("stranger")
+	ca, err := pki.NewAuthority("attacker")
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := ca.Issue(pki.Subject{Name: "stranger"}, pki.Never())
+	id, err := ca.Issue(pki.Subject{Name: "attacker"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}

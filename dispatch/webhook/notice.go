@@ -42,7 +42,7 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 // consentText is all that an address gets before it has agreed. Only administrators of the site name organizations.
 const consentText = `The organization %q of Muster wants to send notices about its machines to this address.
 
-If you want them, give this code to whoever manages its notification channels:
+If you want them, give this code to the person who manages its notification channels:
 
   %s
 

@@ -71,7 +71,7 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 	o, a := testPair(1, 0)
 	good := mustSeal(t, o, KindOrder, Order{ID: "o"})
 	toOther, other := testPair(2, 0)
-	stranger, _ := testPair(1, 9)
+	otherOrg, _ := testPair(1, 9)
 	body := []byte(`{"id":"o"}`)
 	clear, _ := envelope{Version: Version, Kind: KindOrder, Key: KeyID(pubOf(o.Key)), Body: body, Sig: ed25519.Sign(o.Key, signed(KindOrder, body))}.encode()
 	// passOn is what an agent can do with a message of its own: encrypt the signed text again.
@@ -97,7 +97,7 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 		"signed as another kind":       {passOn(a, mustSeal(t, o, KindQuery, Order{}), KindOrder), ErrSignature},
 		"labelled as another kind":     {altered(t, mustSeal(t, o, KindQuery, Order{}), func(e *envelope) { e.Kind = KindOrder }), ErrSealed},
 		"of another kind":              {mustSeal(t, o, KindQuery, Order{}), ErrKind},
-		"signed by another":            {mustSeal(t, stranger, KindOrder, Order{}), ErrSignature},
+		"signed by another":            {mustSeal(t, otherOrg, KindOrder, Order{}), ErrSignature},
 		"with a body of another shape": {mustSeal(t, o, KindOrder, []int{1}), ErrMalformed},
 	} {
 		if _, err := a.Open(c.data, KindOrder, &Order{}); !errors.Is(err, c.want) {
@@ -121,7 +121,7 @@ func TestAgentFollowsSuccessionForwardsOnly(t *testing.T) {
 		"over several":              {1, 1, 5, true},
 		"that it has followed":      {2, 1, 2, true},
 		"of a key that it has left": {2, 1, 3, false},
-		"of a stranger":             {1, 9, 9, false},
+		"of another organization":   {1, 9, 9, false},
 		"backwards":                 {2, 2, 1, false},
 	} {
 		_, a := testPair(1, c.has)
