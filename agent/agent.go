@@ -77,7 +77,6 @@ type Options struct {
 type Agent struct {
 	log          *slog.Logger
 	identity     Identity
-	key          ed25519.PrivateKey
 	keys         *keyring
 	version      string
 	started      time.Time
@@ -127,7 +126,7 @@ func Open(o Options) (*Agent, error) {
 		return nil, errors.New("the agent's identity is incomplete: enrol it first")
 	}
 	a := &Agent{
-		log: o.Log, identity: o.Identity, key: o.Key, version: o.Version, started: time.Now(),
+		log: o.Log, identity: o.Identity, version: o.Version, started: time.Now(),
 		interval: o.CheckInterval, stepTimeout: o.StepTimeout, heartbeat: o.Heartbeat,
 		collections: resource.Set{}, locks: newLocks(),
 		journalErr: make(chan error, 1),

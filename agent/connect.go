@@ -37,7 +37,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 			if err != nil {
 				return "", "", err
 			}
-			statement, err := wire.SignLogin(user, n, time.Now(), a.key)
+			statement, err := wire.SignLogin(user, n, time.Now(), a.keys.key)
 			return user, statement, err
 		},
 	})

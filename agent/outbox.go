@@ -307,7 +307,7 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()
 	}
-	envelope, err := wire.Sign(wire.KindPresence, a.key, p)
+	envelope, err := wire.Sign(wire.KindPresence, a.keys.key, p)
 	if err != nil {
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}
