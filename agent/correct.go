@@ -33,7 +33,7 @@ func (a *Agent) enforce(ctx context.Context) bool {
 // correctApplication makes the repairs that are due, in order. It stops when an order arrives.
 func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup) {
 	for _, r := range a.enforcer.listRepairs(groups) {
-		a.checkNow(ctx, r.collection, r.id)
+		a.checkNow(ctx, r.subject().collection, r.id)
 	}
 	for _, g := range groups { // the drift may be the first sign of a package that is being upgraded or removed
 		if g.Collection == packagesCollection {
@@ -59,7 +59,7 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 			return
 		}
 		settled := a.correct(ctx, r)
-		a.checkNow(ctx, r.collection, r.id)
+		a.checkNow(ctx, r.subject().collection, r.id)
 		release(i, false)
 		if !settled {
 			return
@@ -86,6 +86,10 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		return false
 	}
 	defer unlock()
+	if r.action != "" {
+		a.react(ctx, r)
+		return true
+	}
 	w := a.watches.get(r.collection)
 	x, watched := a.store.get(r.collection, r.id)
 	if !watched || w == nil {
@@ -125,6 +129,9 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	if stale && err == nil {
 		err = a.restartIfRunning(ctx, r)
 		a.enforcer.restarted(r.id, err != nil)
+	}
+	if err == nil && d.Empty() {
+		err = a.repeatFailedActions(ctx, r)
 	}
 	end(!d.Empty(), err)
 	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))

@@ -20,6 +20,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/archives"
+	"github.com/muster-hq/muster/agent/resource/commands"
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/entries"
 	"github.com/muster-hq/muster/agent/resource/files"
@@ -76,8 +77,8 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 		defer m.Close()
 		editor, err := textfile.NewEditor(m, r.state)
 		w.Must(err)
-		r.collections = append(entries.New(editor), files.New(m, files.Options{Contents: ReadContent(r.state)}),
-			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m))
+		r.collections = append(entries.New(editor), files.New(m, files.Options{Contents: ReadContent(r.state), Validate: editor.Validate}),
+			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m), commands.New(m))
 		r.start()
 		defer func() { _ = r.agent.Close() }()
 		w.AppID = w.App(`{"name": "app", "files": [{"name": "conf", "path": "/etc/app/a.conf"}], "trees": [{"name": "t", "path": "/www"}],

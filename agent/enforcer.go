@@ -63,7 +63,7 @@ type restart struct {
 // corrections is the format of correctionsFile.
 type corrections struct {
 	Attempts map[string]attempts `json:"attempts"` // by journal.Key
-	Restarts map[string]restart  `json:"restarts"` // services that run with files from before a correction
+	Restarts map[string]restart  `json:"restarts"` // services that run with files from before a correction, and notifications
 	Seen     journal.Seen        `json:"seen"`
 	Estimate journal.Seen        `json:"estimate"` // of enforcer.estimate
 	Saved    time.Time           `json:"saved"`    // by the machine's clock
@@ -251,11 +251,12 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 
 // repair is the work on one resource.
 type repair struct {
-	collection, id string
-	apply          bool     // false for a service that at most needs a restart
-	restarts       []string // services that depend on it
-	risky          *wire.Risky
-	trial          *riskyCorrection // nil unless this repair or one beside it is risky
+	collection, id  string
+	apply           bool     // false for a service that at most needs a restart
+	restarts        []string // services that depend on it, and its notifications
+	action, handles string   // set for the action of a handler, as in wire.RuleGroup
+	risky           *wire.Risky
+	trial           *riskyCorrection // nil unless this repair or one beside it is risky
 }
 
 func (r repair) key() string { return journal.Key(r.collection, r.id) }
@@ -267,18 +268,23 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	defer e.mu.Unlock()
 	repairs, byKey := e.due(groups), map[string]*repair{}
 	for i := range repairs {
-		byKey[repairs[i].key()] = &repairs[i]
+		if repairs[i].action == "" {
+			byKey[repairs[i].key()] = &repairs[i]
+		}
 	}
 	for _, application := range e.policy.Rules.Applications {
 		services := servicesOf(application)
 		for _, g := range application {
 			for _, id := range g.Resources {
 				r := byKey[journal.Key(g.Collection, id)]
-				if r == nil {
+				if r == nil || g.Action != "" {
 					continue
 				}
 				if r.risky = cmp.Or(r.risky, g.Risky); r.apply && g.Restarts {
 					r.restarts = append(r.restarts, services...)
+				}
+				if r.apply {
+					r.restarts = append(r.restarts, g.Notifies...)
 				}
 			}
 		}
@@ -288,7 +294,7 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 
 func servicesOf(application []wire.RuleGroup) (services []string) {
 	for _, g := range application {
-		if g.Collection == servicesCollection {
+		if g.Collection == servicesCollection && g.Action == "" {
 			services = append(services, g.Resources...)
 		}
 	}
@@ -298,7 +304,7 @@ func servicesOf(application []wire.RuleGroup) (services []string) {
 // due returns the repairs of an application without their restarts. What follows a resource in a transitional state waits for it, unless
 // that is a service.
 func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
-	restarts := false
+	restarts, notified := false, map[string]bool{}
 	for _, g := range groups {
 		isService := g.Collection == servicesCollection
 		for _, id := range g.Resources {
@@ -310,7 +316,16 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 			if time.Now().Before(e.obstacles[r.key()].until) {
 				continue
 			}
+			if g.Action != "" {
+				if (notified[g.Handles] || e.stored.Restarts[g.Handles].Due) && found != foundTransition && !e.suspended(actionOf(g).subject()) {
+					out = append(out, actionOf(g))
+				}
+				continue
+			}
 			r.apply = found == foundDrift && e.mayAttempt(r)
+			for _, key := range g.Notifies {
+				notified[key] = notified[key] || r.apply
+			}
 			restarts = restarts || r.apply && g.Restarts
 			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r) {
 				out = append(out, r)

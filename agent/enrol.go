@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -28,6 +29,9 @@ type RefusedError struct {
 // Error implements error.
 func (e *RefusedError) Error() string { return "the enrolment was refused: " + e.Reason }
 
+// maxEnrolFacts is how many bytes of inventory facts an enrolment carries. Larger ones follow when the agent is connected.
+const maxEnrolFacts = 16 << 10
+
 // EnrolOptions configures Enrol.
 type EnrolOptions struct {
 	Log   *slog.Logger
@@ -36,6 +40,8 @@ type EnrolOptions struct {
 	Token wire.EnrolToken
 	Name  string            // of the host to become
 	Facts map[string]string // about the machine
+	// Inventory has the facts of the inventory, from which the first change is planned. It may be nil.
+	Inventory map[string]any
 	// NetDial opens connections to the bus, as in bus.Config.
 	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
 
@@ -124,6 +130,9 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 	}
 	for {
 		e := wire.Enrol{Name: o.Name, SealingKey: s.sealing.public(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
+		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrolFacts {
+			e.Inventory = facts
+		}
 		envelope, err := wire.SignEnrol(o.Token, s.Key, e)
 		if err != nil {
 			return nil, bus.Stop(fmt.Errorf("sign the enrolment: %w", err))

@@ -136,6 +136,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 		}
 		if len(missing) == 0 {
 			ex.steps = steps
+			ex.addCommands()
 			return nil
 		}
 		if ex.closed = a.contents.closedFor(ex.order.ID); ex.closed != "" || a.journal.Cancelled(ex.order.ID) {
@@ -367,7 +368,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return r, err
 	}
-	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt) })
+	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt, notifiedBy(s, r)...) })
 }
 
 // skip fills in the result of a step that does not run. It returns false for others.
@@ -394,7 +395,7 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 
 // outcome runs a step and fills in its result. An error means that the outcome is unknown and the agent must stop.
 func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
-	if s.Verb == wire.VerbForget {
+	if s.Verb == wire.VerbForget || s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles) {
 		return nil
 	}
 	if s.Verb == wire.VerbUpgrade {
@@ -424,6 +425,9 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 // restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this order changed files
 // of the service but the service's step failed or was not reached.
 func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDebt {
+	if s.Handles != "" {
+		return ex.a.settleNotification(s, status)
+	}
 	if len(s.Restart) == 0 && (s.Collection != servicesCollection || s.Action != "" || s.Verb == wire.VerbForget) {
 		return nil
 	}

@@ -125,6 +125,7 @@ func (l *Local) Begin(steps []wire.Step) {
 		s.Want, s.Content = WantOf(s), ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
+	l.ex.addCommands()
 	l.ex.owned = l.ex.newChange() // without Begin it records nothing: there is no uninstall
 }
 

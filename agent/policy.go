@@ -73,7 +73,8 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 		}
 	}
 	for service := range e.stored.Restarts {
-		if _, ok := rules[journal.Key(servicesCollection, service)]; !ok {
+		_, handled := rules[service]
+		if _, ok := rules[journal.Key(servicesCollection, service)]; !ok && !handled {
 			delete(e.stored.Restarts, service)
 		}
 	}
@@ -81,12 +82,13 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 	return rearmed
 }
 
-// indexRules returns the rules by journal.Key. A resource of several applications gets the rule with the fewest attempts.
+// indexRules returns the rules by journal.Key, and an empty one for each notification. A resource of several applications gets the rule
+// with the fewest attempts.
 func indexRules(rules *wire.Rules) map[string]wire.Rule {
 	out := map[string]wire.Rule{}
 	for _, g := range slices.Concat(rules.Applications...) {
 		for _, id := range g.Resources {
-			key := journal.Key(g.Collection, id)
+			key := cmp.Or(g.Handles, journal.Key(g.Collection, id))
 			if other, shared := out[key]; !shared || g.Attempts < other.Attempts {
 				out[key] = g.Rule
 			}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -34,6 +35,8 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 		return resource.Plan{Effect: "unknown", Detail: "it depends on " + input + ", which an earlier step writes"}
 	case d.Empty():
 		return resource.Plan{Effect: "unchanged"}
+	case d.Observed[collection.Differs] != nil:
+		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Observed[collection.Differs])}
 	case d.Context["reason"] != nil:
 		return resource.Plan{Effect: "changed", Detail: fmt.Sprint(d.Context["reason"])}
 	case d.Expected["present"] == true:
@@ -48,6 +51,23 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
 	}
 	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
+}
+
+// hasNewCheck reports whether a step applies a command whose check the machine does not run yet in this way. A dry run is not audited, so
+// it must not run it.
+func (a *Agent) hasNewCheck(s wire.Step) bool {
+	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
+		return false
+	}
+	var was, is collection.Command
+	if json.Unmarshal(s.Want, &is) != nil { // it has secrets
+		return true
+	}
+	applied := a.store.want(s.Collection, s.Resource)
+	_ = json.Unmarshal(applied, &was) // nil if it is new
+	_, secrets := collection.CutSecrets(applied)
+	was.Undo, was.Interval = is.Undo, is.Interval
+	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(was, is))
 }
 
 // briefValue leaves a long value out. The orchestrator could not mask a secret that was cut.

@@ -71,6 +71,9 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 	}
 	ex.failures++
 	s := ex.steps[r.Step]
+	if s.IfNotified && ex.steps[len(ex.steps)-1].Verb == wire.VerbRelease { // a handler must not prevent an uninstallation
+		return false
+	}
 	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
 }
 
@@ -144,6 +147,10 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		var p resource.Plan
 		c, err := a.collection(s.Collection)
 		isEntry := err == nil && s.Verb == wire.VerbApply && collection.Has(s.Collection)
+		if a.hasNewCheck(s) {
+			out[i] = wire.Prediction{Effect: "unknown", Detail: "not checked: a dry run runs no check that is new or reads secrets"}
+			continue
+		}
 		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered
 			continue
 		}

@@ -46,7 +46,7 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	}
 	a.enforcer.trialEnded(c.Record, !c.mayRepeat)
 	for _, r := range repairs {
-		a.checkNow(ctx, r.collection, r.id)
+		a.checkNow(ctx, r.subject().collection, r.id)
 	}
 }
 
@@ -56,11 +56,18 @@ func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 		if !c.Pending() || c.failure != "" || ctx.Err() != nil {
 			return
 		}
-		r := repair{collection: servicesCollection, id: service, trial: c}
-		if unlock, err := a.locks.lock(ctx, r.key()); err == nil {
-			a.restartCorrected(ctx, r)
-			unlock()
+		r := a.enforcer.repairOf(service)
+		r.trial = c
+		unlock, err := a.locks.lock(ctx, r.key())
+		if err != nil {
+			return
 		}
+		if r.action != "" {
+			_ = a.runAction(ctx, r) // the trial has the error
+		} else {
+			a.restartCorrected(ctx, r)
+		}
+		unlock()
 	}
 }
 
@@ -71,7 +78,8 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 	return a.endTrial(ctx, t, failure, nil)
 }
 
-// runRepair calls change, which applies want or, without one, restarts a service. If the repair has a trial, that records it first.
+// runRepair calls change, which applies want or, without one, restarts a service. For an action, want has its arguments. If the
+// repair has a trial, that records it first.
 func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, change func(call caller) error) error {
 	call := caller{log: a.log, c: a.collections.Get(r.collection), limit: a.stepTimeout, interruptible: risky.IsAgent(r.collection, r.id)}
 	c := r.trial
@@ -79,6 +87,9 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 		return change(call)
 	}
 	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
+	if r.action != "" {
+		s.Verb, s.Action, s.Args, s.Want = wire.VerbAct, r.action, want, nil
+	}
 	call.limit = min(call.limit, cmp.Or(c.Limit(s), call.limit))
 	c.steps++
 	err := call.guard(ctx, "record", func(ctx context.Context) error { return c.Before(ctx, c.steps, s, nil) })
@@ -87,7 +98,7 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	}
 	if err != nil && c.Pending() {
 		c.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
-		c.mayRepeat = r.collection != servicesCollection
+		c.mayRepeat = r.collection != servicesCollection && r.action == ""
 	}
 	return err
 }
@@ -118,12 +129,13 @@ func (e *enforcer) restartsOfTrial(id string) (services []string) {
 	for service, r := range e.stored.Restarts {
 		switch {
 		case !r.Due || r.Trial != id:
-		case e.suspended(repair{collection: servicesCollection, id: service}):
+		case e.suspended(e.findRepair(service).subject()):
 			delete(e.stored.Restarts, service)
 		default:
 			services = append(services, service)
 		}
 	}
 	slices.Sort(services)
+	slices.SortStableFunc(services, func(a, b string) int { return e.actionIndex(a) - e.actionIndex(b) })
 	return services
 }

@@ -105,12 +105,32 @@ func (w *watch) release(id string, check bool) {
 	if due, ok := w.due[id]; check || ok && !due.After(time.Now()) { // events during the hold count, too
 		delete(w.alerts, id) // repairs by orders do not count against the rate limit
 		w.due[id] = time.Now()
-	} else if !ok {
-		w.due[id] = time.Now().Add(jitterInterval(w.a.interval))
+	} else if _, scheduled := w.c.(resource.Scheduler); !ok || scheduled { // its interval may have changed
+		w.due[id] = time.Now().Add(w.nextCheck(id))
 	} else {
 		return // the schedule stays as it is
 	}
 	wakeUp(w.wake)
+}
+
+// nextCheck returns the time until the next regular check of a resource.
+func (w *watch) nextCheck(id string) time.Duration {
+	s, ok := w.c.(resource.Scheduler)
+	if !ok {
+		return jitterInterval(w.a.interval)
+	}
+	interval, _ := s.Schedule(w.a.store.want(w.c.Name(), id))
+	return interval - rand.N(interval/4+1)
+}
+
+// checker returns the caller for a check. One that may take long ends with the agent.
+func (w *watch) checker(want json.RawMessage) caller {
+	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
+	if s, ok := w.c.(resource.Scheduler); ok {
+		_, timeout := s.Schedule(want)
+		call.limit, call.interruptible = checkTimeout+timeout, true
+	}
+	return call
 }
 
 // idsChanged tells the watcher to read the ids from the store again.
@@ -190,12 +210,18 @@ func (w *watch) check(ctx context.Context, id string) {
 		return
 	}
 	w.updateTimes(id, (*changeTimes).beginCheck)
-	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
+	call := w.checker(x.Want)
 	d, err := call.check(ctx, id, x.Want)
+	if call.interruptible && ctx.Err() != nil {
+		return
+	}
 	w.a.addFailedRestart(ctx, call, id, &d)
-	next := jitterInterval(w.a.interval)
+	w.a.enforcer.addFailedActions(w.c.Name(), id, &d)
+	next := w.nextCheck(id)
 	if wait := w.recordFailure(id, err); err != nil {
-		next = min(jitter(2*checkRetry), w.a.interval)
+		if !call.interruptible { // a slow check keeps its own interval
+			next = min(jitter(2*checkRetry), w.a.interval)
+		}
 		switch {
 		case errors.Is(err, resource.ErrUnavailable):
 			w.scheduleCheck(id, next)

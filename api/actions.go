@@ -196,7 +196,7 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 			return err
 		}
 	}
-	return nil
+	return at.mayJoinRoles(r, hosts, a)
 }
 
 // mayAct checks the rights that an action needs beyond changing its host.
@@ -214,6 +214,7 @@ func (c *call) completePlan(plan *model.Plan) {
 		return
 	}
 	plan.Waves = c.rollout.Waves
+	plan.ByEnvironment = len(c.rollout.Environments) > 0
 	plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	if s := c.selection; s.Selected != nil {
 		plan.Description, plan.Selected, plan.Skipped, plan.Refused = s.Description, s.Selected, s.Skipped, s.Refused

@@ -18,10 +18,17 @@ func applicationEndpoints() map[string]endpoint {
 	all := objects[model.ApplicationRow, model.Application, *model.ApplicationRow]{
 		read: auth.SeeName, change: auth.Design, secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.ApplicationRow) model.Application {
-			return document.Application(r, row, c.show(at.role))
+			doc := document.Application(r, row, c.show(at.role))
+			if c.route.Name == "applications.show" && c.flag("contents", false) && at.role.May(auth.Read) {
+				document.AddContents(r, row, &doc)
+			}
+			return doc
 		},
 		create: created(orchestrate.CreateApplication),
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.ApplicationRow, error) {
+			if c.route.HasQuery("parts") && c.flag("parts", false) {
+				return orchestrate.WriteApplication(tx, at.org.ID, id, c.body, c.trigger())
+			}
 			return orchestrate.UpdateApplication(tx, at.org.ID, id, c.body, c.trigger())
 		},
 		remove: orchestrate.DeleteApplication, copying: auth.Design, clone: orchestrate.CloneApplication, lock: orchestrate.LockApplication,

@@ -41,6 +41,9 @@ type call struct {
 
 	fetched  []byte          // the drifted file of a machine
 	adoption *model.Adoption // of drift
+
+	site       string // whose writes the request has run
+	partOfSite bool   // the call is one of them, so it has no rollout of its own
 }
 
 // serve answers a request.

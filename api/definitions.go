@@ -164,10 +164,5 @@ func definitionEndpoints() map[string]endpoint {
 		t, _ := model.TypeNamed(name)
 		maps.Copy(all, storedEndpoints(t, of))
 	}
-	for _, name := range []string{"selectors.create", "selectors.update", "selectors.delete"} {
-		e := all[name]
-		e.write = checkingSelectors(e.write)
-		all[name] = e
-	}
 	return all
 }

@@ -19,11 +19,12 @@ import (
 // tried has the bodies for dry runs, by route name, or by name and level. Each would change
 // something. Routes without a body are missing.
 var tried = map[string]string{
+	"sites.apply":    `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
 	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
-	"selectors.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
+	"roles.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
 	"host.groups.update": `{"users": []}`, "applicationkeys.create": `{"name": "other", "method": "TOKEN", "group": "users"}`,
@@ -61,7 +62,7 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 		{"POST", inAcme + "/jobs/", `{"name": "nightly", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
 	})
 	for _, level := range []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all"} {
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts"} {
 		s.do("POST", level+"/settings/", `{"key": "port", "value": "81"}`)
 	}
 	seeded := s.seedInventory()

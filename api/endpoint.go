@@ -27,6 +27,7 @@ type endpoint struct {
 	body    bodyKind
 	secrets secrecy // whether responses can hold secrets; required
 	audit   auditing
+	inSite  siteUse
 
 	local        bool // uses this node's state, so it works without a leader
 	outlivesHost bool // also answers for a deleted host that has a timeline; the scope has no host then

@@ -115,12 +115,12 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"GET", inAcme + "/hosts/_suggest?q=web+-env:prod,s", "", 200, `[{"value":"-env:prod,staging","count":2}]`},
 		{"GET", inAcme + "/drift/?group=host", "", 200, `"host":"web-00001.ams"`},
 		{"GET", inAcme + "/drift/?resource=other", "", 200, `"errors":0`},
-		{"POST", inAcme + "/selectors/", `{"name": "x", "q": "ap:web"}`, 400, "did you mean"},
-		{"POST", inAcme + "/selectors/", `{"name": "a", "q": "env:prod", "labels": {"size": "big"}}`, 201, ""},
+		{"POST", inAcme + "/roles/", `{"name": "x", "q": "ap:web"}`, 400, "did you mean"},
+		{"POST", inAcme + "/roles/", `{"name": "a", "q": "env:prod", "labels": {"size": "big"}}`, 201, ""},
 		{"GET", seededPath(2), "", 200, `"ruleLabels":{"size":"big"}`},
-		{"PUT", inAcme + "/selectors/a", `{"q": "ap:web"}`, 400, "did you mean"},
-		{"POST", inAcme + "/selectors/", `{"name": "b", "q": "group:a"}`, 201, ""},
-		{"DELETE", inAcme + "/selectors/a", "", 409, ""},
+		{"PUT", inAcme + "/roles/a", `{"q": "ap:web"}`, 400, "did you mean"},
+		{"POST", inAcme + "/roles/", `{"name": "b", "q": "role:a"}`, 201, ""},
+		{"DELETE", inAcme + "/roles/a", "", 409, ""},
 		{"PUT", inProd, `{"name": "live"}`, 200, ""},
 		{"GET", inAcme + "/hosts/", "", 200, `rule \"a\"`},
 	})
@@ -141,7 +141,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 	f.expect(map[string]string{"document.env:s3*": "4", "setting.tls_key:s3*": "!is secret", "setting.linked:s3*": ""})
 	outsider, blocked := f.member("olga", model.GroupReadonly, "acme/staging"), f.member("bert", model.GroupAuditors, "acme")
 	f.join("bert", model.GroupNoAccess, "acme/prod")
-	outsider.expect(map[string]string{"setting.port:4711": "", "app:db": "!no application", "group:x": "!may not read"})
+	outsider.expect(map[string]string{"setting.port:4711": "", "app:db": "!no application", "role:x": "!may not read"})
 	for _, caller := range []seededFleet{outsider, blocked} {
 		caller.expect(map[string]string{"*": "49", "env:prod": "!no environment", "document.env:s3*": "", `{document.env contains "s"}`: "", "setting.token:s*": "!no setting"})
 		for _, path := range []string{
@@ -156,7 +156,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 			}
 		}
 	}
-	if a := f.raw("POST", inAcme+"/selectors/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`, blocked.headers...); a.status != 403 {
+	if a := f.raw("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`, blocked.headers...); a.status != 403 {
 		t.Errorf("a rule by somebody without secrets: %d %s", a.status, a.body)
 	}
 }
@@ -184,18 +184,18 @@ func TestFleetEventsNameTheirObjects(t *testing.T) {
 func TestEditedSelectorSelectsOtherHosts(t *testing.T) {
 	t.Parallel()
 	newSite(t).seed().play([]exchange{
-		{"POST", inAcme + "/selectors/", `{"name": "some", "q": "db*"}`, 201, ""},
-		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"items":[]`},
-		{"PUT", inAcme + "/selectors/some", `{"q": "web*"}`, 200, `"q":"web*"`},
-		{"GET", inAcme + "/hosts/?q=group:some", "", 200, `"name":"web1"`},
+		{"POST", inAcme + "/roles/", `{"name": "some", "q": "db*"}`, 201, ""},
+		{"GET", inAcme + "/hosts/?q=role:some", "", 200, `"items":[]`},
+		{"PUT", inAcme + "/roles/some", `{"q": "web*"}`, 200, `"q":"web*"`},
+		{"GET", inAcme + "/hosts/?q=role:some", "", 200, `"name":"web1"`},
 	})
 }
 
-func TestSavedSelectorIsDeleted(t *testing.T) {
+func TestRoleIsDeleted(t *testing.T) {
 	t.Parallel()
 	newSite(t).seed().play([]exchange{
-		{"POST", inAcme + "/selectors/", `{"name": "obsolete", "q": "app:web"}`, 201, ""},
-		{"DELETE", inAcme + "/selectors/obsolete", "", 204, ""},
-		{"GET", inAcme + "/selectors/obsolete", "", 404, ""},
+		{"POST", inAcme + "/roles/", `{"name": "obsolete", "q": "app:web"}`, 201, ""},
+		{"DELETE", inAcme + "/roles/obsolete", "", 204, ""},
+		{"GET", inAcme + "/roles/obsolete", "", 404, ""},
 	})
 }

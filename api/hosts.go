@@ -96,6 +96,7 @@ func contextEndpoints() map[string]endpoint {
 			return list(docs), nil
 		}),
 		"host.applications.create": creating(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
+			doc.ByRole = false
 			row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
 			return c.context(tx, at, row, err)
 		})),

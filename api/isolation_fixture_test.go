@@ -57,10 +57,10 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	t.Helper()
 	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
-	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "selector": "own set",
+	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "role": "own set",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
 		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
-	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "selector": "fronts",
+	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "role": "fronts",
 		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
 		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "C0FFEE", "id": "identity",
 		"name": "rene", "token": "tokens", "host.compliance.show:id": "site.conf", "host.compliance.delete:id": "site.conf"}
@@ -90,7 +90,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 		{"POST", o + "/orchestrations/roll/handlers/", `{"name": "reload", "triggers": ["port"]}`, 201, ""},
 	})
 	for _, owner := range []string{o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
-		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all"} {
+		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
 		s.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", `{"key": "port", "value": "8080"}`, 201, ""}})
 	}
 	for _, kit := range []string{o + "/platforms/cloud", o + "/distributions/os"} {
@@ -145,7 +145,7 @@ func (w *twoOrganizations) seedRival() {
 		{"POST", h + "/applications/", `{"application": "tool"}`, 201, ""},
 		{"POST", o + "/hostgroups/", `{"name": "few", "hosts": [{"position": 0, "environment": "Lab", "host": "box1"}]}`, 201, ""},
 		{"POST", o + "/orchestrations/", `{"name": "plan", "applicationsOperations": [], "orderedHostGroup": []}`, 201, ""},
-		{"POST", o + "/selectors/", `{"name": "own set", "q": "box*"}`, 201, ""},
+		{"POST", o + "/roles/", `{"name": "own set", "q": "box*"}`, 201, ""},
 		{"POST", o + "/webhooks/", `{"name": "bell", "serverName": "example.org", "path": "/"}`, 201, ""},
 		{"POST", o + "/notifications/", `{"channel": "talk", "value": "{}"}`, 201, ""},
 		{"GET", h, "", 200, `"applications":["tool"]`},

@@ -3,6 +3,8 @@ package api
 import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/freemarker"
@@ -16,6 +18,9 @@ func previewEndpoints() map[string]endpoint {
 // and loops in the template get, too.
 func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 	c.endpoint.read = withBody(func(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
+		if doc.Expand || doc.Document != nil {
+			return previewApplication(c, r, at, doc)
+		}
 		o := freemarker.Options{}
 		if doc.Delimiter != nil {
 			o = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
@@ -27,4 +32,17 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 	response, err := c.readAndAudit(view)
 	response.tag = "" // the response depends on the request's body
 	return response, err
+}
+
+// previewApplication returns an application as JSON, as a host would get it. Secrets are masks for everybody.
+func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
+	if doc.Template != "" || doc.Context != "" || doc.Delimiter != nil || doc.Application == "" && doc.Document == nil {
+		return nil, model.Errorf(model.Invalid, "to expand an application, give application or document, and no template, context or delimiter")
+	}
+	sees := c.sees(r, at)
+	if _, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, doc.Application); err != nil && !sees(lookup.OwnerOf(at.org), false) {
+		return nil, model.Errorf(model.Forbidden, "you may expand only the applications of this host: ask a member of the organization's group users")
+	}
+	expanded, err := plan.PreviewApplication(r, at.host, doc.Application, doc.Document, sees)
+	return raw(model.ToJSON(expanded)), err
 }

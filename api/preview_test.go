@@ -62,3 +62,22 @@ func TestPreview(t *testing.T) {
 		t.Errorf("GET: %d %s", a.status, a.body)
 	}
 }
+
+func TestExpansionIsMaskedAndStaysInItsOrganization(t *testing.T) {
+	s := newSite(t).seed()
+	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
+	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: map[string]string{"org": "acme", "env": "Dev"}, Body: secret}, nil)
+	doc, err := model.Decode[model.Application]([]byte(`{"format": 2, "name": "x", "parameters": [{"key": "password", "schema": {"secret": false}}],
+		"files": [{"name": "f", "path": "/f", "content": "${password} ${(password == 'hunter2')?c}"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []byte
+	op := client.Op{Name: "host.preview", Params: host(), Body: spec.Preview{Document: &doc}}
+	if s.call(s.admin, op, &got); !strings.Contains(string(got), `"content":"******** false"`) || strings.Contains(string(got), "hunter2") {
+		t.Errorf("the expansion is %s", got)
+	}
+	if err := s.user("outsider", "", "").Call(t.Context(), op, &got); model.CodeOf(err) != model.NotFound {
+		t.Errorf("a user of no organization gets %v", err)
+	}
+}

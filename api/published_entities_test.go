@@ -34,7 +34,7 @@ func (s *site) seedTypes() *site {
 			{"application": "web", "handler": null, "serviceAction": {"name": "nginx", "action": "STOP"}, "position": 0},
 			{"application": "web", "handler": "reload", "serviceAction": null, "position": 1}],
 			"orderedHostGroup": [{"position": 0, "hostGroup": {"name": "all"}}]}`, 201, `"organization":"acme"`},
-		{"POST", inAcme + "/selectors/", `{"name": "fronts", "q": "w*"}`, 201, `"q":"w*"`},
+		{"POST", inAcme + "/roles/", `{"name": "fronts", "q": "label.tier:front"}`, 201, `"q":"label.tier:front"`},
 		{"POST", inAcme + "/webhooks/", `{"name": "hook", "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "port": null, "path": "/x",
 			"authenticationMethod": "BASIC_AUTH", "username": "u", "token": "s3cret-of-hook", "body": "{}", "headers": [{"name": "X-A", "value": "s3cret-header", "secret": true}],
 			"parameters": [], "properties": [{"name": "n", "jsonPath": "$.name"}]}`, 201, `"serverName":"example.org"`},

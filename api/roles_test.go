@@ -180,7 +180,7 @@ func (w *hostileSite) hideSecrets() {
 		{"POST", o + "/settings/?trigger_application_handler=false", `{"key": "accounts", "value": [{"name": "bob", "pin": "0rgonly-2"}], "schema": {"items": {"properties": {"pin": {"secret": true}}}}}`, 201, ""},
 	})
 	for i, owner := range []string{o, o + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all"} {
+		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
 		secret := fmt.Sprintf(`{"key": "pw", "value": "s3cret-%d", "schema": {"type": "string", "secret": true}}`, i)
 		w.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", secret, 201, ""}})
 	}

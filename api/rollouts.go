@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -110,7 +111,7 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 
 // beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
 func (c *call) beginRollout(tx *state.Tx, at scope) error {
-	if at.org == nil || c.rollout != nil {
+	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
 	}
 	waves, err := c.waves(tx.Before(), at)
@@ -120,6 +121,9 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	if c.adoption != nil {
 		ro.Title = "Adopt " + c.adoption.Resource
+	}
+	if ro.Site = c.site; c.site != "" {
+		ro.Title = "Apply site " + c.site
 	}
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if begun {
@@ -173,7 +177,7 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) { // their parameters may no longer hide them
 			return model.Errorf(model.Forbidden, "the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
 		}
-		return at.mayAct(tx.Before(), h, a)
+		return cmp.Or(at.mayAct(tx.Before(), h, a), at.mayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a))
 	}
 	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
 		return nil, err

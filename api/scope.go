@@ -189,6 +189,12 @@ func (c *call) ownerScope(r state.Reader, at *scope) (err error) {
 			return tErr
 		}
 		at.owner = lookup.OwnerOf(k)
+	case "role":
+		role, err := lookup.ByName[model.RoleRow](r, at.org.ID, c.params["role"])
+		if err != nil {
+			return err
+		}
+		at.owner = lookup.OwnerOf(role)
 	}
 	if name, ok := c.params["hg"]; ok && err == nil {
 		var g *model.HostgroupRow

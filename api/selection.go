@@ -62,23 +62,6 @@ func (g grants) mayEverywhere(action auth.Action) bool {
 	return g.role("", "").May(action)
 }
 
-// checkingSelectors adds the checks of saved selectors to a write.
-func checkingSelectors(write writeFunc) writeFunc {
-	isRule := func(row *model.SelectorRow) bool { return row != nil && len(row.Document.Labels) > 0 }
-	return func(c *call, tx *state.Tx, at scope) (any, error) {
-		response, err := write(c, tx, at)
-		if err != nil {
-			return nil, err
-		}
-		for _, change := range state.Changed[model.SelectorRow](tx) {
-			if (isRule(change.Old) || isRule(change.New)) && !at.grants.mayEverywhere(auth.ReadSecret) {
-				return nil, model.Errorf(model.Forbidden, "a rule reads and labels all hosts, which needs the group users or admin everywhere: ask an administrator of the organization")
-			}
-		}
-		return response, c.fleet(tx, at).CheckSelectors(tx, c.fleetAccess(tx, at))
-	}
-}
-
 // ruleLabels returns the labels that rules add to a host.
 func (c *call) ruleLabels(r state.Reader, at scope, hostID string) model.Labels {
 	if fleet.HasRules(state.Committed(r), at.org.ID) {

@@ -83,6 +83,11 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if guard := at.roleGuard(tx.Untracked()); guard != nil {
+		if err := guard.CheckToken(row); err != nil {
+			return nil, err
+		}
+	}
 	return c.newEnrolToken(tx, at, row, token), nil
 }
 

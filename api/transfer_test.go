@@ -140,7 +140,7 @@ func TestExportImportExport(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042", "/applications/web", "/platforms/cloud", "/distributions/os",
-		"/selectors/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/orchestrations/roll/handlers/",
+		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/orchestrations/roll/handlers/",
 		"/settings/", "/tree/settings/", "/applications/web/files/site.conf/content", "/applications/web/parameters/Key",
 		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users"} {
 		a, b := from.raw("GET", inAcme+path, ""), to.raw("GET", inAcme+path, "")
@@ -167,11 +167,11 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "machinetimeline": machine,
 		"applied": work, "notapplied": work, "waiver": work, "question": work,
-		"rollout": work, "rollouthost": work,
+		"rollout": work, "rollouthost": work, "site": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
-		"selector": "", "hoststate": work, "hostcounts": work,
+		"role": "", "membership": work, "hoststate": work, "hostcounts": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
-		"document": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
+		"document": machine, "facts": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
 		"enroltoken": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}

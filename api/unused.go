@@ -48,6 +48,9 @@ func (c *call) checkIgnoredFields(result any) error {
 	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
 		return nil
 	}
+	if c.route.HasQuery("parts") && c.flag("parts", false) {
+		ignored = slices.DeleteFunc(ignored, func(f spec.IgnoredField) bool { return f.Remedy != "" })
+	}
 	var sent, stored map[string]json.RawMessage
 	_ = json.Unmarshal(c.body, &sent) // the write has decoded it
 	for _, f := range ignored {

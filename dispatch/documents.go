@@ -112,6 +112,22 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 	return nil
 }
 
+// followFacts changes the roles of the hosts whose facts were recorded. After a failure, their next facts do that.
+func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []inventory.Answer) {
+	var hosts []string
+	for _, a := range answers {
+		if a.Command == model.DocumentFacts {
+			hosts = append(hosts, a.HostID)
+		}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+	if err := orchestrate.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil && !affectsAllHosts(ctx, err) {
+		d.log.Warn("the roles of hosts cannot follow their facts", "organization", orgID, "error", err)
+	}
+}
+
 // recordAnswers commits responses. If they do not fit one commit, or one is invalid, it commits each half.
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
@@ -119,6 +135,7 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return inventory.Record(tx, orgID, answers, d.cfg.Documents, room) })
 	switch {
 	case err == nil:
+		d.followFacts(ctx, orgID, answers)
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("answers to inventory commands not recorded yet", "error", err)
 	case len(answers) == 1:

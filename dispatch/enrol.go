@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -41,7 +42,7 @@ func (d *Dispatcher) onEnrol(ctx context.Context, l *link, data []byte) error {
 		var err error
 		agent, err = orchestrate.Enrol(tx, orchestrate.Enrolment{
 			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys(e.Trusted),
-			Name: e.Name, Facts: e.Facts, Again: e.Again,
+			Name: e.Name, Facts: e.Facts, Again: e.Again, Report: reportFacts(e.Inventory),
 		})
 		return err
 	})
@@ -154,5 +155,15 @@ func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
 		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant, Correction: model.Correction(a.Correction),
 		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, Cause: a.Cause, At: a.At,
+	}
+}
+
+// reportFacts returns a function that stores the facts of an enrolment. Invalid ones are left out: the agent is asked for them again.
+func reportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
+	return func(tx *state.Tx, h *model.HostRow) error {
+		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {
+			return err
+		}
+		return nil
 	}
 }

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -141,7 +142,7 @@ type policyBuilder struct {
 }
 
 type applicationKey struct {
-	id   string
+	app  *model.ApplicationRow // hosts with equal expansions share it
 	host model.DriftRule
 }
 
@@ -186,30 +187,42 @@ func (b policyBuilder) build(p *policy) bool {
 }
 
 func (b policyBuilder) application(a *model.ApplicationRow, host model.EffectiveDrift) applicationRules {
-	key := applicationKey{a.ID, host.DriftRule}
+	key := applicationKey{a, host.DriftRule}
 	out, ok := b.applications[key]
 	if ok {
 		return out
 	}
 	var last *wire.RuleGroup
+	reactions := plan.ReactionsOf(&a.Document)
 	for _, res := range a.Document.Resources() {
-		g := wire.RuleGroup{Collection: res.Ref().Type, Restarts: plan.RestartsServices(res)}
+		g := wire.RuleGroup{Collection: res.Ref().Type, Restarts: reactions.Restarts(res), Notifies: reactions.Notified(res.Ref())}
 		if rule := agents.ResourceDrift(host, &a.Document, res); rule.Drift == model.DriftEnforce {
 			g.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
 			out.enforces = true
 		}
-		if mark := plan.RiskyOf(&a.Document, res); mark != nil {
-			g.Risky = &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
-		}
-		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts || !reflect.DeepEqual(last.Risky, g.Risky) {
+		g.Risky = wireRisky(plan.RiskyOf(&a.Document, res))
+		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts || !reflect.DeepEqual(last.Risky, g.Risky) ||
+			!slices.Equal(last.Notifies, g.Notifies) {
 			out.groups = append(out.groups, g)
 			last = &out.groups[len(out.groups)-1]
 		}
 		last.Resources = append(last.Resources, res.Ref().Key)
 	}
+	for _, x := range reactions.All {
+		out.groups = append(out.groups, wire.RuleGroup{
+			Collection: x.Collection, Resources: []string{x.Resource}, Action: x.Action, Handles: x.Handles, Risky: wireRisky(x.Risky),
+		})
+	}
 	out.digest = wire.Digest(model.ToJSON(out.groups))
 	b.applications[key] = out
 	return out
+}
+
+func wireRisky(mark *model.Risky) *wire.Risky {
+	if mark == nil {
+		return nil
+	}
+	return &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
 }
 
 // suspensions lists the resources that an agent must leave alone; previous are its rules so far, or nil. The end of a pause or of a

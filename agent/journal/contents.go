@@ -213,6 +213,9 @@ func (c *contents) applyStep(r record) error {
 	if o.begun != nil && o.begun.Step == r.Step.Step {
 		o.begun = nil
 	}
+	for _, key := range r.Notified {
+		c.restartsDue[key] = true
+	}
 	if r.RestartDebt != nil {
 		if r.RestartDebt.Due {
 			c.restartsDue[r.RestartDebt.Key] = true

@@ -312,8 +312,9 @@ type RestartDebt struct {
 	Due bool   `json:"due"`
 }
 
-// EndStep records the outcome of a step. Steps that changed nothing need no record: they run again after a crash.
-func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt) error {
+// EndStep records the outcome of a step. Steps that changed nothing need no record: they run again after a crash. RestartDue
+// then returns true for the keys in notified.
+func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt, notified ...string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err := j.contents.checkOpen(orderID); err != nil {
@@ -322,7 +323,7 @@ func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt) 
 	if _, twice := j.contents.orders[orderID].ended[r.Step]; twice {
 		return fmt.Errorf("step %d of order %s already has an outcome", r.Step, orderID)
 	}
-	return j.append(record{Kind: kindStep, Order: orderID, Step: &r, RestartDebt: debt}, true)
+	return j.append(record{Kind: kindStep, Order: orderID, Step: &r, RestartDebt: debt, Notified: notified}, true)
 }
 
 // Finish records the result of an order and returns it with its sequence. It is outstanding until Receipt confirms it.
@@ -337,7 +338,7 @@ func (j *Journal) Finish(r wire.Result) (wire.Result, error) {
 }
 
 // RestartDue reports whether a service still needs a restart because an earlier order changed its files but did
-// not reach the service's step.
+// not reach the service's step. It also reports whether a notification is due.
 func (j *Journal) RestartDue(key string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

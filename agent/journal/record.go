@@ -39,6 +39,7 @@ type record struct {
 	Begun       *Begun           `json:"begun,omitempty"`
 	Step        *wire.StepResult `json:"step,omitempty"`
 	RestartDebt *RestartDebt     `json:"restartDebt,omitempty"`
+	Notified    []string         `json:"notified,omitempty"` // by the step
 	Result      *wire.Result     `json:"result,omitempty"`
 	Confirmed   bool             `json:"confirmed,omitempty"` // a result that was confirmed before compaction
 	Alert       *wire.Alert      `json:"alert,omitempty"`

@@ -75,6 +75,9 @@ func (c *Collection) read(ctx context.Context, d *Description, r request) (resou
 	if err != nil {
 		return nil, c.program.wrongAnswer("read", err)
 	}
+	if differs, ok := state[collection.Differs].(string); ok {
+		state[collection.Differs] = oneLine(d.mask(r, differs))
+	}
 	return state, nil
 }
 
@@ -87,11 +90,18 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 	if !ok {
 		return nil, errors.New(`it needs "present": true or "present": false`)
 	}
+	differs, isText := state[collection.Differs].(string)
+	if !isText && state[collection.Differs] != nil {
+		return nil, errors.New(`"differs" must be a string that says how the resource differs`)
+	}
 	delete(state, "present")
+	delete(state, collection.Differs)
 	if err := d.checkValues(state); err != nil {
 		return nil, fmt.Errorf("%w (answer null for what the schema does not allow)", err)
 	}
-	state["present"] = present
+	if state["present"] = present; differs != "" {
+		state[collection.Differs] = differs
+	}
 	return state, nil
 }
 
@@ -130,7 +140,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	var last resource.Diff
 	for range 3 {
 		diff, err := c.compare(ctx, d, r)
-		if err != nil || diff.Empty() || diff.Expected["present"] != nil || reflect.DeepEqual(diff, last) {
+		if err != nil || diff.Empty() || diff.Expected["present"] != nil || diff.Expected[collection.Differs] != nil || reflect.DeepEqual(diff, last) {
 			return diff, err
 		}
 		last = diff
@@ -162,7 +172,9 @@ func (c *Collection) apply(ctx context.Context, d *Description, r request) error
 		return err
 	}
 	left, err := c.compare(ctx, d, r)
-	if err == nil && !left.Empty() {
+	if differs := left.Observed[collection.Differs]; differs != nil {
+		err = fmt.Errorf("plugin %s reported success, but read still says: %v", c.program.Name(), differs)
+	} else if err == nil && !left.Empty() {
 		err = fmt.Errorf("plugin %s reported success, but read still differs in: %s", c.program.Name(), keys(left))
 	}
 	return err

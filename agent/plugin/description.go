@@ -113,7 +113,7 @@ func (d *Description) compile() (err error) {
 	}
 	d.properties = map[string]*property{}
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
-		if !propertyName.MatchString(name) || slices.Contains([]string{"ensure", "present", "error"}, name) {
+		if !propertyName.MatchString(name) || slices.Contains([]string{"ensure", "present", "error", "differs"}, name) {
 			return fmt.Errorf("rename the property %.70q: use letters, digits and _, and not ensure, present or error", name)
 		}
 		p := &property{}

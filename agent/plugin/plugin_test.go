@@ -231,3 +231,17 @@ func FuzzAnswers(f *testing.F) {
 		}
 	})
 }
+
+func TestReadMaySayInWordsWhatDiffers(t *testing.T) {
+	d := start(t)
+	write(d, CollectionDir, "", `test -e data/a || printf '{"differs":"not %s",' $MUSTER_ATTR_token; test ! -e data/a || printf '{'
+		echo '"present":true,"token":"sesame"}'`, "touch data/a")
+	const want = `{"token":"sesame"}`
+	diff, err := d.Collection.Apply(t.Context(), "a", []byte(want))
+	if err != nil || diff.Observed["differs"] != "not ***" {
+		t.Fatalf("got %v, %v", diff, err)
+	}
+	if diff, err = d.Collection.Check(t.Context(), "a", []byte(want)); err != nil || !diff.Empty() {
+		t.Errorf("after apply: %v, %v", diff, err)
+	}
+}

@@ -84,6 +84,9 @@ func (d *Description) compare(r request, state resource.State) (diff resource.Di
 	if wanted := r.Ensure == resource.Present; state["present"] != wanted {
 		diff.Add("present", wanted, !wanted)
 	} else if wanted {
+		if differs := state[collection.Differs]; differs != nil {
+			diff.Add(collection.Differs, false, differs)
+		}
 		for name, value := range r.Attributes {
 			if !d.properties[name].WriteOnly && !reflect.DeepEqual(value, state[name]) {
 				diff.Add(name, d.shown(name, value), d.shown(name, state[name]))

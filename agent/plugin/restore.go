@@ -86,6 +86,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 			r.Attributes[name] = value
 		}
 	}
+	delete(state, collection.Differs) // it is about the stated attributes
 	diff := d.compare(r, state)
 	for name, p := range d.properties { // the plugin may unset what it does not get
 		if release.States(name) && !p.WriteOnly && was.Found[name] == nil && state[name] != nil {

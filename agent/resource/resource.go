@@ -65,6 +65,12 @@ type Watcher interface {
 	Watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
+// Scheduler is a collection whose resources state how they are checked.
+type Scheduler interface {
+	// Schedule returns the longest time between two checks of a resource, and how long one may take.
+	Schedule(want json.RawMessage) (interval, timeout time.Duration)
+}
+
 // Coupler is a collection whose resources may share one object, such as a table of rules.
 type Coupler interface {
 	// Coupled reports whether applying one resource also removes the drift of the others.

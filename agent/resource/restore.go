@@ -85,6 +85,15 @@ type Release struct {
 	Applied json.RawMessage
 }
 
+// WasAbsent reports whether the resource was last described as absent.
+func (r Release) WasAbsent() bool {
+	var applied struct{ Ensure string }
+	return json.Unmarshal(r.Applied, &applied) == nil && applied.Ensure == Absent
+}
+
+// PutsBack reports whether a resource that does not exist is to be made again, since it was removed for its description.
+func (r Release) PutsBack() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
+
 // Change describes the other steps of the change that releases a resource. Its responses are the same in a dry run.
 type Change interface {
 	// Effect returns what the change does to a resource, or Stays if it does not release it.
@@ -136,6 +145,9 @@ type Plan struct {
 
 // Unchanged returns the plan for a resource that is as the agent found it.
 func Unchanged() Plan { return Plan{Effect: Stays, Detail: "it was there before"} }
+
+// Foreign returns the plan for a resource that exists although it was described as absent.
+func Foreign() Plan { return Plan{Effect: Stays, Detail: "the agent did not make it"} }
 
 // InUse returns the plan for a resource that is still needed.
 func InUse(why string) Plan { return Plan{Effect: Stays, Detail: why, InUse: true} }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/archive"
@@ -55,8 +56,14 @@ func load(path string, stdin io.Reader) (*description, error) {
 	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
 	d := &description{rows: state.NewStatic(), app: &model.ApplicationRow{Document: doc}}
 	d.app.Object, d.app.Files = model.NewObject(org.ID, org.ID, doc.Name), make(map[string]model.FileState, len(doc.Files))
+	d.app.Derived = &sync.Map{}
 	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
 	d.rows.Add(org, env, host, d.app, d.context)
+	if doc.IsTemplate() { // the planner finds the mistakes of other documents
+		if err := plan.CheckApplication(d.rows, d.app); err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+	}
 	return d, d.loadContents(filepath.Dir(file))
 }
 
@@ -132,12 +139,18 @@ func (d *description) loadContents(dir string) error {
 	}
 	contents, errs := make([][]byte, len(doc.Files)), make([]error, len(doc.Files))
 	firstFailure(len(doc.Files), func(i int) bool {
-		contents[i], errs[i] = os.ReadFile(source(i))
+		if inline := doc.Files[i].Content; inline != nil {
+			contents[i] = []byte(*inline)
+		} else {
+			contents[i], errs[i] = os.ReadFile(source(i))
+		}
 		return true
 	})
 	for i, content := range contents {
 		f, err := &doc.Files[i], errs[i]
-		if errors.Is(err, fs.ErrNotExist) {
+		if f.Content = nil; errors.Is(err, fs.ErrNotExist) && doc.IsTemplate() { // the expansion says whether it needs one
+			continue
+		} else if errors.Is(err, fs.ErrNotExist) {
 			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source(i)))
 			continue
 		} else if err != nil {
@@ -185,9 +198,28 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 	return d.app.Check()
 }
 
+// addFacts adds the facts of the machine, if the application can read them.
+func (d *description) addFacts(read func() (map[string]any, error)) error {
+	if !d.app.Document.IsTemplate() || read == nil {
+		return nil
+	}
+	facts, err := read()
+	if err != nil {
+		return fmt.Errorf("read the facts: %w", err)
+	}
+	d.rows.Add(&model.FactsRow{OrgID: d.app.OrgID, HostID: d.context.HostID, Digest: d.rows.AddContent(model.ToJSON(facts))})
+	return nil
+}
+
+// expanded returns the application as this machine has it. While the settings stay the same, the planner gets the same value.
+func (d *description) expanded() *model.ApplicationRow {
+	app, _ := plan.ApplicationOn(d.rows, d.context) // load has added it
+	return app
+}
+
 // dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another root.
 func (d *description) dropDeclaredOwners() {
-	doc, declared := &d.app.Document, map[string]bool{}
+	doc, declared := &d.expanded().Document, map[string]bool{}
 	drop := func(names ...*string) {
 		for _, name := range names {
 			if declared[*name] {

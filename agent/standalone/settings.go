@@ -41,6 +41,8 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		value := p.Value
 		if row := rows[p.Key]; row != nil {
 			value = row.Value
+		} else if d.app.Document.IsTemplate() && len(model.TemplatesIn(value)) > 0 {
+			continue // the expansion checks what it gives
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
 			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE", p.Name, p.Key)
 		}
@@ -99,6 +101,9 @@ func (d *description) mentions(key string) bool {
 		if content, _ := state.Content(d.rows, d.app.OrgID, f.Content); bytes.Contains(content, []byte(key)) {
 			return true
 		}
+	}
+	if doc.IsTemplate() {
+		return bytes.Contains(model.ToJSON(doc), []byte(key))
 	}
 	return slices.ContainsFunc(doc.Entries, func(e model.Entry) bool { return bytes.Contains(e.Attributes, []byte(key)) })
 }

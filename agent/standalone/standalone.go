@@ -31,10 +31,13 @@ type Options struct {
 	Settings    []Setting
 	State       string // the agent's state directory; Apply writes only to its directory "standalone"
 	DryRun      bool   // change nothing, not even State
+	RunChecks   bool   // a dry run runs the checks of commands
 	Diff        bool   // print how contents differ
 	Confined    bool   // the collections work below another root
 	StepTimeout time.Duration
 	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
+	// Facts returns the facts of the machine. Only applications of format 2 call it.
+	Facts func() (map[string]any, error)
 	// Collections opens the collections. They get the contents of files from the given function.
 	Collections func(contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error)
 
@@ -69,6 +72,9 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 		return r.summary, err
 	}
 	if err := r.addSettings(o.Settings, o.Stdin); err != nil {
+		return r.summary, err
+	}
+	if err := r.addFacts(o.Facts); err != nil {
 		return r.summary, err
 	}
 	for _, w := range r.warnings {
@@ -196,7 +202,7 @@ func (r *run) noteUndone(change, report string) error {
 
 // noteAction remembers an action that succeeded, so that it is not repeated if a later step fails.
 func (r *run) noteAction(s wire.Step, result wire.StepResult) error {
-	if s.Verb != wire.VerbAct || result.Status != wire.StatusOK {
+	if s.Verb != wire.VerbAct || s.IfNotified || result.Status != wire.StatusOK {
 		return nil
 	}
 	r.history.Done = append(r.history.Done, actionKey(s))
@@ -220,7 +226,7 @@ func (r *run) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.app.Document, settings))
+	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
 	for i, t := range draft.Tasks {
@@ -238,6 +244,7 @@ func (r *run) plan(ctx context.Context) error {
 		s := wire.Step{
 			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
 			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),
+			Notifies: t.Notifies, Handles: t.Handles, IfNotified: t.IfNotified,
 		}
 		if t.Risky != nil {
 			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
@@ -249,12 +256,13 @@ func (r *run) plan(ctx context.Context) error {
 			}
 			timed[key] = s.Content
 		}
-		if s.Verb != wire.VerbAct || !slices.Contains(r.history.Done, actionKey(s)) { // actions come last, so Restart stays valid
+		done := s.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(s))
+		if s.IfNotified = s.IfNotified || done; !done || s.Handles != "" { // actions come last, so Restart stays valid
 			r.steps = append(r.steps, s)
 		}
 	}
 	r.history.Timed = timed
-	if r.history.Installed {
+	if r.history.Installed && r.app.Document.Format != model.Format2 {
 		leaveRestartsToHandlers(r.steps)
 	}
 	slices.Sort(r.secret)

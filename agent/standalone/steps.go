@@ -3,6 +3,7 @@ package standalone
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 // finding is what a step has to do.
@@ -36,15 +38,17 @@ func (r *run) runSteps(ctx context.Context) error {
 		if !skipping && i > next {
 			next = i + r.countUnchangedFiles(ctx, r.steps[i:])
 		}
-		if !skipping && i == next {
+		if !skipping && i == next && (!s.IfNotified || due[s.Handles]) {
 			f = r.check(ctx, s, restart)
 		}
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("stopped before step %d of %d: %w", i+1, len(r.steps), context.Cause(ctx))
-		case errors.Is(f.err, resource.ErrUnavailable):
+		case s.IfNotified && !due[s.Handles]:
+			r.pass()
+		case errors.Is(f.err, resource.ErrUnavailable), errors.Is(f.err, errNotChecked):
 			r.summary.Skipped++
-			r.print("skipped", s, resource.ErrUnavailable.Error())
+			r.print("skipped", s, skipReason(f.err))
 			r.pass()
 		case !r.DryRun && (skipping || restart || f.sentence != "" || f.err != nil): // the executor keeps account of pending restarts
 			if changed[i], err = r.runStep(ctx, s, f); err != nil {
@@ -65,8 +69,27 @@ func (r *run) runSteps(ctx context.Context) error {
 			r.summary.Unchanged++
 			r.pass()
 		}
+		for _, key := range s.Notifies {
+			due[key] = due[key] || changed[i]
+		}
 	}
 	return nil
+}
+
+// errNotChecked stands for the result of a command's check in a dry run, which should run nothing that the application brings.
+var errNotChecked = errors.New("not checked: add --run-checks to run its check")
+
+func skipReason(err error) string {
+	if errors.Is(err, errNotChecked) {
+		return err.Error()
+	}
+	return resource.ErrUnavailable.Error()
+}
+
+// hasCheck reports whether a step applies a command that has a check.
+func hasCheck(s wire.Step) bool {
+	var c collection.Command
+	return s.Collection == collection.Commands && json.Unmarshal(s.Want, &c) == nil && c.Check != ""
 }
 
 // countUnchangedFiles returns how many of the first steps are files that are as described. It checks them concurrently.
@@ -103,6 +126,9 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 			return finding{err: resource.ErrUnavailable}
 		}
 		return finding{sentence: s.Action + " (handler)"}
+	}
+	if r.DryRun && !r.RunChecks && hasCheck(s) {
+		return finding{err: errNotChecked}
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()

@@ -47,6 +47,8 @@ type Command struct {
 	Env   []string
 	Stdin []byte
 	As    *Credential
+	// Script, unless it is empty, can be read at ScriptPath. Unlike arguments, other users cannot see it.
+	Script string
 	// Limit is how many bytes of each output are kept, half from the beginning and half from the end; 0 means
 	// 64 KiB.
 	Limit int
@@ -145,6 +147,14 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	cmd.Stdin = bytes.NewReader(c.Stdin)
 	if c.Stdin == nil {
 		cmd.Stdin = nil // /dev/null, without a goroutine
+	}
+	if c.Script != "" {
+		script, err := openScript(c.Script)
+		if err != nil {
+			return Result{}, err
+		}
+		defer script.Close()
+		cmd.ExtraFiles = []*os.File{script}
 	}
 	cmd.Stdout, cmd.Stderr = cmp.Or(c.Output, stdout.file), stderr.file
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

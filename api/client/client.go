@@ -218,6 +218,12 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 	return nil
 }
 
+// Target returns the method of an operation, and its path below the root of the API, with the query. Error: Invalid.
+func (op Op) Target() (method, path string, err error) {
+	route, path, err := new(Client).target(op)
+	return route.Method, path, err
+}
+
 // target returns the route of an operation and the path for the request.
 func (c *Client) target(op Op) (spec.Route, string, error) {
 	route, ok := routes()[routeKey{op.Name, op.Level}]

@@ -344,6 +344,19 @@ func (c *Client) ListDistributionContextSettings(ctx context.Context, org string
 	return items[model.Setting](ctx, c.request("settings.list", "distributioncontext", opts, org, env, host))
 }
 
+// ListRoleSettings returns the settings of the role.
+//
+//	GET /organizations/{org}/roles/{role}/settings
+//
+// Options:
+//   - [WithKey]: Only the settings with this key.
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) ListRoleSettings(ctx context.Context, org string, role string, opts ...Option) ([]model.Setting, error) {
+	return items[model.Setting](ctx, c.request("settings.list", "role", opts, org, role))
+}
+
 // CreateOrganizationSetting adds a setting to the organization.
 //
 //	POST /organizations/{org}/settings
@@ -430,6 +443,17 @@ func (c *Client) CreatePlatformContextSetting(ctx context.Context, org string, e
 //   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
 func (c *Client) CreateDistributionContextSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "distributioncontext", opts, org, env, host).json(body))
+}
+
+// CreateRoleSetting adds a setting to the role.
+//
+//	POST /organizations/{org}/roles/{role}/settings
+//
+// Options:
+//   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
+//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+func (c *Client) CreateRoleSetting(ctx context.Context, org string, role string, body model.Setting, opts ...Option) (model.Setting, error) {
+	return result[model.Setting](ctx, c.request("settings.create", "role", opts, org, role).json(body))
 }
 
 // GetOrganizationSetting returns a setting of the organization.
@@ -528,6 +552,18 @@ func (c *Client) GetDistributionContextSetting(ctx context.Context, org string, 
 	return result[model.Setting](ctx, c.request("settings.show", "distributioncontext", opts, org, env, host, key))
 }
 
+// GetRoleSetting returns a setting of the role.
+//
+//	GET /organizations/{org}/roles/{role}/settings/{key}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) GetRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) (model.Setting, error) {
+	return result[model.Setting](ctx, c.request("settings.show", "role", opts, org, role, key))
+}
+
 // UpdateOrganizationSetting changes a setting of the organization.
 //
 //	PUT /organizations/{org}/settings/{key}
@@ -624,6 +660,18 @@ func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org strin
 	return result[model.Setting](ctx, c.request("settings.update", "distributioncontext", opts, org, env, host, key).json(body))
 }
 
+// UpdateRoleSetting changes a setting of the role.
+//
+//	PUT /organizations/{org}/roles/{role}/settings/{key}
+//
+// Options:
+//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
+//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
+	return result[model.Setting](ctx, c.request("settings.update", "role", opts, org, role, key).json(body))
+}
+
 // DeleteOrganizationSetting deletes a setting of the organization.
 //
 //	DELETE /organizations/{org}/settings/{key}
@@ -710,6 +758,17 @@ func (c *Client) DeletePlatformContextSetting(ctx context.Context, org string, e
 //   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
 func (c *Client) DeleteDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "distributioncontext", opts, org, env, host, key).run(ctx)
+}
+
+// DeleteRoleSetting deletes a setting of the role.
+//
+//	DELETE /organizations/{org}/roles/{role}/settings/{key}
+//
+// Options:
+//   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
+//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) error {
+	return c.request("settings.delete", "role", opts, org, role, key).run(ctx)
 }
 
 // SetOrganizationSettings replaces the settings of the organization in one write, and returns them.
@@ -806,6 +865,18 @@ func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env
 //   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
 func (c *Client) SetDistributionContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distributioncontext", opts, org, env, host).json(body))
+}
+
+// SetRoleSettings replaces the settings of the role in one write, and returns them.
+//
+//	PUT /organizations/{org}/roles/{role}/settings
+//
+// Options:
+//   - [WithNoDelete]: Keep the settings that the body does not have.
+//   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
+//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+func (c *Client) SetRoleSettings(ctx context.Context, org string, role string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
+	return items[model.Setting](ctx, c.request("settings.bulk", "role", opts, org, role).json(body))
 }
 
 // GetOrganizationSettingImpact returns the hosts and handlers that a change of a setting of the organization would reach.
@@ -1771,6 +1842,7 @@ func (c *Client) CreateApplication(ctx context.Context, org string, body model.A
 //	GET /organizations/{org}/applications/{app}
 //
 // Options:
+//   - [WithContents]: With format 2, add the content to each file, if it is text. Up to 512 KiB are added.
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
@@ -1784,6 +1856,7 @@ func (c *Client) GetApplication(ctx context.Context, org string, app string, opt
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+//   - [WithParts]: Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.
 func (c *Client) UpdateApplication(ctx context.Context, org string, app string, body model.Application, opts ...Option) (model.Application, error) {
 	return result[model.Application](ctx, c.request("applications.update", "", opts, org, app).json(body))
 }
@@ -2915,7 +2988,7 @@ func (c *Client) UploadTree(ctx context.Context, org string, app string, tree st
 	return c.request("trees.content.set", "", opts, org, app, tree).form(content).run(ctx)
 }
 
-// PreviewTemplate renders a template for a host, and changes nothing. Secrets are masked unless the caller may see them.
+// PreviewTemplate renders a template, or expands an application, for a host, and changes nothing. Secrets are masked unless the caller may see them.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/_preview
 func (c *Client) PreviewTemplate(ctx context.Context, org string, env string, host string, body spec.Preview, opts ...Option) ([]byte, error) {
@@ -3000,6 +3073,16 @@ func (c *Client) ExplainPlatformContextSettings(ctx context.Context, org string,
 //   - [WithObfuscate]: Mask secret values.
 func (c *Client) ExplainDistributionContextSettings(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Explanation, error) {
 	return items[model.Explanation](ctx, c.request("settings.explain.list", "distributioncontext", opts, org, env, host))
+}
+
+// ExplainRoleSettings returns an explanation for each key that applies to the role.
+//
+//	GET /organizations/{org}/roles/{role}/explanations
+//
+// Options:
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) ExplainRoleSettings(ctx context.Context, org string, role string, opts ...Option) ([]model.Explanation, error) {
+	return items[model.Explanation](ctx, c.request("settings.explain.list", "role", opts, org, role))
 }
 
 // ExplainOrganizationSetting returns why a setting has its value for the organization.
@@ -3088,6 +3171,17 @@ func (c *Client) ExplainPlatformContextSetting(ctx context.Context, org string, 
 //   - [WithCheckUse]: Also report whether nothing uses the key.
 func (c *Client) ExplainDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) (model.Explanation, error) {
 	return result[model.Explanation](ctx, c.request("settings.explain.show", "distributioncontext", opts, org, env, host, key))
+}
+
+// ExplainRoleSetting returns why a setting has its value for the role.
+//
+//	GET /organizations/{org}/roles/{role}/settings/{key}/explain
+//
+// Options:
+//   - [WithObfuscate]: Mask secret values.
+//   - [WithCheckUse]: Also report whether nothing uses the key.
+func (c *Client) ExplainRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) (model.Explanation, error) {
+	return result[model.Explanation](ctx, c.request("settings.explain.show", "role", opts, org, role, key))
 }
 
 // ListPendingRollouts returns the writes whose changes are being planned.
@@ -3327,6 +3421,25 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 	return result[model.Rollout](ctx, c.request("rollouts.start", "", opts, org).json(body))
 }
 
+// ApplySite runs the writes of a site folder as one transaction, with one rollout and one change for each host.
+//
+//	POST /organizations/{org}/_apply
+//
+// Options:
+//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that gets the change first, and alone.
+func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrites, opts ...Option) (model.Site, error) {
+	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
+}
+
+// ListSites returns what the writes of each site folder have created.
+//
+//	GET /organizations/{org}/sites
+func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]model.Site, error) {
+	return items[model.Site](ctx, c.request("sites.list", "", opts, org))
+}
+
 // ListActions returns the actions that rollouts and jobs can run on hosts.
 //
 //	GET /organizations/{org}/actions
@@ -3507,52 +3620,52 @@ func (c *Client) Search(ctx context.Context, org string, opts ...Option) (spec.S
 	return result[spec.SearchResults](ctx, c.request("fleet.search", "", opts, org))
 }
 
-// ListSelectors returns every selector that the caller may see.
+// ListRoles returns every role that the caller may see.
 //
-//	GET /organizations/{org}/selectors
-//
-// Options:
-//   - [WithSecretOnly]: Show only secret settings.
-//   - [WithNoSecret]: Omit secret settings.
-//   - [WithObfuscate]: Mask secret values.
-func (c *Client) ListSelectors(ctx context.Context, org string, opts ...Option) ([]model.Selector, error) {
-	return items[model.Selector](ctx, c.request("selectors.list", "", opts, org))
-}
-
-// CreateSelector creates the selector in the body.
-//
-//	POST /organizations/{org}/selectors
-func (c *Client) CreateSelector(ctx context.Context, org string, body model.Selector, opts ...Option) (model.Selector, error) {
-	return result[model.Selector](ctx, c.request("selectors.create", "", opts, org).json(body))
-}
-
-// GetSelector returns one selector.
-//
-//	GET /organizations/{org}/selectors/{selector}
+//	GET /organizations/{org}/roles
 //
 // Options:
 //   - [WithSecretOnly]: Show only secret settings.
 //   - [WithNoSecret]: Omit secret settings.
 //   - [WithObfuscate]: Mask secret values.
-func (c *Client) GetSelector(ctx context.Context, org string, selector string, opts ...Option) (model.Selector, error) {
-	return result[model.Selector](ctx, c.request("selectors.show", "", opts, org, selector))
+func (c *Client) ListRoles(ctx context.Context, org string, opts ...Option) ([]model.Role, error) {
+	return items[model.Role](ctx, c.request("roles.list", "", opts, org))
 }
 
-// UpdateSelector replaces the fields of one selector that the body has.
+// CreateRole creates the role in the body.
 //
-//	PUT /organizations/{org}/selectors/{selector}
+//	POST /organizations/{org}/roles
+func (c *Client) CreateRole(ctx context.Context, org string, body model.Role, opts ...Option) (model.Role, error) {
+	return result[model.Role](ctx, c.request("roles.create", "", opts, org).json(body))
+}
+
+// GetRole returns one role.
+//
+//	GET /organizations/{org}/roles/{role}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) GetRole(ctx context.Context, org string, role string, opts ...Option) (model.Role, error) {
+	return result[model.Role](ctx, c.request("roles.show", "", opts, org, role))
+}
+
+// UpdateRole replaces the fields of one role that the body has. It ignores settings, which have their own routes.
+//
+//	PUT /organizations/{org}/roles/{role}
 //
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
-func (c *Client) UpdateSelector(ctx context.Context, org string, selector string, body model.Selector, opts ...Option) (model.Selector, error) {
-	return result[model.Selector](ctx, c.request("selectors.update", "", opts, org, selector).json(body))
+func (c *Client) UpdateRole(ctx context.Context, org string, role string, body model.Role, opts ...Option) (model.Role, error) {
+	return result[model.Role](ctx, c.request("roles.update", "", opts, org, role).json(body))
 }
 
-// DeleteSelector deletes one selector.
+// DeleteRole deletes one role.
 //
-//	DELETE /organizations/{org}/selectors/{selector}
-func (c *Client) DeleteSelector(ctx context.Context, org string, selector string, opts ...Option) error {
-	return c.request("selectors.delete", "", opts, org, selector).run(ctx)
+//	DELETE /organizations/{org}/roles/{role}
+func (c *Client) DeleteRole(ctx context.Context, org string, role string, opts ...Option) error {
+	return c.request("roles.delete", "", opts, org, role).run(ctx)
 }
 
 // CreateRun asks the hosts that a selector matches to execute an inventory command.
@@ -4054,6 +4167,9 @@ func WithCommand(value string) Option { return withQuery("command", value) }
 // WithConsistency sets the query parameter consistency.
 func WithConsistency(value string) Option { return withQuery("consistency", value) }
 
+// WithContents sets the query parameter contents.
+func WithContents(value bool) Option { return withQuery("contents", value) }
+
 // WithCron sets the query parameter cron.
 func WithCron(value string) Option { return withQuery("cron", value) }
 
@@ -4146,6 +4262,9 @@ func WithOrder(value string) Option { return withQuery("order", value) }
 
 // WithOther sets the query parameter other.
 func WithOther(value string) Option { return withQuery("other", value) }
+
+// WithParts sets the query parameter parts.
+func WithParts(value bool) Option { return withQuery("parts", value) }
 
 // WithPath sets the query parameter path.
 func WithPath(value string) Option { return withQuery("path", value) }

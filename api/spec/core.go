@@ -325,7 +325,11 @@ func coreDistributions() []Row {
 }
 
 func coreApplications() []Row {
-	return slices.Concat(typeRows("application", objects{renames: true}), []Row{
+	return slices.Concat(typeRows("application", objects{
+		renames: true,
+		show:    []Param{param[bool]("contents", "With format 2, add the content to each file, if it is text. Up to 512 KiB are added.")},
+		update:  []Param{param[bool]("parts", "Also write files, their contents and parameters, as one change. A body with format 2 and a name is then the whole application.")},
+	}), []Row{
 		{Name: "applications.clone", Method: PUT, Path: "{O}/applications/{app}/_clone", Status: 200, Response: jsonOf[model.Application](),
 			Query: cloneParams(),
 			Func:  "CloneApplication", Doc: "copies an application."},

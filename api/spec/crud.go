@@ -17,8 +17,8 @@ type objects struct {
 	title      string       // in Doc
 	doc        reflect.Type // nil if the routes are not built
 
-	list, create, remove []Param // further query parameters
-	renames              bool    // the contract has a row for renaming, whose path differs from the update's only in the final slash
+	list, create, show, update, remove []Param // further query parameters
+	renames                            bool    // the contract has a row for renaming, whose path differs from the update's only in the final slash
 }
 
 // rows returns the routes of the collection.
@@ -29,9 +29,9 @@ func (o objects) rows() []Row {
 			Func: "List" + o.noun + "s", Doc: "returns every " + o.title + " that the caller may see."},
 		{Name: o.route + ".create", Method: POST, Path: o.collection, Status: 201, Query: o.create, Body: doc, Response: doc,
 			Func: "Create" + o.noun, Doc: "creates the " + o.title + " in the body."},
-		{Name: o.route + ".show", Method: GET, Path: one, Status: 200, Query: secretParams(), Response: doc,
+		{Name: o.route + ".show", Method: GET, Path: one, Status: 200, Query: secretParams(o.show...), Response: doc,
 			Func: "Get" + o.noun, Doc: "returns one " + o.title + "."},
-		{Name: o.route + ".update", Method: PUT, Path: one, Status: 200, Query: []Param{forceParam()}, Body: doc, Response: doc,
+		{Name: o.route + ".update", Method: PUT, Path: one, Status: 200, Query: append([]Param{forceParam()}, o.update...), Body: doc, Response: doc,
 			Func: "Update" + o.noun, Doc: "replaces the fields of one " + o.title + " that the body has."},
 		{Name: o.route + ".delete", Method: DELETE, Path: one, Status: 204, Query: o.remove,
 			Func: "Delete" + o.noun, Doc: "deletes one " + o.title + "."},

@@ -1,9 +1,11 @@
 package spec
 
 import (
+	"cmp"
 	"encoding/json"
 	"reflect"
 	"strings"
+	"sync"
 
 	"github.com/muster-hq/muster/internal/typo"
 )
@@ -65,3 +67,34 @@ func OptionalFields() map[string]bool {
 
 // Nearest returns the known word that is most similar to another one, or "" if none is similar.
 func Nearest(word string, known []string) string { return typo.Nearest(word, known) }
+
+// Field is a field that a body may state.
+type Field struct {
+	Name, Doc string
+	Type      reflect.Type
+	Values    []string // that a string may have; nil for any
+}
+
+var typeDescriptions = sync.OnceValue(func() (all map[string]TypeDescription) {
+	_ = json.Unmarshal(descriptionsJSON, &all) // it is generated
+	return all
+})
+
+// WritableFields returns the fields of a struct that the server does not set.
+func WritableFields(t reflect.Type) (all []Field) {
+	for _, f := range fieldsOf(t) {
+		if f.readOnly() && (f.name != "version" || f.typ.Kind() != reflect.String) {
+			continue
+		}
+		out := Field{Name: f.name, Type: f.typ, Values: typeDescriptions()[TypeKey(f.typ)].Values}
+		out.Doc = cmp.Or(typeDescriptions()[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name))
+		if values := f.tag.Get("enum"); values != "" && f.typ.Kind() == reflect.String {
+			out.Values = strings.Split(values, ",")
+		}
+		all = append(all, out)
+	}
+	return all
+}
+
+// KindOf returns the JSON type of a Go type; "" if there are several.
+func KindOf(t reflect.Type) string { return kindOf(t) }

@@ -21,7 +21,7 @@ func fleet() []Section {
 				Query: pageParams(param[string]("q", "Words to search for.")),
 				Func:  "Search", Doc: "returns the objects of an organization that match a search, the best first."},
 		}},
-		{Own, "Saved selectors and label rules", typeRows("selector", objects{})},
+		{Own, "Roles", typeRows("role", objects{})},
 	}
 }
 

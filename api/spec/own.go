@@ -114,7 +114,7 @@ func own() []Section {
 		{Own, "Templates", []Row{
 			{Name: "host.preview", Method: POST, Path: "{H}/_preview", Status: 200, NoTransaction: true, Body: jsonOf[Preview](),
 				Response: raw(MediaBytes),
-				Func:     "PreviewTemplate", Doc: "renders a template for a host, and changes nothing. Secrets are masked unless the caller may see them."},
+				Func:     "PreviewTemplate", Doc: "renders a template, or expands an application, for a host, and changes nothing. Secrets are masked unless the caller may see them."},
 		}},
 		{Own, "Settings", []Row{
 			{Name: "settings.explain.list", Method: GET, Path: "{S}/explanations/", Status: 200, Response: listOf[model.Explanation](),

@@ -72,7 +72,9 @@ func TestTableIsTheContract(t *testing.T) {
 func TestConcreteEndpointsCountAsThePageSays(t *testing.T) {
 	count := map[spec.Part]int{}
 	for _, r := range spec.Routes() {
-		count[r.Part]++
+		if r.Level != "role" { // the original has no roles
+			count[r.Part]++
+		}
 	}
 	if count[spec.Core] != 237 || count[spec.Extended] != 138 {
 		t.Errorf("concrete endpoints: CORE %d, EXTENDED %d; the page says 237 and 138", count[spec.Core], count[spec.Extended])

@@ -171,6 +171,9 @@ type Preview struct {
 	Application string           `json:"application,omitempty"` // application on the host whose settings are used; default the host's settings
 	Context     string           `json:"context,omitempty"`     // "platform" or "distribution" of the host, in place of an application
 	Delimiter   *model.Delimiter `json:"delimiter,omitempty"`   // default ${ and }
+
+	Expand   bool               `json:"expand,omitempty"`   // in place of a template: return the application as JSON, as the host would get it, installed or not
+	Document *model.Application `json:"document,omitempty"` // expand this document in place of the stored application
 }
 
 // ConsoleOutput is output of a machine's serial console.

@@ -260,7 +260,7 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 		}
 	}
 	for _, field := range t.Computed {
-		if field != t.NameField {
+		if field != t.NameField && field != "byRole" { // or the application would count as installed by hand
 			doc.RemoveValueForKey(field)
 		}
 	}

@@ -46,6 +46,7 @@ func operationsByType(maker model.JobActor) map[string]operations {
 			func(tx *state.Tx, orgID string, doc model.Hostgroup) (*model.HostgroupRow, error) {
 				return orchestrate.CreateHostgroup(tx, orgID, doc, nil)
 			}),
+		"role":          organizationOperations(lookup.All[model.RoleRow], document.Role, orchestrate.CreateRole),
 		"orchestration": organizationOperations(lookup.All[model.OrchestrationRow], orchestrationDoc, orchestrate.CreateOrchestration),
 		"orchestrationhandler": {handlers, func(tx *state.Tx, orgID, ownerID string, doc []byte) (string, error) {
 			_, err := orchestrate.PutOrchestrationHandler(tx, orgID, ownerID, "", doc)

@@ -61,8 +61,9 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 	fs.Var(&values, "set", "`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
 	fs.Var(&secrets, "secret", "`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
 	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
+	fs.BoolVar(&o.RunChecks, "run-checks", false, "in a dry run, run the checks of commands, which may do anything")
 	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
-	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but handlers' programs run unconfined")
+	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but commands and handlers' programs run unconfined")
 	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
 	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
 	manager.define(fs)
@@ -93,6 +94,9 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 		return o, "", err
 	}
 	o.Path, o.DryRun = paths[0], o.DryRun || name == "check"
+	if o.RunChecks && !o.DryRun {
+		return o, "", usageError("apply always runs the checks: leave --run-checks out, or add --dry-run")
+	}
 	o.Settings, err = parseSettings(values, secrets, o.Path == "-")
 	return o, root, err
 }
@@ -158,6 +162,12 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 			return nil, nil, fmt.Errorf("--root: %w", err)
 		}
 		return collections(root, o.State, manager, contents)
+	}
+	o.Facts = func() (map[string]any, error) {
+		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
+			return nil, fmt.Errorf("--root: %w", err)
+		}
+		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
 	}
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err

@@ -216,3 +216,20 @@ func TestApplyKeepsAFileThatDiffersOnlyInTheTime(t *testing.T) {
 	r.write(r.root, "f", "edited")
 	r.run("apply --set port=2", 2)
 }
+
+func TestApplyExpandsOneFileWithFactsAndSettings(t *testing.T) {
+	t.Parallel()
+	r := newTrial(t, `format: 2
+name: web
+parameters: [{key: cores, value: "${_facts.cpus > 0}", schema: {type: boolean}}]
+users: [{name: "muster-${'web'}"}]
+files:
+- {name: site, each: "${sites![]}", path: "/etc/${item.name}", owner: muster-web, content: "${item.port} ${cores?c}"}
+`)
+	const sites = `apply --set sites=[{"name":"shop","port":80}]`
+	r.run(sites, 2, "1 changed")
+	r.expect("etc/shop", "80 true")
+	r.run(sites, 0)
+	r.run("apply --set sites=5", 1, "file site on ", "each: gives a number", "Nothing was changed")
+	r.expect("etc/shop", "80 true")
+}

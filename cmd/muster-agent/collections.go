@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/agent/plugin"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/archives"
+	"github.com/muster-hq/muster/agent/resource/commands"
 	"github.com/muster-hq/muster/agent/resource/directories"
 	"github.com/muster-hq/muster/agent/resource/entries"
 	"github.com/muster-hq/muster/agent/resource/executables"
@@ -43,13 +44,14 @@ func collections(root, state string, manager managerFlags, contents func(digest 
 	}
 	units := services.New(m, services.Options{Provider: manager.services})
 	return slices.Concat([]resource.Collection{
-		files.New(m, files.Options{Private: []string{state}, Contents: contents}),
+		files.New(m, files.Options{Private: []string{state}, Contents: contents, Validate: editor.Validate}),
 		directories.New(m, directories.Options{}),
 		links.New(m),
 		firewall.New(m),
 		archives.New(m, state),
 		git.New(m),
 		plugin.New(m),
+		commands.New(m),
 		repos.New(m, repos.Options{Manager: manager.packages}),
 		packages.New(m, packages.Options{Manager: manager.packages}),
 		units,

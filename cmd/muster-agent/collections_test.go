@@ -39,3 +39,25 @@ resources:
 		t.Errorf("a secret is shown:\n%s", out)
 	}
 }
+
+func TestCheckRunsNoScriptWithoutRunChecks(t *testing.T) {
+	t.Parallel()
+	r := newTrial(t, `format: 2
+name: shop
+parameters: [{key: port, value: 80}]
+files: [{name: conf, path: /conf, content: "${port} "}]
+resources:
+- {collection: commands, name: make, attributes: {check: "touch checked; test -e made", run: touch made}}
+- {collection: commands, name: load, attributes: {run: cat conf >>loaded}}
+handlers: [{"on": ["file://conf"], do: [{action: execute, resource: "resource://commands/load"}]}]
+`)
+	r.write(r.root, "loaded", "")
+	r.run("check", 2, "not checked", "run (handler)")
+	r.expectMissing("checked")
+	r.run("check --run-checks", 2, "its check ended with status 1")
+	r.expectMissing("made")
+	r.run("apply", 2, "3 changed")
+	r.run("apply", 0)
+	r.run("apply --set port=81", 2, "2 changed")
+	r.expect("loaded", "80 81 ")
+}

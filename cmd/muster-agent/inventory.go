@@ -86,3 +86,20 @@ func listCommands(c inventory.Commands, stdout io.Writer) error {
 	}
 	return errors.New("not loaded:\n" + strings.Join(c.Problems, "\n"))
 }
+
+// readFacts returns the facts of this machine, with those of providers and plugins.
+func (f *runFlags) readFacts(ctx context.Context, log *slog.Logger) (map[string]any, error) {
+	m, err := sys.New(sys.Options{Root: f.root})
+	if err != nil {
+		return nil, fmt.Errorf("open the machine: %w", err)
+	}
+	defer m.Close()
+	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer closeAll()
+	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", log)
+	machine.Update(ctx)
+	return machine.Facts(), nil
+}

@@ -316,6 +316,9 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger
 	if err != nil {
 		return err
 	}
+	if o.Inventory, err = f.readFacts(ctx, log); err != nil {
+		return err
+	}
 	log.Info("enrolling", "organization", o.Token.Organization, "environment", o.Token.Environment, "name", o.Name)
 	return agent.Enrol(ctx, state, o)
 }

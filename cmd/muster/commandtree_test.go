@@ -105,7 +105,7 @@ func TestUnknownCommandSuggestsItsPlace(t *testing.T) {
 		"host xyzzy":                   "see muster host --help",
 		"host --xyzzy":                 "unknown flag",
 		"log events --host web1":       "does not take it",
-		"host selector list -E Prod":   "does not take it",
+		"host role list -E Prod":       "does not take it",
 	} {
 		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage || out != "" || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: status %d, %q; want %q", line, code, out+errs, want)

@@ -12,6 +12,13 @@ import (
 	"testing"
 )
 
+// goldenFormat2 has templates in fields of all types.
+const goldenFormat2 = `{"format": 2, "name": "adapting", "parameters": [{"key": "workers", "value": "${_facts.cpus}"}, {"key": "sites", "value": []}],
+	"packages": [{"name": "${item}", "each": ["nginx"]}], "services": [{"name": "nginx", "enabled": "${workers > 0}"}],
+	"users": [{"name": "web", "uid": "${workers}", "password": "${hash}"}],
+	"files": [{"name": "site", "each": "${sites}", "when": "${item.on}", "path": "/etc/${item.name}", "content": "listen ${item.port};"}],
+	"resources": [{"collection": "ini", "name": "o", "each": {"a": 1}, "attributes": {"path": "/etc/o", "key": "${item.key}", "value": "${item.value}"}}]}`
+
 // goldenWhole returns commands that create an organization with every kind of object that the published client exports.
 func goldenWhole() []golden {
 	return append(goldenWorld(), once([][2]string{
@@ -20,6 +27,7 @@ func goldenWhole() []golden {
 		{`applications|rpm-module|add|acme|web|-j|{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, "nodejs"},
 		{`applications|gits|add|acme|web|-j|{"name": "site", "endpoint": "https://example.org/x.git", "branch": "main", "authenticationMethod": "HTTPS"}`, "site"},
 		{`hosts|add|acme|Dev|-j|{"name": "web 1", "platform": "cloud", "distribution": "os", "applications": ["web"], "settings": [{"key": "own", "value": {"a": [1]}}]}`, " State: DEFINED\n"},
+		{`applications|add|acme|-j|` + goldenFormat2, "adapting"},
 		{`hosts|add|acme|Dev|-j|{"name": "bare"}`, " State: DEFINED\n"},
 		{`organizations|jobs|add|acme|-j|{"name": "night", "cron": "0 22 * * *", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web 1"}`, "night"},
 		{`organizations|hostgroups|add|acme|-j|{"name": "G", "hosts": [{"position": 0, "organization": "acme", "environment": "Dev", "host": "web 1"}]}`, "Dev/web 1"},

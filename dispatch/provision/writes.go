@@ -94,7 +94,7 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 // checkSetting approves or refuses a new value that is an address of the node or may be a path on a hypervisor.
 func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
 	row := *e.New
-	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup { // drivers do not get these
+	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole { // drivers do not get these
 		return nil
 	}
 	local := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {

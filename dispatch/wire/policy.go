@@ -32,6 +32,11 @@ type RuleGroup struct {
 	Resources  []string `json:"resources"`
 	Restarts   bool     `json:"restarts,omitempty"` // a correction restarts the services of the application
 	Risky      *Risky   `json:"risky,omitempty"`
+	Notifies   []string `json:"notifies,omitempty"` // as in Step, for a correction
+
+	// A group with an Action has one resource and no Rule. It is an action of a handler, and follows the resources of its application.
+	Action  string `json:"action,omitempty"`
+	Handles string `json:"handles,omitempty"` // as in Step
 }
 
 // Rule limits the corrections of a resource. With the zero value drift is only reported.

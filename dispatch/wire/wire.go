@@ -84,16 +84,19 @@ type Step struct {
 	Collection  string          `json:"collection"`
 	Resource    string          `json:"resource"` // id within the collection, such as a path or a package name
 	Verb        Verb            `json:"verb"`
-	Want        json.RawMessage `json:"want,omitempty"`      // desired state, for VerbApply
-	Content     string          `json:"content,omitempty"`   // SHA-256 of a file's desired content; "" if Want says it
-	Action      string          `json:"action,omitempty"`    // for VerbAct: "restart", "reload", "try-restart", "try-reload", "run"
-	Args        json.RawMessage `json:"args,omitempty"`      // for VerbAct
-	Restart     []int           `json:"restart,omitempty"`   // for services: restart if one of these steps of the catalog, from 0, changed something
-	Monitor     *bool           `json:"monitor,omitempty"`   // true: start watching for drift; false: stop; nil: leave as it is
-	Watch       json.RawMessage `json:"watch,omitempty"`     // state to watch for, if it is not Want
-	Purge       bool            `json:"purge,omitempty"`     // for VerbRelease: also remove what was there before
-	Dropped     bool            `json:"dropped,omitempty"`   // for VerbRelease: an edit has dropped the resource, so access that it revoked stays revoked
-	Successor   string          `json:"successor,omitempty"` // for VerbRelease: COLLECTION/RESOURCE of a later apply; unless that succeeds, the resource is put back
+	Want        json.RawMessage `json:"want,omitempty"`       // desired state, for VerbApply
+	Content     string          `json:"content,omitempty"`    // SHA-256 of a file's desired content; "" if Want says it
+	Action      string          `json:"action,omitempty"`     // for VerbAct: "restart", "reload", "try-restart", "try-reload", "run"
+	Args        json.RawMessage `json:"args,omitempty"`       // for VerbAct
+	Restart     []int           `json:"restart,omitempty"`    // for services: restart if one of these steps of the catalog, from 0, changed something
+	Notifies    []string        `json:"notifies,omitempty"`   // notifications that become due if the step changes the machine
+	Handles     string          `json:"handles,omitempty"`    // for VerbAct: the notification that stays due until this action succeeds
+	IfNotified  bool            `json:"ifNotified,omitempty"` // for VerbAct: do nothing unless that notification is due
+	Monitor     *bool           `json:"monitor,omitempty"`    // true: start watching for drift; false: stop; nil: leave as it is
+	Watch       json.RawMessage `json:"watch,omitempty"`      // state to watch for, if it is not Want
+	Purge       bool            `json:"purge,omitempty"`      // for VerbRelease: also remove what was there before
+	Dropped     bool            `json:"dropped,omitempty"`    // for VerbRelease: an edit has dropped the resource, so access that it revoked stays revoked
+	Successor   string          `json:"successor,omitempty"`  // for VerbRelease: COLLECTION/RESOURCE of a later apply; unless that succeeds, the resource is put back
 	Risky       *Risky          `json:"risky,omitempty"`
 	Origin      Origin          `json:"origin"`
 	Fail        string          `json:"fail,omitempty"` // if set, the step fails with this text: its template could not be rendered
@@ -230,8 +233,9 @@ type Enrol struct {
 	Trusted    OrganizationKeys  `json:"trusted"` // those of the token
 	Name       string            `json:"name"`    // requested host name
 	Facts      map[string]string `json:"facts,omitempty"`
-	ReplyTo    string            `json:"replyTo"`         // queue for the Welcome or the Refusal
-	Again      bool              `json:"again,omitempty"` // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
+	Inventory  json.RawMessage   `json:"inventory,omitempty"` // the document of CommandFacts
+	ReplyTo    string            `json:"replyTo"`             // queue for the Welcome or the Refusal
+	Again      bool              `json:"again,omitempty"`     // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
 	At         time.Time         `json:"at"`
 }
 

@@ -68,26 +68,27 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		return err
 	}
 	defer state.Close()
+	all, closeAll, err := collections(dir, state.Dir)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	machine := newInventoryMachine(facts, all)
 	if state.Identity == nil {
 		t, err := wire.ParseEnrolToken(token)
 		if err != nil {
 			return err
 		}
-		if err := agent.Enrol(ctx, state, agent.EnrolOptions{Log: log, URLs: d.o.URLs, Token: t, Name: facts["hostname"], Facts: facts}); err != nil {
+		if err := agent.Enrol(ctx, state, agent.EnrolOptions{Log: log, URLs: d.o.URLs, Token: t, Name: facts["hostname"], Facts: facts, Inventory: machine.Facts()}); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
 			return err
 		}
 	}
-	all, closeAll, err := collections(dir, state.Dir)
-	if err != nil {
-		return err
-	}
-	defer closeAll()
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: *state.Identity, Key: state.Key, Collections: all, Version: d.o.Version, CheckInterval: d.o.Check,
-		Sensors: sensors(facts), Inventory: newInventoryMachine(facts, all),
+		Sensors: sensors(facts), Inventory: machine,
 	})
 	if err != nil {
 		return err

@@ -182,8 +182,11 @@ func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Releas
 	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(s, id, resource.State{"ensure": resource.Absent})}, nil
 }
 
-// Act implements resource.Actor for services. An action does not change the recorded state.
+// Act implements resource.Actor for services and commands. An action does not change the recorded state.
 func (s *fakeCollection) Act(_ context.Context, id string, a resource.Action) (resource.Output, error) {
+	if s.name == collection.Commands {
+		return resource.Output{Stdout: "simulated: command " + id + " was not run\n"}, nil
+	}
 	if s.name != "services" {
 		return resource.Output{}, fmt.Errorf("simulated %s have no action %q", s.name, a.Verb)
 	}

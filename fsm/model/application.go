@@ -3,14 +3,16 @@ package model
 import (
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the server sets.
 type Application struct {
 	UUID          string          `json:"uuid"`
 	Version       int             `json:"version"`
-	Name          string          `json:"name"`        // unique in the organization; required
-	Description   string          `json:"description"` // for people
+	Format        int             `json:"format,omitempty"` // 2: strings are templates, and resources may have `when` and `each`; default 1
+	Name          string          `json:"name"`             // unique in the organization; required
+	Description   string          `json:"description"`      // for people
 	Organization  string          `json:"organization"`
 	Locked        bool            `json:"locked" readonly:"true"`                   // it cannot be changed
 	Packages      []Package       `json:"packages"`                                 // packages to install
@@ -24,9 +26,10 @@ type Application struct {
 	Entries       []Entry         `json:"resources"`                                // resources of all other collections and of plugins, applied in this order
 	Parameters    []Parameter     `json:"parameters" createonly:"muster parameter"` // settings that the templates use
 	Handlers      []Handler       `json:"handlers"`                                 // what to do when a setting changes, and when the application is installed or uninstalled
-	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; not enforced
+	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; only format 2 enforces it
 	Handling
 
+	expanded bool // it is the result of Expand
 	preserved
 }
 
@@ -47,22 +50,16 @@ func (a Application) MarshalJSON() ([]byte, error) {
 // it may need.
 func (a *Application) Resources() []Resource {
 	out := make([]Resource, 0, len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
-	out = appendResources(out, a.Groups)
+	out = a.appendGroups(out, false)
 	out = appendResources(out, a.Users)
-	out = a.appendEntries(out, BeforePackages)
+	out = a.appendGroups(out, true)
+	out = a.appendPlace(out, BeforePackages)
 	out = appendResources(out, a.Repositories)
 	out = appendResources(out, a.Packages)
-	out = a.appendEntries(out, BeforeFiles)
-	out = appendResources(out, a.Directories)
-	for i := range a.Trees {
-		out = appendResources(out, a.Trees[i].directories)
-	}
-	for _, f := range a.AllFiles() {
-		out = append(out, f)
-	}
-	out = a.appendEntries(out, BeforeServices)
+	out = a.appendPlace(out, BeforeFiles)
+	out = a.appendPlace(out, BeforeServices)
 	out = appendResources(out, a.Services)
-	return a.appendEntries(out, AfterServices)
+	return a.appendPlace(out, AfterServices)
 }
 
 func appendResources[T any, P interface {
@@ -181,6 +178,9 @@ type ApplicationRow struct {
 	// Many files are stored outside the row, and put back when it is read.
 	FileIndexes []string  `json:"fileIndexes,omitempty"` // digests of lists of PageRef
 	Pages       []PageRef `json:"-"`                     // what they list
+
+	// Derived caches what readers derive from a row of format 2. It may be nil.
+	Derived *sync.Map `json:"-"`
 }
 
 // MaxFiles is how many files an application may have, including the files and directories in its trees.

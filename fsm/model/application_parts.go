@@ -35,6 +35,15 @@ type File struct {
 	Template  *Template  `json:"template"`  // how to render the content
 	Delimiter *Delimiter `json:"delimiter"` // what encloses interpolations in a file of a platform or distribution, which has no template
 	Handling
+	Declaration
+
+	Content *string `json:"content,omitempty"`  // format 2: the template; it is stored as an upload, and not returned here
+	Literal bool    `json:"verbatim,omitempty"` // format 2: write the content as it is, not as a template; default false
+
+	Ensure      string   `json:"ensure,omitempty"`      // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
+	KeepContent bool     `json:"keepContent,omitempty"` // format 2: write the content only if the file is missing, and never compare it; default false
+	Validator   []string `json:"validate,omitempty"`    // format 2: a program and its arguments that must accept a new content, whose file is %s
+	Place       Place    `json:"place,omitempty"`       // format 2: `before-packages`, `before-files`, `before-services` or `after-services`; default before-services
 
 	verbatim bool
 	preserved
@@ -54,6 +63,7 @@ type Package struct {
 	Version string            `json:"version,omitempty"` // as the package manager writes it; another version is upgraded or downgraded; default any
 	Hold    *bool             `json:"hold,omitempty"`    // true: upgrades of the machine skip the package; false: they do not; default left as it is
 	Handling
+	Declaration
 
 	preserved
 }
@@ -63,6 +73,7 @@ type Service struct {
 	Name    string `json:"name"`    // name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
 	Handling
+	Declaration
 
 	preserved
 }
@@ -74,7 +85,11 @@ type Directory struct {
 	Owner string `json:"owner"` // name or number; default root for new directories
 	Group string `json:"group"` // name or number; default root for new directories
 	Mode  string `json:"mode"`  // octal digits as text, such as "755"; default 755 for new directories
+
+	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
+	Place  Place  `json:"place,omitempty"`  // format 2: `before-packages`, `before-files`, `before-services` or `after-services`; default before-services
 	Handling
+	Declaration
 
 	preserved
 }
@@ -92,7 +107,10 @@ type UserResource struct {
 	Shell      string   `json:"shell"`      // path of the login shell; default chosen by the machine
 	System     bool     `json:"system"`     // create a system user; default false
 	CreateHome *bool    `json:"createHome"` // create the home directory, and move it when home changes; default true, unless system
+
+	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
 	Handling
+	Declaration
 
 	preserved
 }
@@ -101,7 +119,10 @@ type UserResource struct {
 type GroupResource struct {
 	Name string `json:"name"` // name of the group; required
 	GID  *int   `json:"gid"`  // number; default chosen by the machine
+
+	Ensure string `json:"ensure,omitempty"` // format 2: `present`, or `absent` to remove it until the application is uninstalled; default present
 	Handling
+	Declaration
 
 	preserved
 }
@@ -113,6 +134,7 @@ type Repository struct {
 	Components []string `json:"components"`         // components in addition to those of location
 	Managers   []string `json:"managers,omitempty"` // machines with another package manager skip the repository: `apt`, `dnf`, `zypper`, `pacman`, `apk`; default all
 	Handling
+	Declaration
 
 	preserved
 }
@@ -120,18 +142,20 @@ type Repository struct {
 // Action is one step of a handler.
 type Action struct {
 	Action   string `json:"action"`   // `update`, `execute`, `restart` or `reload`; the last two do not start a service that should be stopped; required
-	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and `resource://COLLECTION/NAME` for update, `service://NAME` for update, restart and reload; required
+	Resource string `json:"resource"` // `file://NAME` or `file://TREE/PATH` for update and execute, `tree://NAME` and `resource://COLLECTION/NAME` for update, `resource://commands/NAME` also for execute, `service://NAME` for update, restart and reload; required
 
 	preserved
 }
 
-// Handler runs its actions in order when a setting in its on list changes, and for _install and _uninstall.
+// Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and _uninstall.
 type Handler struct {
 	Name string   `json:"name"` // needed to run it by hand with `muster host run-handler`
-	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`
+	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`; in format 2 also `file://NAME`, `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`
 	Do   []Action `json:"do"`   // actions, done in this order
 
 	Risky *Risky `json:"risky,omitempty"` // undo the change unless the machine still works after these actions
+
+	When json.RawMessage `json:"when,omitempty"` // format 2: the handler is declared only if this gives true
 
 	preserved
 }

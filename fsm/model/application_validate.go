@@ -24,7 +24,13 @@ func (a *Application) Validate() error {
 		return Errorf(TooLarge, "application %q lists %d resources, but the maximum is %d: move some to another application", a.Name, len(a.Entries), MaxEntries)
 	}
 	var c checker
+	a.validateReactions(&c)
 	c.check(CheckName("application", a.Name))
+	if a.IsTemplate() {
+		a.validateTemplate(&c)
+		return c.err()
+	}
+	a.validateFormat(&c)
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
 	declared.Trees = nil // the names of their entries follow other rules
@@ -97,12 +103,17 @@ func (s *Service) validate(c *checker) {
 
 func (f *File) validate(c *checker) {
 	c.check(f.Validate())
+	c.ensure("file", f.Name, f.Ensure)
+	c.place("file", f.Name, f.Place)
+	c.validator(f)
 	c.unique("file name", f.Name)
 	c.unique("path", f.Path)
 }
 
 func (d *Directory) validate(c *checker) {
 	c.check(checkPlaced("directory", d.Name, d.Path, d.Mode, d.Owner, d.Group))
+	c.ensure("directory", d.Name, d.Ensure)
+	c.place("directory", d.Name, d.Place)
 	c.unique("directory name", d.Name)
 	c.unique("path", path.Clean(d.Path))
 }
@@ -115,6 +126,7 @@ func (u *UserResource) validate(c *checker) {
 		}
 	}
 	c.unique("user", u.Name)
+	c.ensure("user", u.Name, u.Ensure)
 	if u.Home != "" {
 		c.check(checkPath("user", u.Name, "home", u.Home))
 	}
@@ -128,6 +140,7 @@ func (u *UserResource) validate(c *checker) {
 func (g *GroupResource) validate(c *checker) {
 	c.onMachine("group", g.Name, accountName, accountLetters)
 	c.unique("group", g.Name)
+	c.ensure("group", g.Name, g.Ensure)
 	c.number("group", g.Name, "gid", g.GID)
 }
 
@@ -272,13 +285,13 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree, or resource://COLLECTION/NAME", label, do.Resource)
 		return
 	}
-	allowed := map[string]string{"execute": "file", "update": "file, tree, resource or service", "restart": "service", "reload": "service"}
+	allowed := map[string]string{"execute": "file or command", "update": "file, tree, resource or service", "restart": "service", "reload": "service"}
 	tree, inTree := TreeOf(name)
 	with, known := allowed[do.Action]
 	switch {
 	case !known:
 		c.fail("%s: action is %q: use execute, update, restart or reload", label, do.Action)
-	case !strings.Contains(with, kind):
+	case !strings.Contains(with, kind) && (do.Action != "execute" || !strings.HasPrefix(do.Resource, "resource://commands/")):
 		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, with, do.Resource)
 	case kind == "resource" && a.Entry(name) == nil:
 		c.fail("%s names the resource %q, which the application does not have: write resource://COLLECTION/NAME", label, name)
@@ -287,6 +300,8 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 	case kind == "file" && inTree && a.Tree(tree) != nil: // the file may be uploaded later
 	case kind == "file" && a.File(name) == nil:
 		c.fail("%s names the file %q, which the application does not have: add the file or correct the name", label, name)
+	case kind == "file" && do.Action == "execute" && a.File(name).Ensure == Absent:
+		c.fail("%s executes the file %q, which is absent: remove the action, or use when", label, name)
 	case kind == "service" && a.Service(name) == nil:
 		c.fail("%s names the service %q, which the application does not have: add the service or correct the name", label, name)
 	}

@@ -39,6 +39,9 @@ type Task struct {
 	Action     string          `json:"action,omitempty"`
 	Args       json.RawMessage `json:"args,omitempty"`
 	Restart    []int           `json:"restart,omitempty"`
+	Notifies   []string        `json:"notifies,omitempty"`
+	Handles    string          `json:"handles,omitempty"`
+	IfNotified bool            `json:"ifNotified,omitempty"`
 	Monitor    *bool           `json:"monitor,omitempty"`
 	Watch      json.RawMessage `json:"watch,omitempty"`
 	Purge      bool            `json:"purge,omitempty"`
@@ -50,6 +53,7 @@ type Task struct {
 	Fail       string          `json:"fail,omitempty"`   // planning failed, for instance a template: the task ends with this error
 	Secret     bool            `json:"secret,omitempty"` // Fail, Want or the content depends on secrets
 	Place      Place           `json:"place,omitempty"`  // of the entry that it applies
+	Placed     Place           `json:"placed,omitempty"` // as the file or directory that it applies states it
 }
 
 // Origin says which part of which application a task comes from (contract section 4.4).

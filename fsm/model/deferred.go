@@ -12,27 +12,50 @@ type DeferredKind string
 const (
 	DeferredSettings    DeferredKind = "settings"    // settings changed: files are written and handlers run where effective values differ
 	DeferredApplication DeferredKind = "application" // an application was edited: its hosts get the differences
+	DeferredRole        DeferredKind = "role"        // a role was written: hosts join and leave it
+	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
 )
 
 // DeferredPlan is a write that affects too many hosts to plan their changes in its own transaction. It is immutable: a duty of
 // the leader plans the changes in batches, and then deletes it. The undo restores the state before the write.
 type DeferredPlan struct {
-	OrgID    string       `json:"orgId"`
-	Sequence uint64       `json:"sequence"` // number within the organization, from 1
-	Kind     DeferredKind `json:"kind"`
-	Created  time.Time    `json:"created"`
-	Actor    string       `json:"actor,omitempty"`
-	Cause    Cause        `json:"cause,omitzero"`
-	Rollout  string       `json:"rollout,omitempty"` // key
-	Owner    Owner        `json:"owner"`             // of settings
-	Keys     []string     `json:"keys,omitempty"`    // keys that were written
-	Readers  []string     `json:"readers,omitempty"` // ids of the applications whose templates may read the keys
-	Unsent   bool         `json:"unsent,omitempty"`  // hosts get no changes: what differs is not applied
-	AppID    string       `json:"appId,omitempty"`   // of the application
-	Force    bool         `json:"force,omitempty"`   // apply everything, even without a difference
-	Hosts    int          `json:"hosts,omitempty"`   // hosts with an instance that it may affect, for the quota
-	Undo     []byte       `json:"undo,omitempty"`
-	Content  string       `json:"content,omitempty"` // digest of the undo, if it is too long for a row
+	OrgID     string       `json:"orgId"`
+	Sequence  uint64       `json:"sequence"` // number within the organization, from 1
+	Kind      DeferredKind `json:"kind"`
+	Created   time.Time    `json:"created"`
+	Actor     string       `json:"actor,omitempty"`
+	Cause     Cause        `json:"cause,omitzero"`
+	Rollout   string       `json:"rollout,omitempty"`   // key
+	Owner     Owner        `json:"owner"`               // of settings, or the role
+	Keys      []string     `json:"keys,omitempty"`      // keys that were written
+	Readers   []string     `json:"readers,omitempty"`   // ids of the applications whose templates may read the keys
+	Unsent    bool         `json:"unsent,omitempty"`    // hosts get no changes: what differs is not applied
+	AppID     string       `json:"appId,omitempty"`     // of the application
+	Force     bool         `json:"force,omitempty"`     // apply everything, even without a difference
+	Hosts     int          `json:"hosts,omitempty"`     // hosts with an instance that it may affect, for the quota
+	Reselect  bool         `json:"reselect,omitempty"`  // the selector of the role changed, so hosts that do not match it lose its applications
+	HostIDs   []string     `json:"hostIds,omitempty"`   // sorted: the hosts whose roles were to change when the role was written
+	ManyHosts bool         `json:"manyHosts,omitempty"` // they are too many to list
+	Undo      []byte       `json:"undo,omitempty"`
+	Content   string       `json:"content,omitempty"` // digest of the undo, if it is too long for a row
+
+	Site     string      `json:"site,omitempty"`     // name of the site
+	Settings []OwnerKeys `json:"settings,omitempty"` // that the site wrote
+	AppIDs   []string    `json:"appIds,omitempty"`   // of the applications that the site edited
+}
+
+// OwnerKeys names settings of one owner.
+type OwnerKeys struct {
+	Owner Owner    `json:"owner"`
+	Keys  []string `json:"keys"`
+}
+
+// Edited returns the ids of the applications that the write edited.
+func (p *DeferredPlan) Edited() []string {
+	if p.Kind == DeferredApplication {
+		return []string{p.AppID}
+	}
+	return p.AppIDs
 }
 
 // Table names the table of deferred plans.

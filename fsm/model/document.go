@@ -72,10 +72,13 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 		return errors.ErrUnsupported
 	}
 	if !carries {
-		return readFields(dec, fieldsOf(nil, s), nil)
+		return readFields(dec, fieldsOf(nil, s), nil, false)
 	}
 	if dec.PeekKind() == '{' {
-		return readFields(dec, fieldsOf(nil, s), carrier.preservedFields())
+		if a, ok := v.(*Application); ok {
+			defer a.nameParameters()
+		}
+		return readFields(dec, fieldsOf(nil, s), carrier.preservedFields(), isPart(v))
 	}
 	if f, ok := v.(*File); ok && dec.PeekKind() == '"' { // old exports list only the names of files
 		*f = File{}
@@ -90,8 +93,8 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 }
 
 // readFields decodes an object. Each field is replaced as a whole, without parts of a previous value. Unknown fields are added to
-// c, if it is not nil.
-func readFields(dec *jsontext.Decoder, fields []field, c *preserved) error {
+// c, if it is not nil; with templates, also those that have a template in place of a value of their type.
+func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates bool) error {
 	if _, err := dec.ReadToken(); err != nil {
 		return err
 	}
@@ -111,7 +114,12 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved) error {
 		}
 		kind := dec.PeekKind()
 		into.SetZero()
-		if err := jsonv2.UnmarshalDecode(dec, into.Addr().Interface()); err != nil {
+		if templates && mayBeUntyped(into.Type(), kind) {
+			unknown, err = readOrKeep(dec, into)
+		} else {
+			err = jsonv2.UnmarshalDecode(dec, into.Addr().Interface())
+		}
+		if err != nil {
 			return err
 		}
 		switch {
@@ -126,6 +134,33 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved) error {
 	}
 	_, err := dec.ReadToken()
 	return err
+}
+
+// mayBeUntyped reports whether a kind of JSON for a field may be, or contain, a template in place of a value of another type.
+func mayBeUntyped(t reflect.Type, kind jsontext.Kind) bool {
+	if t == reflect.TypeFor[*Risky]() {
+		return kind != 'n'
+	}
+	return kind == '"' && t.Kind() != reflect.String && t != reflect.TypeFor[*string]() && t != reflect.TypeFor[json.RawMessage]()
+}
+
+// readOrKeep decodes a value. It returns the value instead if it does not fit and has a template.
+func readOrKeep(dec *jsontext.Decoder, into reflect.Value) (json.RawMessage, error) {
+	raw, err := dec.ReadValue()
+	if err != nil {
+		return nil, err
+	}
+	if err = jsonv2.Unmarshal(raw, into.Addr().Interface()); err == nil {
+		return nil, nil
+	}
+	if len(TemplatesIn(json.RawMessage(raw))) > 0 {
+		into.SetZero()
+		return json.RawMessage(raw.Clone()), nil
+	}
+	if ours, ok := errors.AsType[*Error](err); ok {
+		return nil, ours
+	}
+	return nil, Errorf(Invalid, "%s must be %s, not a string", JSONPlace(dec.StackPointer()), kindFor(into.Type()))
 }
 
 // emptyOf returns the empty value of a kind of JSON.

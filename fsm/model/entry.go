@@ -25,6 +25,7 @@ type Entry struct {
 	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
 	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git
 	Handling
+	Declaration
 
 	preserved
 }
@@ -65,10 +66,14 @@ func ListOf(name string) string {
 
 // Ref implements Resource. The key is the id on the machine.
 func (e *Entry) Ref() ResourceRef {
-	if d, ok := collection.Get(e.Collection); ok {
-		return ResourceRef{e.Collection, d.IDOf(e.Name, e.Attributes), e.Name}
+	name := e.Name
+	if e.binding.Each != "" {
+		name = plainName(name)
 	}
-	return ResourceRef{e.Collection, e.Name, e.Name}
+	if d, ok := collection.Get(e.Collection); ok {
+		return ResourceRef{e.Collection, d.IDOf(name, e.Attributes), e.Name}
+	}
+	return ResourceRef{e.Collection, name, e.Name}
 }
 
 // Apply implements Resource. Templates are not rendered yet.
@@ -136,6 +141,9 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 	}
 	given := e.attributes()
 	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if e.IsData(name) {
+			continue
+		}
 		collection.MapTexts(given[name], func(text string) any {
 			if collection.IsTemplate(text) {
 				out = append(out, EntryTemplate{name, text})
@@ -144,6 +152,15 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 		})
 	}
 	return out
+}
+
+// IsData reports whether an attribute is not rendered: it is a script, or Expand has evaluated it already.
+func (e *Entry) IsData(attribute string) bool {
+	if !e.binding.Expanded && e.Collection != collection.Commands {
+		return false
+	}
+	d, _ := collection.Get(e.Collection)
+	return d.IsScript(attribute) || e.binding.Expanded && d.IsID(attribute)
 }
 
 // Label names the entry in errors: `resource "links/current"`.
@@ -238,7 +255,7 @@ func (e *Entry) checkAttributes() error {
 func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
-		if !slices.Contains([]Place{BeforePackages, BeforeFiles, BeforeServices, AfterServices}, e.Placed()) {
+		if !slices.Contains(places(), e.Placed()) {
 			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
 		}
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {

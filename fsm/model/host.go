@@ -26,6 +26,7 @@ type Host struct {
 	Distribution *string   `json:"distribution" createonly:"muster host distribution set"`
 	Labels       Labels    `json:"labels,omitempty"`                                            // for selectors
 	RuleLabels   Labels    `json:"ruleLabels,omitempty" readonly:"true"`                        // labels that rules add
+	Roles        []string  `json:"roles,omitempty" readonly:"true"`                             // the roles that give it applications or settings
 	Applications []string  `json:"applications" createonly:"muster host install and uninstall"` // names of its applications; an update ignores them
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	State        HostState `json:"state,omitempty" readonly:"true"`
@@ -81,6 +82,7 @@ type ApplicationContext struct {
 	Enabled      json.RawMessage `json:"enabled,omitempty"` // a string or boolean, stored as given
 	Services     []ServiceSwitch `json:"services"`          // overrides for the application's services
 	Settings     []Setting       `json:"settings" createonly:"muster setting"`
+	ByRole       bool            `json:"byRole,omitempty" readonly:"true"` // only roles give it, so it goes when the host leaves them
 	Organization string          `json:"organization"`
 	Environment  string          `json:"environment" readonly:"true"`
 	Host         string          `json:"host" readonly:"true"`
@@ -93,7 +95,8 @@ type ContextRow struct {
 	HostID   string          `json:"hostId"`
 	AppID    string          `json:"appId"`
 	Version  int             `json:"version"`
-	Position int             `json:"position"` // order of installation on the host
+	Position int             `json:"position"`         // order of installation on the host
+	ByRole   bool            `json:"byRole,omitempty"` // it was not installed by hand
 	Enabled  json.RawMessage `json:"enabled,omitempty"`
 	Services []ServiceSwitch `json:"services,omitempty"`
 }

@@ -98,6 +98,7 @@ type Environment struct {
 	Organization string    `json:"organization"`
 	Hosts        []string  `json:"hosts" readonly:"true"` // names of its hosts
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
+	Waves        Waves     `json:"waves,omitzero"` // for its hosts in writes that change several; default those of the organization
 	DriftRule
 }
 
@@ -105,6 +106,7 @@ type Environment struct {
 type EnvironmentRow struct {
 	Object
 	Description string `json:"description,omitempty"`
+	Waves       Waves  `json:"waves,omitzero"`
 	DriftRule
 
 	// Deleting is set while the environment is being deleted. It is invisible then.

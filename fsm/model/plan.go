@@ -17,6 +17,8 @@ type Plan struct {
 	// Groups has the same hosts as Hosts. Those with equal steps and differences are in one group.
 	Groups []PlanGroup `json:"groups,omitempty"`
 	Waves  Waves       `json:"waves,omitzero"`
+	// ByEnvironment is whether environments that have waves of their own use those instead.
+	ByEnvironment bool `json:"byEnvironment,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.
 	Adoption *Adoption `json:"adoption,omitempty"`
 

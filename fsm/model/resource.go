@@ -58,6 +58,9 @@ func present(attributes map[string]any) map[string]any {
 func (g *GroupResource) Ref() ResourceRef { return ResourceRef{TypeGroups, g.Name, g.Name} }
 
 func (g *GroupResource) Apply() (string, map[string]any) {
+	if g.Ensure == Absent {
+		return removal("group " + g.Name)
+	}
 	return "Create group " + g.Name, present(map[string]any{"gid": g.GID})
 }
 
@@ -65,6 +68,9 @@ func (u *UserResource) Ref() ResourceRef { return ResourceRef{TypeUsers, u.Name,
 
 // Apply implements Resource. The password has to be a hash.
 func (u *UserResource) Apply() (string, map[string]any) {
+	if u.Ensure == Absent {
+		return removal("user " + u.Name)
+	}
 	return "Create user " + u.Name, present(map[string]any{
 		"uid": u.UID, "group": u.Login(), "groups": u.Groups, "home": u.Home, "shell": u.Shell, "gecos": u.FullName,
 		"system": u.System, "createHome": u.CreateHome, "passwordHash": u.Password,
@@ -98,13 +104,21 @@ func (d *Directory) Ref() ResourceRef {
 }
 
 func (d *Directory) Apply() (string, map[string]any) {
+	if d.Ensure == Absent {
+		return removal("directory " + d.Path)
+	}
 	return "Create directory " + d.Path, present(map[string]any{"owner": d.Owner, "group": d.Group, "mode": d.Mode})
 }
 
 func (f *File) Ref() ResourceRef { return ResourceRef{TypeFiles, f.Path, f.Name} }
 
 func (f *File) Apply() (string, map[string]any) {
-	return "Update file " + f.Name, present(map[string]any{"owner": f.Owner, "group": f.Group, "mode": f.Mode})
+	if f.Ensure == Absent {
+		return removal("file " + f.Name)
+	}
+	return "Update file " + f.Name, present(map[string]any{
+		"owner": f.Owner, "group": f.Group, "mode": f.Mode, "keepContent": f.KeepContent, "validate": f.Validator,
+	})
 }
 
 func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s.Name} }

@@ -43,6 +43,10 @@ type RolloutRow struct {
 	Waves    Waves     `json:"waves,omitzero"`
 	LastPlan string    `json:"lastPlan,omitempty"` // key of its last deferred plan
 	Edit     *Edit     `json:"edit,omitempty"`     // nil if the write is no edit that can be reverted
+	Site     string    `json:"site,omitempty"`     // whose writes it carries; each host then has one change
+
+	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
+	Environments map[string]Waves `json:"environments,omitempty"`
 
 	// An action on a selection is carried out for each host when its turn comes.
 	Action   *HostAction `json:"action,omitempty"`

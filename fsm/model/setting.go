@@ -178,6 +178,7 @@ const (
 	LevelPlatform            Level = "platform"
 	LevelDistribution        Level = "distribution"
 	LevelHostgroup           Level = "hostgroup"
+	LevelRole                Level = "role"
 )
 
 // Owner identifies an owner of settings or groups, with its organization.

@@ -87,6 +87,7 @@ func (c *checker) checkLists(files []File, parameters []Parameter) {
 		c.check(CheckName("file", files[i].Name))
 		c.unique("file name", files[i].Name)
 		c.delimiter(&files[i])
+		c.refuseFormat2(part{"files", i, &files[i]})
 	}
 	for i := range parameters {
 		p := &parameters[i]

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path"
@@ -24,6 +25,9 @@ type Tree struct {
 	Delimiter     *Delimiter `json:"delimiter"`     // what encloses interpolations in the templates
 	Handling
 
+	When json.RawMessage `json:"when,omitempty"` // format 2: the tree is declared only if this gives true
+
+	entries     []TreeEntry
 	directories []Directory
 	files       []File
 	preserved
@@ -45,6 +49,7 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 		a.Files = make(map[string]FileState, len(entries))
 	}
 	top := path.Clean(t.Path)
+	t.entries = entries
 	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode, Handling: t.Handling}}
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
@@ -89,7 +94,7 @@ func (t *Tree) Resources() []Resource {
 }
 
 // Verbatim reports whether a file is written as it was uploaded, even if it is text.
-func (f *File) Verbatim() bool { return f.verbatim }
+func (f *File) Verbatim() bool { return f.verbatim || f.Literal }
 
 func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
 

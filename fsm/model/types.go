@@ -75,7 +75,7 @@ func Types() []Type {
 	return []Type{
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(), gitType(), distributionType(), platformType(),
 		environmentType(), hostType(), contextType(), platformContextType(), distributionContextType(), hostgroupType(), orchestrationType(),
-		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), selectorType(),
+		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), roleType(),
 	}
 }
 
@@ -210,7 +210,7 @@ func hostType() Type {
 	return Type{
 		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
 		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "instance"},
+		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "roles", "instance"},
 		Command: Command{
 			Noun: "host", Argument: "HOST", Summary: "Hosts: find them, install applications, and see their history",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
@@ -230,7 +230,7 @@ func hostType() Type {
 func contextType() Type {
 	return Type{
 		Name: "context", Title: "application on host", Owner: "host", Path: "applications", Route: "host.applications", Param: "app", NameField: "application",
-		New: func() any { return &ApplicationContext{} }, Settings: true, Computed: []string{"application", "environment", "host"},
+		New: func() any { return &ApplicationContext{} }, Settings: true, Computed: []string{"application", "environment", "host", "byRole"},
 	}
 }
 
@@ -267,7 +267,7 @@ func orchestrationType() Type {
 		New: func() any { return &Orchestration{} },
 		Command: Command{
 			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations over host groups, as stored definitions; they cannot be run yet",
-			Example: "  muster orchestration create roll -f roll.yaml -O acme\n  muster orchestration clone roll roll2",
+			Example: "  muster hostgroup orchestration create roll -f roll.yaml -O acme\n  muster hostgroup orchestration clone roll roll2",
 			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
 		},
@@ -280,7 +280,7 @@ func orchestrationHandlerType() Type {
 		NameField: "name", New: func() any { return &OrchestrationHandler{} }, Embedded: true,
 		Command: Command{
 			Noun: "handler", Argument: "HANDLER", Summary: "Settings that trigger an orchestration",
-			Example: "  muster orchestration handler create on-port --orchestration roll -f handler.yaml",
+			Example: "  muster hostgroup orchestration handler create on-port --orchestration roll -f handler.yaml",
 			Columns: []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
 			Flags:   []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
 		},

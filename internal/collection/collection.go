@@ -3,7 +3,7 @@
 //
 // Each collection has a struct of attributes, from which its JSON schema and its reference are made. A field is required unless its json
 // tag has omitempty. Its comment describes it, the tag enum lists its values, and the tag id:"true" marks it as part of the resource's id.
-// An attribute with the tag secret:"true" must come from a setting, and is never shown.
+// An attribute with the tag secret:"true" must come from a setting, and is never shown. One with the tag script:"true" is never a template.
 package collection
 
 import "strings"
@@ -13,6 +13,9 @@ const PluginPrefix = "plugin."
 
 // Incomplete is a member of an observed state. It says that the resource differs in more than the reported attributes can express.
 const Incomplete = "incomplete"
+
+// Differs is a member of an observed state. It says in words how the resource differs, where no attribute does.
+const Differs = "differs"
 
 // Attributes is a pointer to the attributes of one resource.
 type Attributes interface {

@@ -19,5 +19,6 @@ func List() []Definition {
 		hostname(),
 		timezone(),
 		certificates(),
+		commands(),
 	}
 }

@@ -47,7 +47,7 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 }
 
 // MaskState returns an expected or observed state without secrets. Attributes that were not stated are masked too: they may be derived
-// from a secret, like a digest. The exception is "edits", which has names of files.
+// from a secret, like a digest. The exceptions are "edits", which has names of files, and Differs.
 func (s Secrets) MaskState(state map[string]any) map[string]any {
 	if len(s.Attributes) == 0 || state == nil {
 		return state
@@ -61,7 +61,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 			out[name] = Mask
 		case isBool:
 			out[name] = value
-		case (name == "edits" || slices.Contains(s.public, name)) && decodeExact(encode(value), &plain) == nil:
+		case (name == "edits" || name == Differs || slices.Contains(s.public, name)) && decodeExact(encode(value), &plain) == nil:
 			out[name] = MapTexts(plain, func(text string) any { return s.MaskText(text) })
 		default:
 			out[name] = Mask

@@ -99,6 +99,11 @@ func (d Definition) IsSecret(attribute string) bool {
 	return d.field(attribute).Tag.Get("secret") != ""
 }
 
+// IsScript reports whether an attribute is code. It is never rendered, so that no setting can become code.
+func (d Definition) IsScript(attribute string) bool {
+	return d.field(attribute).Tag.Get("script") != ""
+}
+
 // Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a number or a
 // list, the result of a template is read as JSON. For the zero Definition, all results are strings.
 func (d Definition) Render(attribute string, value any, render func(template string) (string, error)) (_ any, err error) {

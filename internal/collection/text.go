@@ -1,6 +1,7 @@
 package collection
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -42,10 +43,15 @@ func checkEditedFile(path, owner, mode string, validate []string) error {
 	if strings.Contains(path, "#") {
 		return errors.New("path cannot contain #")
 	}
+	return cmp.Or(CheckValidator(validate), checkPath("path", path))
+}
+
+// CheckValidator checks a program with its arguments that must accept a file. It may be empty.
+func CheckValidator(validate []string) error {
 	if len(validate) > 0 && !strings.Contains(strings.Join(validate[1:], " "), "%s") {
 		return errors.New(`validate needs an argument with %s for the file to check, as in ["sshd", "-t", "-f", "%s"]`)
 	}
-	return checkPath("path", path)
+	return nil
 }
 
 // checkLogin checks the attribute user, if it is stated.

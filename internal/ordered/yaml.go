@@ -89,7 +89,7 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	case yaml.MappingNode:
 		return objectFromYAML(n, left, depth)
 	}
-	return scalarFromYAML(n)
+	return ScalarFromYAML(n)
 }
 
 func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
@@ -131,7 +131,8 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	return o, nil
 }
 
-func scalarFromYAML(n *yaml.Node) (any, error) {
+// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string.
+func ScalarFromYAML(n *yaml.Node) (any, error) {
 	switch n.ShortTag() {
 	case "!!null":
 		return nil, nil

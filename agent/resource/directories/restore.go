@@ -44,8 +44,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a directory is in its place"}, nil
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
+	case !there && r.PutsBack():
+		return c.planCreation(id, r)
 	case !there:
 		return resource.Plan{Effect: resource.Missing}, nil
+	case !r.Exists && !r.Purge && r.WasAbsent():
+		return resource.Foreign(), nil
 	}
 	p := resource.Unchanged()
 	if r.Added || r.Purge {
@@ -62,13 +66,14 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 	is := posix.AttrOf(c.sys, i)
 	to := is
-	if r.States("owner") {
+	all := r.PutsBack() // it came back as the parent of something else
+	if all || r.States("owner") {
 		to.UID = was.UID
 	}
-	if r.States("group") {
+	if all || r.States("group") {
 		to.GID = was.GID
 	}
-	if r.States("mode") {
+	if all || r.States("mode") {
 		to.Perm = was.Perm
 	}
 	if to == is {
@@ -77,6 +82,18 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(posix.Changes(c.sys, is, to), ", "), Do: func(context.Context) error {
 		return posix.Stated{UID: to.UID, GID: to.GID, Perm: &to.Perm}.Set(c.sys, id, i)
 	}}, nil
+}
+
+// planCreation plans to make a directory again that was removed.
+func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan, error) {
+	var was sys.Attr
+	err := r.Decode(&was)
+	return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(context.Context) error {
+		if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
+			return err
+		}
+		return c.sys.Mkdir(id, was)
+	}}, err
 }
 
 // planRemoval plans to remove a directory unless it is needed.

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/posix"
 	"github.com/muster-hq/muster/agent/resource/textfile"
-	"github.com/muster-hq/muster/agent/sys"
 )
 
 // New returns the collections.
@@ -47,14 +46,10 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 		return nil
 	}
 	return func(ctx context.Context, candidate string) error {
-		argv := []string{command[0]}
-		for _, argument := range command[1:] {
-			argv = append(argv, strings.ReplaceAll(argument, "%s", candidate))
-		}
-		_, err := e.Run(ctx, sys.Command{Argv: argv, Verify: true})
+		err := e.RunValidator(ctx, command, candidate)
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 { // a shorter one would garble the message
 			exit.Stderr = strings.ReplaceAll(exit.Stderr, value, "***")
-			return fmt.Errorf("%s %w", argv[0], exit)
+			return fmt.Errorf("%s %w", command[0], exit)
 		}
 		return err
 	}

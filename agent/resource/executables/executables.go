@@ -108,6 +108,20 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 		return resource.Output{}, err
 	}
 	cmd.Verify, cmd.Digest = true, a.Digest
+	return c.run(ctx, cmd, args)
+}
+
+// RunScript is like Act for a script of sh -e. It ignores args.Argv.
+func (c *Collection) RunScript(ctx context.Context, script string, args Args) (resource.Output, error) {
+	cmd, err := c.command(ctx, args)
+	if err != nil {
+		return resource.Output{}, err
+	}
+	cmd.Argv, cmd.Script = []string{"sh", "-e", sys.ScriptPath}, script
+	return c.run(ctx, cmd, args)
+}
+
+func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resource.Output, error) {
 	if args.Timeout > 0 {
 		limit := time.Duration(args.Timeout * float64(time.Second))
 		var cancel context.CancelFunc

@@ -42,6 +42,8 @@ type Options struct {
 	Private []string
 	// Contents returns a content by its SHA-256, for Want.Digest. Nil: files are described with their content only.
 	Contents func(digest string) ([]byte, error)
+	// Validate returns an error unless a program accepts a new content of a file. Nil, for simulated machines, accepts all.
+	Validate func(ctx context.Context, argv []string, name string, content []byte) error
 }
 
 // Collection implements resource.Collection, resource.Watcher and resource.ContentReader.
@@ -52,11 +54,14 @@ type Collection struct {
 	sys         System
 	privateDirs []string
 	contents    func(digest string) ([]byte, error)
+	validate    func(ctx context.Context, argv []string, name string, content []byte) error
 	packages    *dpkg.Database
 }
 
 // New returns the collection for a machine.
-func New(s System, o Options) *Collection { return &Collection{s, o.Private, o.Contents, dpkg.New(s)} }
+func New(s System, o Options) *Collection {
+	return &Collection{s, o.Private, o.Contents, o.Validate, dpkg.New(s)}
+}
 
 // Name returns "files".
 func (c *Collection) Name() string { return "files" }
@@ -77,13 +82,18 @@ type Want struct {
 	Owner string `json:"owner"`
 	Group string `json:"group"`
 	Mode  string `json:"mode"`
+	// KeepContent limits the content to a file that is missing.
+	KeepContent bool `json:"keepContent"`
+	// Validate is a program and its arguments that must accept a new content, whose file is %s.
+	Validate []string `json:"validate"`
 }
 
 type wanted struct {
-	absent  bool
-	content []byte // nil: not stated, or to be read by its digest
-	digest  string // "": no content is stated
-	stated  posix.Stated
+	absent    bool
+	content   []byte // nil: not stated, or to be read by its digest
+	digest    string // "": no content is stated
+	stated    posix.Stated
+	validator []string
 }
 
 func parse(id string, raw json.RawMessage) (Want, []byte, error) {
@@ -130,7 +140,12 @@ func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
-	out := wanted{content: content, digest: w.Digest, stated: stated}
+	if w.KeepContent {
+		if _, there, err := c.lstat(id); err != nil || there {
+			return wanted{stated: stated}, err
+		}
+	}
+	out := wanted{content: content, digest: w.Digest, stated: stated, validator: w.Validate}
 	if content != nil {
 		sum := sha256.Sum256(content)
 		out.digest = hex.EncodeToString(sum[:])
@@ -247,13 +262,13 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err := ctx.Err(); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
-	if err := c.change(id, w, d, i); err != nil {
+	if err := c.change(ctx, id, w, d, i); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
 	return d, nil
 }
 
-func (c *Collection) change(id string, w wanted, d resource.Diff, i sys.Info) error {
+func (c *Collection) change(ctx context.Context, id string, w wanted, d resource.Diff, i sys.Info) error {
 	if w.absent {
 		if err := c.sys.Remove(id); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -274,6 +289,11 @@ func (c *Collection) change(id string, w wanted, d resource.Diff, i sys.Info) er
 	}
 	if link && w.content == nil {
 		return errors.New("a link is in its place and no content is stated; state the content or remove the link")
+	}
+	if (create || link || rewrite) && len(w.validator) > 0 && c.validate != nil {
+		if err := c.validate(ctx, w.validator, id, w.content); err != nil {
+			return fmt.Errorf("it was not changed: %w", err)
+		}
 	}
 	switch {
 	case create:

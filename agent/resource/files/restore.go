@@ -2,8 +2,10 @@ package files
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5" //nolint:gosec // dpkg identifies contents by MD5
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -68,7 +70,7 @@ func discard(r io.Reader) error {
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It keeps a copy of the content.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
@@ -80,7 +82,9 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, c
 		digest, err = copies.Keep(r)
 		return err
 	})
-	if errors.Is(err, sys.ErrTooLarge) {
+	if w, _, _ := parse(id, want); errors.Is(err, sys.ErrTooLarge) && w.KeepContent {
+		err = nil // only its attributes change
+	} else if errors.Is(err, sys.ErrTooLarge) {
 		err = fmt.Errorf("it is larger than %d MiB; move it away or change the path", maxCopy>>20)
 	}
 	conffile, dpkgErr := c.packages.Conffile(id)
@@ -121,6 +125,12 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
 	}
+	if applied, content, _ := parse(id, r.Applied); applied.KeepContent && !r.Purge {
+		return r.keepingContent(ctx, applied.Digest, content)
+	}
+	if r.there && !r.Exists && !r.Purge && r.WasAbsent() {
+		return resource.Foreign(), nil
+	}
 	owner, err := c.packages.File(ctx, r.Change, id)
 	if err != nil {
 		return resource.Plan{}, err
@@ -143,6 +153,27 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 	return r.toOriginal(), nil
+}
+
+// keepingContent plans the release of a file whose content belongs to the machine. The agent deletes only what it has written itself.
+func (r *restoration) keepingContent(ctx context.Context, digest string, content []byte) (resource.Plan, error) {
+	i, there, err := r.lstat(r.id)
+	if !there {
+		return resource.Plan{Effect: resource.Missing}, nil
+	}
+	if r.Exists {
+		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, i), r.was.Attr)
+		if len(changes) == 0 || i.Type != 0 || r.was.Link != nil {
+			return resource.Unchanged(), err
+		}
+		return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: func(context.Context) error {
+			return posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
+		}}, err
+	}
+	if have, err := r.sys.Digest(ctx, r.id); err != nil || have != cmp.Or(digest, fmt.Sprintf("%x", sha256.Sum256(content))) {
+		return resource.InUse("its content has changed"), nil
+	}
+	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent})}, nil
 }
 
 // toOriginal plans to put back what the agent found.

@@ -237,6 +237,28 @@ func (e *Editor) WithCandidate(ctx context.Context, name string, content []byte,
 	return cmp.Or(use(ctx, at.m.HostPath(at.name)), at.m.Remove(at.name))
 }
 
+// RunValidator runs a program in whose arguments %s stands for the file to check.
+func (e *Editor) RunValidator(ctx context.Context, command []string, candidate string) error {
+	argv := []string{command[0]}
+	for _, argument := range command[1:] {
+		argv = append(argv, strings.ReplaceAll(argument, "%s", candidate))
+	}
+	_, err := e.Run(ctx, sys.Command{Argv: argv, Verify: true})
+	return err
+}
+
+// Validate returns an error unless a program accepts a content for a file, which is not changed.
+func (e *Editor) Validate(ctx context.Context, command []string, name string, content []byte) error {
+	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error {
+		err := e.RunValidator(ctx, command, candidate)
+		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" { // the step would report only the status
+			exit.Stderr = "no output"
+			return fmt.Errorf("%s %w", command[0], exit)
+		}
+		return err
+	})
+}
+
 // Run runs a program and returns its standard output. A status other than 0 is a *resource.ExitError.
 func (e *Editor) Run(ctx context.Context, c sys.Command) (string, error) {
 	c.Limit = 8 << 10

@@ -18,6 +18,7 @@ import (
 // account is the recorded state of a user.
 type account struct {
 	sys.User
+	Group    string // name of the primary group, or its number
 	Groups   []string
 	Hash     string
 	HasHome  bool // the home directory exists
@@ -48,7 +49,7 @@ func (c *Collection) account(ctx context.Context, id string) (a account, exists 
 	o, err := c.observe(id)
 	hash, hashErr := c.sys.PasswordHash(id)
 	_, hasGroup, groupErr := c.sys.LookupGroup(ctx, id)
-	a = account{User: o.user, Groups: o.groups, Hash: hash, HasGroup: hasGroup}
+	a = account{User: o.user, Group: o.group, Groups: o.groups, Hash: hash, HasGroup: hasGroup}
 	if sys.CheckPath(a.Home) == nil {
 		_, err := c.sys.Lstat(a.Home)
 		a.HasHome = err == nil
@@ -64,8 +65,16 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 	var was account
 	is, exists, err := c.account(ctx, id)
-	if err = errors.Join(err, r.Decode(&was)); err != nil || !exists {
-		return resource.Plan{Effect: resource.Missing}, err
+	if err = errors.Join(err, r.Decode(&was)); err != nil {
+		return resource.Plan{}, err
+	}
+	switch {
+	case r.PutsBack() && !r.Dropped && (!exists || is.UID == was.UID && is.Hash == "!" && was.Hash != "!"): // or it was interrupted
+		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, was) }}, nil
+	case !exists:
+		return resource.Plan{Effect: resource.Missing}, nil
+	case !r.Exists && !r.Purge && r.WasAbsent():
+		return resource.Foreign(), nil
 	}
 	if !r.Added || r.Package != "" {
 		return c.planAttributes(id, r, was, is)
@@ -85,6 +94,45 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return tools.ensureGroup(ctx, id, is.GID) // a login group with the user's name was deleted with the user
 	}}, nil
 }
+
+// putBack creates a user again as it was. Its home directory has stayed. Groups that are missing get their members when they are put back.
+func (c *Collection) putBack(ctx context.Context, id string, was account) error {
+	unlock, err := c.sys.LockAccounts(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	tools, err := c.tools()
+	all, groupsErr := c.sys.Groups()
+	o, userErr := c.observe(id)
+	if err = errors.Join(err, groupsErr, userErr); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(all, func(g sys.Group) bool { return g.GID == was.GID }) {
+		name := was.Group
+		if !nameForm.MatchString(name) {
+			name = id
+		}
+		err = tools.ensureGroup(ctx, name, was.GID)
+	}
+	if err == nil && !o.exists {
+		p := plan{gid: was.GID, Want: Want{UID: &was.UID, Home: was.Home, Shell: was.Shell, Gecos: was.Gecos, CreateHome: new(false)}}
+		for _, g := range all {
+			if slices.Contains(was.Groups, g.Name) {
+				p.groups = append(p.groups, g.Name)
+			}
+		}
+		p.System = was.UID < firstPersonalID
+		err = tools.add(ctx, id, p)
+	}
+	if err != nil || was.Hash == "" {
+		return err
+	}
+	return c.setHash(ctx, id, was.Hash)
+}
+
+// firstPersonalID is the lowest number of a user that is no system user.
+const firstPersonalID = 1000
 
 // planAttributes plans to restore the attributes that applications have stated. Others, such as a password that the user chose, stay.
 func (c *Collection) planAttributes(id string, r resource.Release, was, is account) (resource.Plan, error) {

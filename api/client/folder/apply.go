@@ -52,7 +52,8 @@ type applier struct {
 	d   *Difference
 	tag string // tag of the checked object; "" after the first write
 
-	trial *trial // nil unless the writes are dry runs
+	trial  *trial             // nil unless the writes are dry runs
+	writes *[]model.SiteWrite // unless nil, the writes are added here, and not sent
 }
 
 func (a *applier) apply(ctx context.Context) error {
@@ -94,7 +95,9 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 
 // call does a write. A dry run is no error.
 func (a *applier) call(ctx context.Context, op client.Op, body any) error {
-	op.Body, a.tag = body, ""
+	if op.Body, a.tag = body, ""; a.writes != nil {
+		return a.record(op, nil)
+	}
 	return a.tried(a.c.Call(ctx, op, nil))
 }
 
@@ -108,11 +111,21 @@ func (a *applier) tried(err error) error {
 
 // upload uploads a file or a picture.
 func (a *applier) upload(ctx context.Context, o *Object, content string) error {
-	a.tag = ""
-	if err := a.tried(a.c.Upload(ctx, o.contentOp("set", a.org, content), content, o.Contents[content])); err != nil {
+	if o.isInline(content) {
+		return nil
+	}
+	if err := a.send(ctx, o.contentOp("set", a.org, content), content, o.Contents[content]); err != nil {
 		return fmt.Errorf("%s: %w", content, err)
 	}
 	return nil
+}
+
+// send does a write whose body is a file.
+func (a *applier) send(ctx context.Context, op client.Op, name string, content []byte) error {
+	if a.tag = ""; a.writes != nil {
+		return a.record(op, content)
+	}
+	return a.tried(a.c.Upload(ctx, op, name, content))
 }
 
 // create creates an object with its lists, and uploads its files.
@@ -121,7 +134,7 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	if o.Type.Single {
 		verb = ".set"
 	}
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.newDoc(a.org)); err != nil || a.trial != nil {
+	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil || a.trial != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -166,6 +179,9 @@ func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
 	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings
 		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
+	}
+	if o.whole && o.Type.Files {
+		return a.replaceApplication(ctx)
 	}
 	var settings []any
 	document := false

@@ -134,12 +134,12 @@ func fields(local, server *Object) []Field {
 		a, b := server.plain(key), local.plain(key)
 		switch {
 		case local.embeds(key) && b != nil:
-			out = append(out, itemFields(key, server.Doc, local.Doc)...)
+			out = append(out, itemFields(key, server.Doc, local)...)
 		case key == "labels" && local.Type.Name == "host": // replaced as a whole, and no key has a special meaning
 			if !equal(a, b) && (a != nil || !isEmpty(b)) {
 				out = append(out, newField(Field{Name: key}, a, b))
 			}
-		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b)):
+		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b) || (local.whole || key == "waves") && !matches(b, a)):
 			shownA, shownB := local.withoutSecrets(key, a), local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
 		}
@@ -201,8 +201,9 @@ func (o *Object) plain(key string) any {
 }
 
 // itemFields compares the items of a list.
-func itemFields(list string, server, local *ordered.Object) []Field {
+func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	var out []Field
+	local, whole := o.Doc, o.whole && list != "settings"
 	was, is := items(server, list), items(local, list)
 	for _, name := range order(local, list) {
 		a, b := was[name], is[name]
@@ -211,16 +212,24 @@ func itemFields(list string, server, local *ordered.Object) []Field {
 		case list == "settings" && a == nil && isUnknownSecret(b):
 		case a == nil:
 			out = append(out, newField(f, nil, withoutSecrets(b)))
-		case !matches(a, b):
+		case !matches(a, b), whole && !matches(b, a), list == "settings" && o.source != "" && !sameSource(a, b):
 			out = append(out, newField(f, withoutSecrets(a), withoutSecrets(b)))
 		}
 	}
 	for _, name := range order(server, list) {
 		if is[name] == nil {
-			out = append(out, Field{Name: list + "/" + name, Server: withoutSecrets(was[name]), list: list, item: name, extra: true})
+			out = append(out, Field{Name: list + "/" + name, Server: withoutSecrets(was[name]), list: list, item: name, extra: !whole})
 		}
 	}
+	if whole && out == nil && !slices.Equal(order(server, list), order(local, list)) {
+		out = append(out, Field{Name: "order of " + list, Server: order(server, list), Folder: order(local, list)})
+	}
 	return out
+}
+
+// sameSource reports whether two settings get their values in the same way.
+func sameSource(a, b *ordered.Object) bool {
+	return !slices.ContainsFunc([]string{"link", "property"}, func(key string) bool { return isEmpty(a.Get(key)) != isEmpty(b.Get(key)) })
 }
 
 // isSecret reports whether a setting or parameter is secret.
@@ -246,7 +255,7 @@ func withoutSecrets(v any) any {
 	case *ordered.Object:
 		value, ok := v.ValueForKey("value")
 		if ok && v.Has("key") && !v.Has("name") && v.Get("link") == nil && v.Get("property") == nil {
-			if isSecret(v) {
+			if isSecret(v) || holdsSecret(v) {
 				return archive.Mask
 			}
 			return value
@@ -255,7 +264,7 @@ func withoutSecrets(v any) any {
 		for _, key := range v.Keys() {
 			switch item := v.Get(key); {
 			case isServerField(key, item):
-			case !isEmpty(item) && (isCredential(key) || key == "value" && (isSecret(v) || hiddenPair(v))):
+			case !isEmpty(item) && (isCredential(key) || key == "value" && (isSecret(v) || holdsSecret(v) || hiddenPair(v))):
 				out.SetValueForKey(key, archive.Mask)
 			default:
 				out.SetValueForKey(key, withoutSecrets(item))
@@ -306,9 +315,9 @@ func matches(server, local any) bool {
 		return !slices.ContainsFunc(keys, func(key string) bool {
 			was, is := a.Get(key), b.Get(key)
 			switch {
-			case key == "risky" && was == true && equal(is, ordered.New()):
+			case key == "risky" && (was == true && equal(is, ordered.New()) || is == true && equal(was, ordered.New())):
 				return false
-			case isEntry, key == "risky":
+			case isEntry, key == "risky", key == "when", key == "each":
 				return !equal(was, is)
 			case isServerField(key, is) && isServerField(key, was):
 				return false

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -120,6 +121,11 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 	return f.trees(ctx, o)
 }
 
+// onlyByRole reports whether an object is an application on a host of which its roles say everything.
+func onlyByRole(o *Object) bool {
+	return o.Doc.Get("byRole") == true && len(order(o.Doc, "settings"))+len(order(o.Doc, "services")) == 0
+}
+
 // subtree reads an object and everything in it, and returns the objects in the order of creation.
 func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	var below []*Object
@@ -134,7 +140,7 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	for i, sub := range below {
 		g.Go(func() (err error) {
-			if err = f.show(ctx, sub); err == nil {
+			if err = f.show(ctx, sub); err == nil && !onlyByRole(sub) {
 				all[i], err = f.subtree(ctx, sub)
 			}
 			return err
@@ -142,8 +148,11 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	}
 	err := g.Wait()
 	out := []*Object{o}
-	for _, list := range all {
+	for i, list := range all {
 		out = append(out, list...)
+		if names, ok := o.Doc.Get("applications").([]any); ok && err == nil && list == nil { // it was left to its roles
+			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool { return name == below[i].name }))
+		}
 	}
 	return out, err
 }

@@ -27,6 +27,8 @@ type Object struct {
 	owner      *Object
 	tag        string // tag of the answer
 	clear      bool   // the document has the secrets, not masks
+	source     string // file and line in a site
+	whole      bool   // what the document lacks is removed on the server
 }
 
 // newObject returns an object without a document. owner is nil for the organization.
@@ -102,6 +104,7 @@ func collection(owner *Object, t model.Type) string { return owner.home + "/" + 
 // Tree is an organization or a part of one.
 type Tree struct {
 	Organization string
+	Site         string          // name of the site that it is from, or ""
 	Renamed      bool            // it was written of another organization
 	Objects      []*Object       // in the order of creation
 	ignored      []string        // files in the folder that describe nothing
@@ -129,7 +132,7 @@ func (t *Tree) Only(paths ...string) *Tree {
 	within := func(path string) bool {
 		return slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/") })
 	}
-	out := &Tree{Organization: t.Organization, Renamed: t.Renamed, whole: t.all(), complete: maps.Clone(t.complete)}
+	out := &Tree{Organization: t.Organization, Site: t.Site, Renamed: t.Renamed, whole: t.all(), complete: maps.Clone(t.complete)}
 	for _, file := range t.ignored {
 		if within(file) {
 			out.ignored = append(out.ignored, file)

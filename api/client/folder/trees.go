@@ -81,7 +81,7 @@ func (a *applier) uploadTrees(ctx context.Context) error {
 		}
 		packed, err := o.trees[name].Pack()
 		if err == nil {
-			err = a.tried(a.c.Upload(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed))
+			err = a.send(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed)
 		}
 		if err != nil {
 			return fmt.Errorf("tree %s: %w", name, err)

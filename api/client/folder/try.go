@@ -145,7 +145,7 @@ func uses(o, used *Object) bool {
 		groups, _ := o.plain("orderedHostGroup").([]any)
 		return slices.Contains(groups, any(used.name))
 	}
-	return used.Type.Name == "selector" && o.home != used.home && mentions(o.Doc.Get("q"), used.name)
+	return used.Type.Name == "role" && o.home != used.home && mentions(o.Doc.Get("q"), used.name)
 }
 
 // mentions reports whether a string in a value has a name as a word.

@@ -39,13 +39,8 @@ func (t *Tree) each(file func(name string, content []byte) error, folder func(na
 				return err
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(o.trees)) {
-			if err := model.CheckName("tree", name); err != nil {
-				return err
-			}
-			if err := tree(path.Join(o.home, archive.TreesFolder, archive.FileName(name, "")), o.trees[name]); err != nil {
-				return err
-			}
+		if err := o.eachTree(tree); err != nil {
+			return err
 		}
 		for _, sub := range layout.Children(o.Type) {
 			if sub.Single {
@@ -54,6 +49,19 @@ func (t *Tree) each(file func(name string, content []byte) error, folder func(na
 			if err := folder(path.Join(o.home, sub.Path)); err != nil { // an empty folder means that there are no objects
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// eachTree calls f with the path of each tree of an application.
+func (o *Object) eachTree(f func(name string, t *filetree.Tree) error) error {
+	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
+		if err := model.CheckName("tree", name); err != nil {
+			return err
+		}
+		if err := f(path.Join(o.home, archive.TreesFolder, archive.FileName(name, "")), o.trees[name]); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -86,6 +94,11 @@ func (t *Tree) Pack(w io.Writer) error {
 // replace is true: then it first removes the files of an earlier export, and keeps others. private makes the files readable only
 // by their owner, for trees with secrets.
 func (t *Tree) Write(dir string, replace, private bool) error {
+	return writeFolder(dir, replace, private, t.each)
+}
+
+// writeFolder is Write for the files, folders and trees with which each calls its arguments.
+func writeFolder(dir string, replace, private bool, each func(func(string, []byte) error, func(string) error, func(string, *filetree.Tree) error) error) error {
 	fileMode, dirMode := fs.FileMode(0o644), fs.FileMode(0o755)
 	if private {
 		fileMode, dirMode = 0o600, 0o700
@@ -102,7 +115,7 @@ func (t *Tree) Write(dir string, replace, private bool) error {
 		return err
 	}
 	folder := func(name string) error { return root.MkdirAll(name, dirMode) }
-	return t.each(func(name string, content []byte) error {
+	return each(func(name string, content []byte) error {
 		if err := folder(path.Dir(name)); err != nil {
 			return err
 		}

@@ -24,7 +24,7 @@ export const inWords = (text) =>
   sentence(text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"));
 
 /** The options of useData for lists of hosts, and of changes. */
-export const onHosts = { on: ["host", "environment", "drift", "setting", "selector", "hostgroup", "group"] };
+export const onHosts = { on: ["host", "environment", "drift", "setting", "role", "hostgroup", "group"] };
 export const onChanges = { on: ["change", "rollout", "host", "presence"] };
 
 /** fleetPath returns the path that lists the hosts of an organization. */

@@ -5,7 +5,7 @@ import { may } from "./session.js";
 
 /**
  * @typedef {object} Level
- * @property {string} kind default, definition, organization, environment, hostgroup, host or context
+ * @property {string} kind default, definition, organization, environment, role, hostgroup, host or context
  * @property {string} label its heading, like "Host (web)"
  * @property {string} name
  * @property {string} path in the API
@@ -34,6 +34,7 @@ export function levelAt(org, ...parts) {
   if (!collection) return { ...level, kind: "organization", label: "Organization", name: org, url: screen() };
   const flags = { org, [collection.slice(0, -1)]: name };
   if (collection === "hostgroups") return { ...level, kind: "hostgroup", label: "Host group", flags, url: screen({ group: name }) };
+  if (collection === "roles") return { ...level, kind: "role", label: "Role", flags, url: screen({ role: name }) };
   const label = collection === "platforms" ? "Platform" : "Distribution";
   return { ...level, kind: "definition", label, flags, url: orgURL(org, collection, name, "settings") };
 }

@@ -35,6 +35,7 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 func DeleteApplied(tx *state.Tx, hostID string) {
 	state.Delete[model.AppliedRow](tx, hostID)
 	state.Delete[model.NotAppliedRow](tx, hostID)
+	state.Delete[model.FactsRow](tx, hostID)
 	for _, key := range state.Keys[model.UnlistedDrift](tx, model.UnlistedDriftOf(hostID)) {
 		state.Delete[model.UnlistedDrift](tx, key)
 	}
@@ -99,6 +100,12 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 func CompareApplied(tx *state.Tx, hostID string) error {
 	if tx.IsDryRun() {
 		return nil
+	}
+	if facts, ok := state.Edit[model.FactsRow](tx, hostID); ok && len(facts.Held) > 0 && !facts.Pending { // the write may have removed the reason
+		facts.Pending = true
+		if err := state.Put(tx, facts); err != nil {
+			return err
+		}
 	}
 	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
 		a.Compare = true

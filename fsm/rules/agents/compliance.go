@@ -26,7 +26,7 @@ func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.Comp
 		return row
 	}
 	for _, ctx := range plan.ContextsByPosition(r, h.ID) {
-		a, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+		a, ok := plan.ApplicationOn(r, ctx)
 		if !ok {
 			continue
 		}
@@ -111,7 +111,11 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 
 // declaredKey returns the path or name on the machine of the resource of a compliance error.
 func declaredKey(r state.Reader, c *model.ComplianceRow) string {
-	if a, ok := state.Get[model.ApplicationRow](r, c.AppID); ok {
+	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
+	if !ok {
+		return c.Name
+	}
+	if a, ok := plan.ApplicationOn(r, ctx); ok {
 		if res := a.Document.Resource(c.Type, c.Name); res != nil {
 			return res.Ref().Key
 		}

@@ -28,10 +28,10 @@ func ResourceDrift(host model.EffectiveDrift, a *model.Application, res model.Re
 	return host.With("application", a.DriftRule).With("resource", res.Handled().DriftRule)
 }
 
-// Applications returns the applications of a host in order of installation.
+// Applications returns the applications of a host as it has them, in order of installation.
 func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
 	for _, ctx := range plan.ContextsByPosition(r, hostID) {
-		if a, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok {
+		if a, ok := plan.ApplicationOn(r, ctx); ok {
 			out = append(out, a)
 		}
 	}

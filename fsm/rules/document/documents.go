@@ -43,7 +43,7 @@ func DistributionContext(r state.Reader, c *model.DistributionContextRow, show l
 // ApplicationContext is the document of an application on a host.
 func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) model.ApplicationContext {
 	doc := model.ApplicationContext{
-		UUID: c.ID, Version: c.Version, Application: lookup.ApplicationName(r, c.AppID), Enabled: c.Enabled,
+		UUID: c.ID, Version: c.Version, Application: lookup.ApplicationName(r, c.AppID), Enabled: c.Enabled, ByRole: c.ByRole,
 		Services: slices.Clone(c.Services), Settings: lookup.Settings(r, lookup.OwnerOf(c), show), Organization: lookup.OrganizationName(r, c.OrgID),
 	}
 	if doc.Services == nil {
@@ -65,6 +65,9 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		Labels: h.Labels, Pause: h.Pause, DriftRule: h.DriftRule, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
 	}
 	setState(r, &doc, h.ID)
+	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
+		doc.Roles = append(doc.Roles, role.Name)
+	}
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		doc.Environment = e.Name
 	}
@@ -84,7 +87,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
 	doc := model.Environment{
 		UUID: e.ID, Version: e.Version, Name: e.Name, Description: e.Description, Organization: lookup.OrganizationName(r, e.OrgID),
-		Hosts: []string{}, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
+		Hosts: []string{}, Waves: e.Waves, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
 	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
 		doc.Hosts = append(doc.Hosts, h.Name)
@@ -205,4 +208,16 @@ func driverWords(class string) (name, description string) {
 		return name, "machines that somebody else made"
 	}
 	return name, "this server has no driver of that class"
+}
+
+// Role is the document of a role.
+func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
+	doc := model.Role{
+		UUID: role.ID, Version: role.Version, Name: role.Name, Description: role.Description, Organization: lookup.OrganizationName(r, role.OrgID),
+		Query: role.Query, Labels: role.Labels, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(role), show),
+	}
+	for _, id := range role.AppIDs {
+		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, id))
+	}
+	return doc
 }

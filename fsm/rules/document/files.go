@@ -1,8 +1,11 @@
 package document
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -105,4 +108,22 @@ func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, par
 		params = append(params, parameterDoc(k, &(*k.ParameterList())[i], show))
 	}
 	return files, params
+}
+
+// maxInlineBytes is how many bytes of contents AddContents adds, so that the document can be sent back.
+const maxInlineBytes = 512 << 10
+
+// AddContents adds the contents to the files of an application of format 2, as far as they are text and fit.
+func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application) {
+	room := maxInlineBytes
+	doc.Files = slices.Clone(doc.Files) // they are those of the row
+	for i := 0; i < len(doc.Files) && room > 0 && doc.IsTemplate(); i++ {
+		f := &doc.Files[i]
+		if digest := a.Files[f.Name].Content; digest != "" {
+			content, _ := state.Content(r, a.OrgID, digest)
+			if room -= len(content); room > 0 && plan.IsText(content) {
+				f.Content = new(string(content))
+			}
+		}
+	}
 }

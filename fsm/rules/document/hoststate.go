@@ -97,6 +97,8 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	if isBehind {
 		reasons = append(reasons, behind.Message)
 	}
+	ofRoles := roleReasons(r, hostID)
+	reasons = append(reasons, ofRoles...)
 	if h, ok := state.Get[model.HostRow](r, hostID); ok && h.Pause != nil {
 		reasons = append(reasons, h.Pause.String())
 	}
@@ -109,7 +111,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	}
 	switch {
 	case drift != "":
-	case isBehind || actions:
+	case isBehind || actions || len(ofRoles) > 0:
 		doc.Sync = model.SyncNotApplied
 	case waits != "":
 		doc.Sync = model.SyncUnknown
@@ -118,6 +120,18 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	}
 	doc.Reason = strings.Join(reasons, "; ")
 	return true
+}
+
+// roleReasons says why a host does not have exactly the roles that it matches.
+func roleReasons(r state.Reader, hostID string) (reasons []string) {
+	m := lookup.Membership(r, hostID)
+	for _, role := range lookup.Roles(r, m.Kept) {
+		reasons = append(reasons, fmt.Sprintf("not applied: its facts no longer match the role %q, whose applications stay until you uninstall them", role.Name))
+	}
+	if m.Problem != "" {
+		reasons = append(reasons, "not applied: "+m.Problem)
+	}
+	return reasons
 }
 
 // failureReason names a failed change, and says why the agent undid it.

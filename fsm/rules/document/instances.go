@@ -68,6 +68,12 @@ func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChang
 	if p.Unsent {
 		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
 	}
+	if role, ok := state.Get[model.RoleRow](r, p.Owner.ID); ok && p.Kind == model.DeferredRole {
+		out.Description = "Apply role " + role.Name
+	}
+	if p.Kind == model.DeferredSite {
+		out.Description = "Apply site " + p.Site
+	}
 	if p.Kind == model.DeferredApplication {
 		out.Description = "Apply application " + lookup.ApplicationName(r, p.AppID)
 	}

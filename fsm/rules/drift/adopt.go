@@ -99,6 +99,9 @@ func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) 
 // edit makes the edits, and describes them.
 func (p *Proposal) edit() error {
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
+	if p.app.Document.IsTemplate() && !model.IsPlain(res) {
+		return errors.New("its declaration has each or templates, and so stands for other resources too: edit the application or its settings, reapply or waive")
+	}
 	if res == nil {
 		return errors.New("the application no longer declares it")
 	}
@@ -132,6 +135,8 @@ func (p *Proposal) checkObserved() error {
 		return errors.New("the agent is offline, so the state of the machine is not known: try again when it is connected")
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster drift list")
+	case p.observed[collection.Differs] != nil:
+		return errors.New("the machine reports no values that a description could state: edit the application, reapply or waive")
 	case plan.Ineffective(p.Drift) != "":
 		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive", plan.Ineffective(p.Drift))
 	case isIncomplete(p.Drift):

@@ -107,7 +107,7 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 	switch family {
 	case "":
 		return true
-	case keyGroup, keyPackage, keyDrift, keyReason:
+	case keyRole, keyPackage, keyDrift, keyReason:
 		return false
 	case keyLabel:
 		return t.Operator == selector.Equal && q.someHostHas(keyLabel, name)

@@ -24,7 +24,7 @@ func (f *seededFleet) expectQuestions(cases map[string]string) {
 func (f *seededFleet) save(name, selector string, labels model.Labels) {
 	f.T.Helper()
 	f.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.Selectors().Create(tx, f.Org, f.Org, model.Selector{Name: name, Query: selector, Labels: labels}, true))
+		return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
 	})
 }
 
@@ -52,7 +52,7 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	for _, selector := range []string{
 		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`, `{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
 		`{not (name startsWith "bd")}`, `-{label.tier == "bd"}`, "label.tier!=bd", "{name != label.tier}", "-setting.port:8O", "-fact.cpus>999",
-		"-package:ngnix", "-group:none", "group:careless", "-(app:db label.tier:web)", "-label.hold:yes",
+		"-package:ngnix", "-role:none", "role:careless", "-(app:db label.tier:web)", "-label.hold:yes",
 	} {
 		cases[selector] = "excludes no host"
 	}

@@ -26,7 +26,7 @@ const (
 	keyPlatform     = "platform"
 	keyDistribution = "distribution"
 	keyHostgroup    = "hostgroup"
-	keyGroup        = "group"
+	keyRole         = "role"
 	keyAgent        = "agent"
 	keyAgentVersion = "agent.version"
 	keyDrift        = "drift"
@@ -40,7 +40,7 @@ const (
 // plainKeys returns the keys that take no name.
 func plainKeys() []string {
 	return []string{
-		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS, keyPlatform, keyDistribution, keyHostgroup, keyGroup,
+		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS, keyPlatform, keyDistribution, keyHostgroup, keyRole,
 		keyAgent, keyAgentVersion, keyDrift, keyReason,
 	}
 }
@@ -101,13 +101,14 @@ func single(value func(h *Host) string) valuesFunc {
 
 // field returns what a key means, or an error with a proposal.
 func (q *query) field(key string) (*field, error) {
+	q.noteKey(key)
 	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
 		return f, nil
 	}
 	family, name, dotted := strings.Cut(key, ".")
 	switch family = canonicalKey(family); {
-	case family == keyGroup:
-		return nil, fmt.Errorf("a group can only be selected: write %s:NAME", keyGroup)
+	case family == keyRole:
+		return nil, fmt.Errorf("a role can only be selected: write %s:NAME", keyRole)
 	case !slices.Contains(families(), family):
 		return nil, q.unknownKey(key)
 	case !dotted:
@@ -204,7 +205,7 @@ func (q *query) objectField(key string) *field {
 				names = q.distinct(f.values)
 			}
 			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
-				if q.access.Read(env.ID, "") || !q.typed() { // the author of a saved selector may see more
+				if q.access.Read(env.ID, "") || !q.typed() { // the author of a role may see more
 					names = append(names, env.Name)
 				}
 			}

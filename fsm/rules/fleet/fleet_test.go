@@ -141,10 +141,10 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 	}
 	for n, want := range []model.Code{"", model.Invalid} {
 		err := db.Update(t.Context(), func(tx *state.Tx) error {
-			rule := model.Selector{Name: fmt.Sprint("rule", n), Query: strings.Repeat(`{name matches "a{999}"} `, 15), Labels: model.Labels{"a": "b"}}
-			_, err := orchestrate.Selectors().Create(tx, orgID, orgID, rule, true)
+			rule := model.Role{Name: fmt.Sprint("rule", n), Query: strings.Repeat(`{name matches "a{999}"} `, 15), Labels: model.Labels{"a": "b"}}
+			_, err := orchestrate.CreateRole(tx, orgID, rule)
 			must(t, err)
-			return new(fleet.Index).Get(tx, orgID).CheckSelectors(tx, fleet.FullAccess())
+			return new(fleet.Index).Get(tx, orgID).CheckRoles(tx, fleet.FullAccess())
 		})
 		if model.CodeOf(err) != want {
 			t.Errorf("rule %d: %v", n, err)

@@ -16,7 +16,7 @@ import (
 
 // Limits of a query. Work is counted in bytes compared, so that the limit does not depend on the load of the machine.
 const (
-	maxTerms      = 200 // with those of saved selectors and expressions
+	maxTerms      = 200 // with those of roles and expressions
 	maxWork       = 1 << 29
 	workPerValue  = 32
 	freeWork      = 1 << 24 // after this much, the query waits for the turn of its organization
@@ -33,7 +33,8 @@ type query struct {
 	access      Access
 	hosts       []*Host // that the caller may read
 
-	within   []*model.SelectorRow // the saved selectors that are being compiled, outermost first
+	within   []*model.RoleRow // the roles that are being compiled, outermost first
+	keys     *[]string        // collects the keys that are read; nil if nobody asks
 	terms    int
 	work     int // that is left
 	regexps  int // cost of the regular expressions that were compiled
@@ -71,12 +72,12 @@ func (q *query) warn(text string) {
 	}
 }
 
-// typed reports whether the caller wrote the text that is being compiled, rather than the author of a saved selector.
+// typed reports whether the caller wrote the text that is being compiled, rather than the author of a role.
 func (q *query) typed() bool { return len(q.within) == 0 }
 
 func (q *query) countTerm() error {
 	if q.terms++; q.terms > maxTerms {
-		return fmt.Errorf("there are more than %d terms and patterns, with those of saved selectors: use fewer", maxTerms)
+		return fmt.Errorf("there are more than %d terms and patterns, with those of roles: use fewer", maxTerms)
 	}
 	return nil
 }
@@ -132,8 +133,8 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	case key == "":
 		each = q.word
 	case t.Operator != selector.Equal:
-	case key == keyGroup:
-		each = q.group
+	case key == keyRole:
+		each = q.role
 	case key == keyPackage || key == keyFact || key == keySetting || key == keyLabel:
 		each = func(v selector.Value) (predicate, error) { return q.has(key, v) }
 	default:
@@ -165,6 +166,9 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 
 // word compiles a pattern of names, or a bare word.
 func (q *query) word(v selector.Value) (predicate, error) {
+	if v.Pattern && v.Text == "*" && q.keys != nil { // no name can escape it
+		return allOf(), nil
+	}
 	if v.Pattern {
 		return q.compareKey(keyName, selector.Equal, v)
 	}
@@ -172,6 +176,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 		return nil, errors.New("a word is empty: give * for all hosts")
 	}
 	q.doubts = unsafe
+	q.noteKey(keyWord)
 	word, id := strings.ToLower(v.Text), strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
@@ -179,40 +184,37 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	}, nil
 }
 
-// group compiles the saved selector with a name, or else the host group.
-func (q *query) group(name selector.Value) (predicate, error) {
-	if !q.typed() && len(q.within[len(q.within)-1].Document.Labels) > 0 {
-		return nil, errors.New("a rule cannot use group:, since others may change the group: repeat its terms, or use hostgroup:NAME")
+// role compiles the role with a name. The hosts of an assigned role are those that have its applications and settings.
+func (q *query) role(name selector.Value) (predicate, error) {
+	if !q.typed() && len(q.within[len(q.within)-1].Labels) > 0 {
+		return nil, errors.New("a rule cannot use role:, since others may change that role: repeat its terms")
 	}
 	if !q.access.Read("", "") {
-		return nil, errors.New("groups belong to the organization, which you may not read: give their terms instead")
+		return nil, errors.New("roles belong to the organization, which you may not read: give their terms instead")
 	}
-	if row, err := lookup.ByName[model.SelectorRow](q.shared, q.orgID, name.Text); err == nil {
-		return q.saved(row)
+	row, err := lookup.ByName[model.RoleRow](q.shared, q.orgID, name.Text)
+	if err != nil {
+		return nil, unknown(keyRole, name.Text, objectNames[model.RoleRow](q, nil))
 	}
-	if _, err := lookup.ByName[model.HostgroupRow](q.shared, q.orgID, name.Text); err == nil {
-		return q.compareKey(keyHostgroup, selector.Equal, name)
+	if q.noteKey(keyRole); row.Assigned {
+		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
-	return nil, unknown("group", name.Text, q.groupNames())
+	return q.saved(row)
 }
 
-func (q *query) groupNames() []string {
-	return append(objectNames[model.SelectorRow](q, nil), objectNames[model.HostgroupRow](q, nil)...)
-}
-
-func (q *query) saved(row *model.SelectorRow) (predicate, error) {
-	if slices.ContainsFunc(q.within, func(outer *model.SelectorRow) bool { return outer.ID == row.ID }) {
-		return nil, fmt.Errorf("the selector %q uses itself", row.Name)
+func (q *query) saved(row *model.RoleRow) (predicate, error) {
+	if slices.ContainsFunc(q.within, func(outer *model.RoleRow) bool { return outer.ID == row.ID }) {
+		return nil, fmt.Errorf("the role %q uses itself", row.Name)
 	}
 	q.within = append(q.within, row)
 	defer func() { q.within = q.within[:len(q.within)-1] }()
 	var matches predicate
-	tree, err := selector.Parse(row.Document.Query)
+	tree, err := selector.Parse(row.Query)
 	if err == nil {
 		matches, err = q.compile(tree)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("in the saved selector %q: %w", row.Name, err)
+		return nil, fmt.Errorf("in the role %q: %w", row.Name, err)
 	}
 	return matches, nil
 }

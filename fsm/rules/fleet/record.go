@@ -54,7 +54,7 @@ type record struct {
 // profile has the ids of the shared objects that a host refers to. Many hosts have the same.
 type profile struct {
 	environment, platform, distribution string
-	applications, hostgroups            string // sorted, separated by spaces
+	applications, hostgroups, roles     string // sorted, separated by spaces
 }
 
 // readRecord reads a host that exists.
@@ -81,6 +81,7 @@ func readRecord(r state.Reader, id string) *record {
 	rec.profile = profile{
 		environment: row.EnvID(), applications: strings.Join(applications, " "),
 		hostgroups: strings.Join(state.Keys[model.HostgroupRow](r, model.HostgroupsOfHost(id)), " "),
+		roles:      strings.Join(lookup.Membership(r, id).Roles, " "),
 	}
 	if c, ok := state.Find[model.PlatformContextRow](r, model.AttachedTo(id)); ok {
 		rec.profile.platform = c.OfID

@@ -17,7 +17,7 @@ const (
 	maxRuleWork   = 1 << 18 // for one host, in the units of query.spend
 )
 
-// rules are the saved selectors with labels, by name.
+// rules are the roles with labels, by name.
 type rules struct {
 	query    *query
 	list     []rule
@@ -32,18 +32,18 @@ type rule struct {
 
 // HasRules reports whether an organization has label rules.
 func HasRules(r state.Reader, orgID string) bool {
-	return slices.ContainsFunc(state.List[model.SelectorRow](r, model.ObjectsOf(orgID)), func(s *model.SelectorRow) bool { return len(s.Document.Labels) > 0 })
+	return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(orgID)), func(s *model.RoleRow) bool { return len(s.Labels) > 0 })
 }
 
 func readRules(own, shared state.Reader, orgID string) *rules {
 	all, count := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}, 0
-	for _, row := range lookup.All[model.SelectorRow](shared, orgID) {
-		if len(row.Document.Labels) == 0 {
+	for _, row := range lookup.All[model.RoleRow](shared, orgID) {
+		if len(row.Labels) == 0 {
 			continue
 		}
 		all.query.terms, all.query.work = 0, maxWork
 		matches, err := all.query.saved(row)
-		if count += len(row.Document.Labels); count > maxRuleLabels {
+		if count += len(row.Labels); count > maxRuleLabels {
 			err = errRuleLabels()
 		}
 		if err != nil {
@@ -51,7 +51,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 			all.warnings = append(all.warnings, fmt.Sprintf("the rule %q labels no hosts: %v", row.Name, err))
 			continue
 		}
-		all.list = append(all.list, rule{matches, row.Document.Labels})
+		all.list = append(all.list, rule{matches, row.Labels})
 	}
 	return all
 }
@@ -92,22 +92,24 @@ func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped b
 	return labels, slices.Compact(unsure), false
 }
 
-// CheckSelectors checks the saved selectors that a transaction writes, for their author. It returns Invalid for a bad one, and Conflict if
+// CheckRoles checks the roles that a transaction writes, for their author. It returns Invalid for a bad one, and Conflict if
 // another one would no longer work.
-func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
-	compile := func(r state.Reader, row *model.SelectorRow) error {
+func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
+	compile := func(r state.Reader, row *model.RoleRow) error {
 		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
 		return err
 	}
 	state.Admit(tx, f.orgID)
 	var broken error
 	labels := 0
-	for _, row := range lookup.All[model.SelectorRow](tx, f.orgID) {
-		labels += len(row.Document.Labels)
-		old, existed := state.Get[model.SelectorRow](f.view, row.ID)
+	for _, row := range lookup.All[model.RoleRow](tx, f.orgID) {
+		labels += len(row.Labels)
+		old, existed := state.Get[model.RoleRow](f.view, row.ID)
 		written := !existed || old.Version != row.Version
 		if written {
-			if _, err := f.Select(row.Document.Query, access); err != nil {
+			q := f.newQuery(access)
+			q.shared = tx.Untracked() // it may name what the transaction creates
+			if _, err := f.selectWith(q, row.Query); err != nil {
 				return err
 			}
 		}
@@ -115,7 +117,7 @@ func (f *Fleet) CheckSelectors(tx *state.Tx, access Access) error {
 		case err != nil && written:
 			return model.Errorf(model.Invalid, "q: %v", err)
 		case err != nil && compile(f.view, old) == nil:
-			broken = model.Errorf(model.Conflict, "the selector %q uses this one and would no longer work: change it first", row.Name)
+			broken = model.Errorf(model.Conflict, "the role %q uses this one and would no longer work: change it first", row.Name)
 		}
 	}
 	if labels > maxRuleLabels {

@@ -175,8 +175,8 @@ func (q *query) suggestValues(key string) (counts map[string]int, others []strin
 	q.access.Secrets = func(string, string) bool { return false } // nobody asked to see them
 	f, err := q.field(key)
 	switch {
-	case canonicalKey(key) == keyGroup:
-		others = q.groupNames()
+	case canonicalKey(key) == keyRole:
+		others = objectNames[model.RoleRow](q, nil)
 	case err != nil:
 	case f.key == keyFact:
 		others = q.knownNames(keyFact)

@@ -122,7 +122,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`, "port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
 		"lable.tier:web": `!mean "label.tier"`, "colour:red": "!use one of", "state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
 		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`, "setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
-		"agent:ofline": `!mean "offline"`, "group:none": "!no group", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
+		"agent:ofline": `!mean "offline"`, "role:none": "!no role", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
 		"env>a": "!no order", "address:10/99": "!not a network", "app:": "!value is missing", "fact.cpus > 2": "!without spaces",
 		"{" + strings.Repeat("1<(", 60) + "2" + strings.Repeat(")<3", 60) + "}": "!not supported",
 		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported", "{all(app, true)}": "!not a condition",
@@ -151,45 +151,50 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 	f.Set(f.environment("staging"), model.Setting{Key: "port", Value: rulestest.Value("4"), Schema: rulestest.Value(`{"type": "integer", "final": true}`)})
 	f.expect(map[string]string{
 		"setting.port:8443": "0", "setting.port:1": "1", "setting.port:2": "2", "setting.port:3": "3", "setting.port:4": "49", "setting.port:80": "5678",
-		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2", "group:g": "2",
+		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2",
 	})
 }
 
-// checked returns a write of saved selectors, followed by their checks.
+// checked returns a write of roles, followed by their checks.
 func (f *seededFleet) checked(write rulestest.Write) rulestest.Write {
 	return func(tx *state.Tx) error {
 		if err := write(tx); err != nil {
 			return err
 		}
-		return f.index.Get(tx, f.Org).CheckSelectors(tx, fleet.FullAccess())
+		return f.index.Get(tx, f.Org).CheckRoles(tx, fleet.FullAccess())
 	}
 }
 
-func TestFleetGroupsAndRules(t *testing.T) {
+func TestFleetRolesAndRules(t *testing.T) {
 	t.Parallel()
-	f, saved := newSeededFleet(t, 10), orchestrate.Selectors()
+	f := newSeededFleet(t, 10)
+	id := func(name string) string {
+		row, err := lookup.ByName[model.RoleRow](f.DB.Local(), f.Org, name)
+		f.Must(err)
+		return row.ID
+	}
 	create := func(name, selector string, labels model.Labels) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error {
-			return rulestest.Err(saved.Create(tx, f.Org, f.Org, model.Selector{Name: name, Query: selector, Labels: labels}, true))
+			return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
 		})
 	}
 	remove := func(name string) rulestest.Write {
-		return f.checked(func(tx *state.Tx) error { return saved.Delete(tx, f.Org, f.Org, name) })
+		return f.checked(func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, f.Org, id(name)) })
 	}
 	f.Do(create("shop", "app:web env:prod", nil))
-	f.Do(create("north", "group:shop lon", nil))
+	f.Do(create("north", "role:shop lon", nil))
 	f.Do(create("a", "fact.cpus>4 or setting.port:1", model.Labels{"size": "big", "tier": "other"}))
 	f.Do(create("b", "env:prod", model.Labels{"size": "small"}))
 	f.ExpectJSON(f.current().Host(f.host(2).ID).RuleLabels, `{"size":"big"}`)
 	f.Refused(model.Invalid, "did you mean", create("x", "ap:web", nil))
 	f.Refused(model.Invalid, "give a selector", create("x", "", nil))
-	f.Refused(model.Invalid, "a rule cannot", create("x", "group:shop", model.Labels{"a": "b"}))
+	f.Refused(model.Invalid, "a rule cannot", create("x", "role:shop", model.Labels{"a": "b"}))
 	f.Refused(model.Invalid, "uses itself", f.checked(func(tx *state.Tx) error {
-		return rulestest.Err(saved.Update(tx, f.Org, f.Org, "shop", []byte(`{"q": "group:north"}`), true))
+		return rulestest.Err(orchestrate.UpdateRole(tx, f.Org, id("shop"), []byte(`{"q": "role:north"}`)))
 	}))
 	f.Refused(model.Conflict, "north", remove("shop"))
 
-	f.expect(map[string]string{"group:shop": "0158", "group:north": "58", "label.size:big": "258", "label.size:small": "01367", "label.tier:other": ""})
+	f.expect(map[string]string{"role:shop": "0158", "role:north": "58", "label.size:big": "258", "label.size:small": "01367", "label.tier:other": ""})
 	f.putDocument(2, "facts", `{"cpus": 1}`)
 	f.expect(map[string]string{"label.size:big": "58"})
 	staging := f.environment("staging")
@@ -199,7 +204,7 @@ func TestFleetGroupsAndRules(t *testing.T) {
 	f.expect(map[string]string{"label.size:big": "4589"})
 	f.Do(remove("a"))
 	f.Do(f.renameEnvironment("prod", "live"))
-	f.expect(map[string]string{"label:size": "", "-group:shop": `!saved selector "shop": there is no environment`})
+	f.expect(map[string]string{"label:size": "", "-role:shop": `!role "shop": there is no environment`})
 	if warnings := f.selection("").Warnings; len(warnings) != 1 || !strings.Contains(warnings[0], `rule "b"`) {
 		t.Errorf("the warnings are %q", warnings)
 	}

@@ -53,7 +53,10 @@ func (f *Fleet) newQuery(access Access) *query {
 
 // Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all. Error: Invalid.
 func (f *Fleet) Select(text string, access Access) (*Selection, error) {
-	q := f.newQuery(access)
+	return f.selectWith(f.newQuery(access), text)
+}
+
+func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	conditions, err := q.conditions(text)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
@@ -76,7 +79,7 @@ func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 		}
 	}
 	s.BareWords, s.Unsafe = q.doubts >= unusual, q.doubts == unsafe
-	if s.Warnings = q.warnings; access.Complete {
+	if s.Warnings = q.warnings; q.access.Complete {
 		s.Warnings = append(s.Warnings, f.warnings...)
 	}
 	return s, q.checkWork()

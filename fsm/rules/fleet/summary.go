@@ -122,6 +122,9 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 	for _, group := range lookup.SortedByName(groups, func(g *model.HostgroupRow) string { return g.Name }) {
 		n.hostgroups, n.owners = append(n.hostgroups, group.Name), append(n.owners, lookup.OwnerOf(group))
 	}
+	for _, role := range lookup.Roles(r, strings.Fields(p.roles)) {
+		n.owners = append(n.owners, lookup.OwnerOf(role))
+	}
 	n.owners = append(n.owners, lookup.OwnerOf(env), lookup.OwnerOfOrganizationID(orgID))
 	return n
 }

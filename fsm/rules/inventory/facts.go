@@ -113,3 +113,20 @@ func (f Facts) Get(name string, now time.Time) (string, bool) {
 	value, ok := f[name]
 	return value, ok
 }
+
+// markFactsPending keeps the previous facts for the applications of format 2 on a host, until the new ones are planned.
+func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error {
+	row, ok := state.Edit[model.FactsRow](tx, d.HostID)
+	if !ok {
+		row = &model.FactsRow{OrgID: d.OrgID, HostID: d.HostID, Digest: previous}
+		ok = slices.ContainsFunc(state.List[model.ContextRow](tx, model.ContextsOf(d.HostID)), func(ctx *model.ContextRow) bool {
+			app, ok := state.Get[model.ApplicationRow](tx, ctx.AppID)
+			return ok && app.Document.IsTemplate()
+		})
+	}
+	if !ok || row.Pending {
+		return nil
+	}
+	row.Pending = true
+	return state.Put(tx, row)
+}

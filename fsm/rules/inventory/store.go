@@ -126,6 +126,11 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	}
 	previous := d.Latest
 	d.Latest = model.DocumentVersion{Execution: d.Checked, Version: previous.Version + 1, Format: format, Digest: digest, Size: len(value)}
+	if d.Command == model.DocumentFacts {
+		if err := markFactsPending(tx, d, previous.Digest); err != nil {
+			return err
+		}
+	}
 	if previous.Version == 0 {
 		return nil
 	}

@@ -92,6 +92,8 @@ func OwnerExists(r state.Reader, o model.Owner) error {
 		_, err = TemplatedByID(r, o.OrgID, o.ID)
 	case model.LevelHostgroup:
 		_, err = ByID[model.HostgroupRow](r, o.OrgID, o.ID)
+	case model.LevelRole:
+		_, err = ByID[model.RoleRow](r, o.OrgID, o.ID)
 	default:
 		err = model.Errorf(model.NotFound, "unknown level %q", o.Level)
 	}

@@ -33,7 +33,7 @@ func URLPath(row state.Row, readers ...state.Reader) string {
 // urlPart returns what a row adds to the URL path of its owner.
 func urlPart(row state.Row, readers []state.Reader) string {
 	switch row := row.(type) {
-	case *model.HostStateRow, *model.Presence:
+	case *model.HostStateRow, *model.Presence, *model.MembershipRow:
 		return ""
 	case *model.Agent:
 		return "/instance"

@@ -18,7 +18,7 @@ import (
 // provisionedContext returns an application of a host that has an agent. Errors: NotFound, Conflict (no instance, or its agent has not
 // enrolled).
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
-	ctx, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
+	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
 	if err != nil {
 		return nil, nil, err
 	}

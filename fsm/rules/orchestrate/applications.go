@@ -21,10 +21,13 @@ func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*mode
 	if err := checkNew(tx, a); err != nil {
 		return nil, err
 	}
-	if err := plan.CheckEntryTemplates(tx, a); err != nil {
+	if err := plan.CheckApplication(tx, a); err != nil {
 		return nil, err
 	}
 	if err := checkNameFree(tx, a); err != nil {
+		return nil, err
+	}
+	if err := storeInlineContents(tx, a); err != nil {
 		return nil, err
 	}
 	return a, state.Put(tx, a)
@@ -43,6 +46,16 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 // queues the differences as one change for each provisioned host with the application; with t.Force everything. Errors: NotFound,
 // Invalid, Conflict (the name is taken, it is locked).
 func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger) (*model.ApplicationRow, error) {
+	return updateApplication(tx, orgID, appID, patch, t, false)
+}
+
+// WriteApplication is UpdateApplication that also writes the files, their inline contents and the parameters, all as one change. A file
+// without a content keeps the one that it has. A document that states format 2 and a name is the whole application: what it lacks is removed.
+func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trigger) (*model.ApplicationRow, error) {
+	return updateApplication(tx, orgID, appID, document, t, true)
+}
+
+func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger, parts bool) (*model.ApplicationRow, error) {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return nil, err
@@ -53,8 +66,17 @@ func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 		if err != nil {
 			return err
 		}
+		if parts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name") {
+			if doc, err = model.Decode[model.Application](patch); err != nil {
+				return err
+			}
+		}
 		doc.ClearServerFields()
-		doc.Files, doc.Parameters = was.Files, was.Parameters
+		if !parts {
+			doc.Files, doc.Parameters = was.Files, was.Parameters
+		} else if err := carryParts(tx, a, &doc); err != nil {
+			return err
+		}
 		if doc.Name != a.Name {
 			if _, taken := state.Find[model.ApplicationRow](tx, model.ObjectNamed(orgID, doc.Name)); taken {
 				return model.NameTaken("application", doc.Name)
@@ -66,9 +88,6 @@ func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 		a.Manifests = keptManifests(a, &doc)
 		a.Name, a.Document = doc.Name, doc
 		if err := checkTrees(tx, a); err != nil {
-			return err
-		}
-		if err := plan.CheckEntryTemplates(tx, a); err != nil {
 			return err
 		}
 		return putTemplated(tx, a)
@@ -119,6 +138,9 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first", a.Name, len(hosts)); err != nil {
 		return err
 	}
+	if err := checkNoRoleGives(tx, a); err != nil {
+		return err
+	}
 	if err := checkNotOrchestrated(tx, appID, "application", a.Name); err != nil {
 		return err
 	}
@@ -163,6 +185,11 @@ func LockApplication(tx *state.Tx, orgID, appID string, locked bool) error {
 // renameInHandlers updates the handlers of an application after a file was renamed.
 func renameInHandlers(doc *model.Application, was, is string) {
 	for i := range doc.Handlers {
+		for j, on := range doc.Handlers[i].On {
+			if on == "file://"+was {
+				doc.Handlers[i].On[j] = "file://" + is
+			}
+		}
 		for j := range doc.Handlers[i].Do {
 			do := &doc.Handlers[i].Do[j]
 			if kind, name, _ := strings.Cut(do.Resource, "://"); kind == "file" && name == was {

@@ -28,6 +28,9 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
 	}
+	if from := runningRolePlan(tx).plan; from != nil {
+		return queueFrom(tx, hostID, d, from)
+	}
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
 	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 { // a response would tell the author of the template about the secrets
 		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")

@@ -36,17 +36,19 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
 	}
-	if _, ok := state.Find[model.ContextRow](tx, model.ContextOf(hostID, app.ID)); ok {
+	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
+		return nil, err
+	}
+	if old, ok := state.Find[model.ContextRow](tx, model.ContextOf(hostID, app.ID)); ok && old.ByRole {
+		return reinstall(tx, old, doc)
+	} else if ok {
 		return nil, model.Errorf(model.Conflict, "application %q is installed on host %q already", app.Name, host.Name)
 	}
 	if err := checkContext(app, doc); err != nil {
 		return nil, err
 	}
-	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
-		return nil, err
-	}
 	ctx := &model.ContextRow{
-		ID: model.NewID(), OrgID: orgID, HostID: hostID, AppID: app.ID, Version: 1, Enabled: doc.Enabled, Services: doc.Services,
+		ID: model.NewID(), OrgID: orgID, HostID: hostID, AppID: app.ID, Version: 1, Enabled: doc.Enabled, Services: doc.Services, ByRole: doc.ByRole,
 	}
 	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
 		ctx.Position = max(ctx.Position, other.Position+1)
@@ -64,10 +66,28 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	return ctx, err
 }
 
+// reinstall installs an application that only roles gave so far. Unless doc.ByRole, it then stays when the host leaves them.
+func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext) (*model.ContextRow, error) {
+	ctx := *old
+	ctx.ByRole = doc.ByRole
+	ctx.Version++
+	if err := state.Put(tx, &ctx); err != nil {
+		return nil, err
+	}
+	t := Trigger{Handlers: true}
+	if err := BulkSettings(tx, lookup.OwnerOf(old), doc.Settings, true, t); err != nil {
+		return nil, err
+	}
+	if err := assignRoles(tx, ctx.HostID, roleCause{}); err != nil || len(doc.Enabled)+len(doc.Services) == 0 {
+		return &ctx, err
+	}
+	return UpdateContext(tx, ctx.OrgID, ctx.HostID, doc.Application, model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
+}
+
 // checkContext returns Invalid for overrides that the application does not allow.
 func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
 	for i, s := range doc.Services {
-		if app.Document.Service(s.Name) == nil {
+		if !app.Document.MayHaveService(s.Name) {
 			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name", s.Name, app.Name)
 		}
 		for _, other := range doc.Services[:i] {
@@ -118,23 +138,35 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 		return nil, err
 	}
 	if t.Force {
-		_, err = QueueChange(tx, hostID, plan.Apply(tx, ctx))
-		return ctx, err
+		return ctx, applyWithNewFacts(tx, ctx)
 	}
 	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, found, ctx))
 	return ctx, err
 }
 
 // UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, with _uninstall
-// handlers first. Error: NotFound.
+// handlers first. Errors: NotFound, Conflict (a role gives it).
 func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
+	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+		return err
+	}
 	ctx, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return err
 	}
-	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+	if err := checkNotOfRole(tx, ctx); err != nil && !ctx.ByRole && collectedBy(tx).active {
+		return leaveToRoles(tx, ctx)
+	} else if err != nil {
 		return err
 	}
+	if err := uninstall(tx, ctx, t); err != nil || !ctx.ByRole {
+		return err
+	}
+	return assignRoles(tx, hostID, roleCause{}) // it may have been the last one of a role that the host no longer matches
+}
+
+func uninstall(tx *state.Tx, ctx *model.ContextRow, t Trigger) error {
+	hostID := ctx.HostID
 	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)
 	return withLinkHandlers(tx, owner, nil, func() error {
 		for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"slices"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
@@ -42,7 +44,7 @@ func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, ^
 // catchUpTo is CatchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be nil.
 func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok {
+	if !ok || slices.Contains(runningRolePlan(tx).hosts, hostID) {
 		return nil
 	}
 	for _, p := range document.UpcomingPlans(tx, h.OrgID, hostID) {
@@ -76,6 +78,12 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	if err := markPlanned(tx, hostID, from.Sequence); err != nil {
 		return err
 	}
+	if from.Kind == model.DeferredRole {
+		running := runningRolePlan(tx)
+		defer func(outer rolePlan) { *running = outer }(*running)
+		*running = rolePlan{from, append(slices.Clone(running.hosts), hostID)}
+		return assignRoles(tx, hostID, roleCause{plan: from})
+	}
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
 		return nil
 	}
@@ -83,14 +91,7 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
-		c, err := queueNow(tx, hostID, d, from, from.Key())
-		if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
-			c, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
-		}
-		if ro, ok := state.Get[model.RolloutRow](tx, from.Rollout); ok && err == nil && c != nil {
-			err = enlist(tx, ro, c)
-		}
-		if err != nil {
+		if _, err := queueFrom(tx, hostID, d, from); err != nil {
 			return err
 		}
 	}
@@ -98,6 +99,30 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 		return nil
 	}
 	return agents.CompareApplied(tx, hostID)
+}
+
+// queueFrom queues a change as a part of a deferred plan and its rollout.
+func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan) (*model.Change, error) {
+	c, err := queueNow(tx, hostID, d, from, from.Key())
+	if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
+		c, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
+	}
+	if ro, ok := state.Get[model.RolloutRow](tx, from.Rollout); ok && err == nil && c != nil {
+		err = enlist(tx, ro, c)
+	}
+	return c, err
+}
+
+// rolePlan is the deferred plan of a role that a transaction is carrying out. That installs and uninstalls with the usual functions, whose
+// changes then belong to the plan.
+type rolePlan struct {
+	plan  *model.DeferredPlan // nil if there is none
+	hosts []string            // those in the middle of it, which must not get later plans yet
+}
+
+func runningRolePlan(tx *state.Tx) *rolePlan {
+	type key struct{}
+	return state.Cached(tx, key{}, func() *rolePlan { return new(rolePlan) })
 }
 
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.
@@ -119,12 +144,4 @@ func markPlanned(tx *state.Tx, hostID string, sequence uint64) error {
 	}
 	c.Planned = sequence
 	return state.Put(tx, c)
-}
-
-// skipDeferred records that no earlier write concerns a host, which is about to get its machine.
-func skipDeferred(tx *state.Tx, h *model.HostRow) error {
-	if todo := document.UpcomingPlans(tx, h.OrgID, h.ID); len(todo) > 0 {
-		return markPlanned(tx, h.ID, todo[len(todo)-1].Sequence)
-	}
-	return nil
 }

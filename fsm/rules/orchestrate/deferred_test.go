@@ -21,8 +21,8 @@ const fleetApp = `{"name": "web", "services": [{"name": "nginx", "enabled": true
 	"parameters": [{"name": "Port", "key": "port", "value": 80}],
 	"handlers": [{"on": ["port"], "do": [{"action": "update", "resource": "file://conf"}, {"action": "restart", "resource": "service://nginx"}]}]}`
 
-// fleet makes n provisioned hosts with an application, without changes.
-func fleet(t *testing.T, n int) (w *rulestest.World, app string, hosts []string) {
+// newFleet makes n provisioned hosts with an application, without changes.
+func newFleet(t *testing.T, n int) (w *rulestest.World, app string, hosts []string) {
 	t.Helper()
 	w = rulestest.New(t)
 	app = w.App(fleetApp)
@@ -58,7 +58,7 @@ const manyHosts = 80
 
 func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, manyHosts)
+	w, _, hosts := newFleet(t, manyHosts)
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")}) // shields what is below
 	w.Finish(hosts[3])
@@ -109,7 +109,7 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 // A later write on a host does not overtake what an earlier one is still to bring it, nor is that brought twice.
 func TestLaterWritesDoNotOvertake(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, manyHosts)
+	w, _, hosts := newFleet(t, manyHosts)
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("8080")})
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, hosts[70], "web", "nginx", "restart")
@@ -131,7 +131,7 @@ func TestLaterWritesDoNotOvertake(t *testing.T) {
 // Two large writes are worked off in their order, and what is installed meanwhile has what it needs.
 func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 	t.Parallel()
-	w, app, hosts := fleet(t, manyHosts)
+	w, app, hosts := newFleet(t, manyHosts)
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("1")})
 	w.Do(func(tx *state.Tx) error {
@@ -173,7 +173,7 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 // A group that many hosts join brings them its settings.
 func TestALargeGroup(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, manyHosts)
+	w, _, hosts := newFleet(t, manyHosts)
 	var in []model.GroupedHost
 	for k := range manyHosts {
 		in = append(in, model.GroupedHost{Position: k, Environment: "Default", Host: fmt.Sprintf("h%03d", k)})
@@ -201,7 +201,7 @@ func TestALargeGroup(t *testing.T) {
 // A default that many hosts go by is as a setting.
 func TestALargeDefault(t *testing.T) {
 	t.Parallel()
-	w, app, hosts := fleet(t, manyHosts)
+	w, app, hosts := newFleet(t, manyHosts)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Port", []byte(`{"value": 81}`))
 		return err
@@ -230,7 +230,7 @@ func (s *fencedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 
 func TestTheNextLeaderGoesOn(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, manyHosts)
+	w, _, hosts := newFleet(t, manyHosts)
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("8080")})
 	old := orchestrate.NewPlanner(&fencedStore{w.DB, 2})
 	if err := old.Work(t.Context(), func(context.Context) error { return errors.New("nothing to wait for") }); !errors.Is(err, state.ErrFenced) {
@@ -254,7 +254,7 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 // An organization that is deleted takes what is still to be planned along.
 func TestDeferredPlansGoWithTheirOrganization(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, manyHosts)
+	w, _, hosts := newFleet(t, manyHosts)
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("8080")})
 	e := orchestrate.NewPlanner(w.DB)
 	step(w, e)
@@ -273,7 +273,7 @@ func TestDeferredPlansGoWithTheirOrganization(t *testing.T) {
 // The dry run of a large write shows a limited number of hosts.
 func TestDryRunOfALargeWrite(t *testing.T) {
 	t.Parallel()
-	w, _, hosts := fleet(t, 120)
+	w, _, hosts := newFleet(t, 120)
 	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	tx := state.DryRun(w.DB.Local(), "admin")
 	err := orchestrate.BulkSettings(tx, w.Owner(model.LevelEnvironment, w.Env), []model.Setting{{Key: "port", Value: rulestest.Value("8080")}}, true, orchestrate.Trigger{Handlers: true})

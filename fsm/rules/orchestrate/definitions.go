@@ -40,7 +40,7 @@ type AnyStoredType interface {
 func StoredTypes() map[string]AnyStoredType {
 	return map[string]AnyStoredType{
 		(*model.WebhookRow)(nil).Table(): Webhooks(), (*model.NotificationRow)(nil).Table(): NotificationChannels(),
-		(*model.RpmModuleRow)(nil).Table(): RpmModules(), (*model.GitRow)(nil).Table(): Gits(), (*model.SelectorRow)(nil).Table(): Selectors(),
+		(*model.RpmModuleRow)(nil).Table(): RpmModules(), (*model.GitRow)(nil).Table(): Gits(),
 	}
 }
 

@@ -63,12 +63,12 @@ func dependentsByTable() map[string][]dependents {
 	add(false, string(model.LevelEnvironment), &model.EnrolToken{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
-	add(false, org, &model.MachineTimeline{})
+	add(false, org, &model.MachineTimeline{}, &model.SiteRow{})
 	add(false, org, deferred, &model.RolloutRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})
-	add(true, host, &model.HostStateRow{})
+	add(true, host, &model.HostStateRow{}, &model.MembershipRow{})
 	add(false, org, &model.HostCountsRow{})
 	return below
 }
@@ -92,7 +92,8 @@ func (d *deletion) row(table, key string) {
 		}
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
-	case model.LevelOrganization: // environments that are being deleted are in this range only
+	case model.LevelOrganization: // environments and roles that are being deleted are in this range only
+		d.rows((*model.RoleRow)(nil).Table(), model.DeletingIn(key))
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
 	}
 	for _, b := range d.below[table] {

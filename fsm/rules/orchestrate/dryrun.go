@@ -67,7 +67,7 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 // isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and bookkeeping not at all.
 func isShownKind(kind string) bool {
 	switch table, _, _ := strings.Cut(kind, "."); table {
-	case "notapplied", "presence":
+	case "notapplied", "presence", "membership":
 		return false
 	}
 	return kind != "change.created" && kind != "rollout.created"
@@ -123,6 +123,10 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 		scope, err := plan.DeferredScope(tx.Before(), tx, p)
 		if err != nil {
 			return nil, err
+		}
+		if p.Kind == model.DeferredRole {
+			hosts, _ := outdatedHosts(tx.Untracked(), p)
+			ids = append(ids, slices.DeleteFunc(hosts, func(id string) bool { return !scope.Affects(id, true) })...)
 		}
 		last := ""
 		for _, c := range scope.Contexts() {

@@ -66,7 +66,9 @@ type Enrolment struct {
 	Trusted    model.OrgPublicKeys // by the token
 	Name       string              // requested host name
 	Facts      map[string]string
-	Again      bool // only check whether the agent was deleted and its machine may enrol with new keys
+	// Report stores the inventory facts of the machine, which the first changes need. It may be nil.
+	Report func(tx *state.Tx, h *model.HostRow) error
+	Again  bool // only check whether the agent was deleted and its machine may enrol with new keys
 }
 
 // hostNames matches the names that a machine may request. Users may choose others, too.
@@ -189,6 +191,11 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 // hostOfEnrolment returns the host for a new agent: that of the token, or else the one with the requested name.
 func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.HostRow, error) {
 	if token.InstanceID != "" {
+		if h, ok := state.Get[model.HostRow](tx, token.HostID); ok && e.Report != nil {
+			if err := e.Report(tx, h); err != nil {
+				return nil, err
+			}
+		}
 		return enrolMachine(tx, token, e.Facts)
 	}
 	if token.HostID != "" {
@@ -196,13 +203,13 @@ func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model
 		if err != nil || h.EnvID() != token.EnvID {
 			return nil, model.Errorf(model.Forbidden, "the host of this enrolment token was deleted or moved: ask for a new one")
 		}
-		return AdoptHost(tx, token.OrgID, token.EnvID, h.Name, properties(e.Facts)...)
+		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
 	if !hostNames().MatchString(e.Name) {
 		return nil, model.Errorf(model.Invalid, "the host name %q is invalid: give one of letters, digits, dots and dashes with --name", e.Name)
 	}
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
-	h, err := AdoptHost(tx, token.OrgID, token.EnvID, e.Name, properties(e.Facts)...)
+	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)
 	if err != nil || !described || token.TakeOver || !plan.HasSecrets(tx, h) { // after the adoption, which renders the files
 		return h, err
 	}

@@ -55,27 +55,14 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 	return state.Put(tx, t)
 }
 
-// applyTokenDefaults gives a host those labels and applications of a token that it lacks.
+// applyTokenDefaults gives a host those applications of a token that it lacks.
 func applyTokenDefaults(tx *state.Tx, t *model.EnrolToken, hostID string) error {
-	if len(t.Labels) > 0 {
-		h, _ := state.Edit[model.HostRow](tx, hostID)
-		labels := maps.Clone(t.Labels)
-		maps.Copy(labels, h.Labels)
-		if err := labels.Validate(); err != nil {
-			return err
-		}
-		h.Labels = labels
-		h.Version++
-		if err := state.Put(tx, h); err != nil {
-			return err
-		}
-	}
 	for _, id := range t.AppIDs {
 		app, err := lookup.ByID[model.ApplicationRow](tx, t.OrgID, id)
 		if err != nil {
 			return model.Errorf(model.Conflict, "an application of the enrolment token was deleted: ask for a new token")
 		}
-		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed {
+		if ctx, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed && !ctx.ByRole {
 			continue
 		}
 		if _, err := InstallApplication(tx, t.OrgID, hostID, model.ApplicationContext{Application: app.Name}); err != nil {
@@ -83,4 +70,19 @@ func applyTokenDefaults(tx *state.Tx, t *model.EnrolToken, hostID string) error 
 		}
 	}
 	return nil
+}
+
+// addDefaultLabels gives a host the labels that it lacks.
+func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error {
+	h, _ := state.Edit[model.HostRow](tx, hostID)
+	labels := withDefaultLabels(h.Labels, defaults)
+	if maps.Equal(labels, h.Labels) {
+		return nil
+	}
+	if err := labels.Validate(); err != nil {
+		return err
+	}
+	h.Labels = labels
+	h.Version++
+	return withRoles(tx, hostID, func() error { return state.Put(tx, h) })
 }

@@ -117,6 +117,9 @@ func organizationOwners(r state.Reader, orgID string) []model.Owner {
 	for _, g := range lookup.All[model.HostgroupRow](r, orgID) {
 		out = append(out, lookup.OwnerOf(g))
 	}
+	for _, role := range lookup.AssignedRoles(r, orgID) {
+		out = append(out, lookup.OwnerOf(role))
+	}
 	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
 		out = append(out, lookup.OwnerOf(e))
 		for _, h := range lookup.Hosts(r, orgID, e.ID) {

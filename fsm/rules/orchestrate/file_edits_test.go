@@ -63,7 +63,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		}, "apply files /new, apply services nginx restart[0]"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, app, hosts := fleet(t, 1)
+			w, app, hosts := newFleet(t, 1)
 			w.Do(func(tx *state.Tx) error { return c.edit(tx, w, app) })
 			if got := w.Steps(hosts[0]); got != c.want {
 				t.Errorf("got\n%s\nwant\n%s", got, c.want)
@@ -71,7 +71,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		})
 	}
 	t.Run("empty content on many hosts", func(t *testing.T) {
-		w, app, hosts := fleet(t, manyHosts)
+		w, app, hosts := newFleet(t, manyHosts)
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.CreateFile(tx, w.Org, app, model.File{Name: "new", Path: "/new"})
 			return err
@@ -115,7 +115,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 // Each host gets the file of the last edit.
 func TestEditedFileOnManyHostsIsDeferred(t *testing.T) {
 	t.Parallel()
-	w, app, hosts := fleet(t, manyHosts)
+	w, app, hosts := newFleet(t, manyHosts)
 	w.Content(app, "conf", "${_host.name} serves ${port}\n")
 	if got := w.Steps(hosts[0]); got != "" {
 		t.Errorf("a host was planned in the transaction of the write: %s", got)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -26,6 +27,9 @@ func applications() state.TableDef {
 
 // loadApplication adds the files of its pages and trees to a stored row.
 func loadApplication(r state.Reader, a *model.ApplicationRow) error {
+	if a.Document.IsTemplate() {
+		a.Derived = &sync.Map{}
+	}
 	files := 0
 	for _, digest := range a.FileIndexes {
 		index, err := state.DecodedContent[[]model.PageRef](r, a.OrgID, digest)

@@ -33,7 +33,11 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 		return model.File{}, model.NameTaken("file", doc.Name)
 	}
 	*k.FileList() = append(*k.FileList(), clearFile(doc))
-	if err := putTemplated(tx, k); err != nil {
+	put := putTemplated
+	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()) {
+		put = func(tx *state.Tx, k model.TemplatedRow) error { return withFileChanges(tx, k, putTemplated) }
+	}
+	if err := put(tx, k); err != nil {
 		return model.File{}, err
 	}
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
@@ -190,10 +194,13 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 	if err != nil {
 		return model.Parameter{}, err
 	}
+	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && doc.Name == "" {
+		doc.Name = doc.Key
+	}
 	if _, err := document.FindParameter(k, doc.Name); err == nil {
 		return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 	}
-	if err := checkParameter(&doc, &jsonschema.Checker{}); err != nil {
+	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 	*k.ParameterList() = append(*k.ParameterList(), clearParameter(doc, 1))
@@ -234,7 +241,7 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 		}
 		k.State().Parameters[doc.Name] = k.State().Parameters[name]
 	}
-	if err := checkParameter(&doc, &jsonschema.Checker{}); err != nil {
+	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
 	key := p.Key

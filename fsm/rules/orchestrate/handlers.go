@@ -23,7 +23,11 @@ func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write f
 	if len(keys) == 0 {
 		return write()
 	}
-	return withChanges(tx, model.DeferredPlan{OrgID: o.OrgID, Kind: model.DeferredSettings, Owner: o, Keys: keys, Force: t.Force, Unsent: !t.Handlers}, write)
+	err := withChanges(tx, model.DeferredPlan{OrgID: o.OrgID, Kind: model.DeferredSettings, Owner: o, Keys: keys, Force: t.Force, Unsent: !t.Handlers}, write)
+	if err != nil || o.Level != model.LevelRole {
+		return err
+	}
+	return followRoleSettings(tx, o.ID, t)
 }
 
 // hostVariableChanged follows a write that changed what templates read as _host at or below an owner, such as a name. Nothing is sent: the
@@ -49,13 +53,21 @@ func deferring(tx *state.Tx) *bool {
 
 // withChanges runs write and queues the resulting changes on hosts, or creates the deferred plan p.
 func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
+	if collect(tx, p) {
+		return write()
+	}
 	before := tx.Snapshot()
 	if err := write(); err != nil {
 		return err
 	}
+	return planChanges(tx, before, p)
+}
+
+// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p.
+func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) {
+	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {
 		return deferPlan(tx, p)
 	}
 	contexts, size := scope.Contexts(), 0

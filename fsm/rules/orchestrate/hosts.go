@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -32,6 +33,9 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 		return err
 	}
 	if err := createSettings(tx, lookup.OwnerOf(h), doc.Settings); err != nil {
+		return err
+	}
+	if err := assignRoles(tx, h.ID, roleCause{}); err != nil {
 		return err
 	}
 	if isSet(doc.Platform) {
@@ -99,13 +103,20 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if moved {
 		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
 	}
+	relabelled := !maps.Equal(h.Labels, l.Labels)
 	h.Name, h.Description, h.Labels, h.OwnerID = n.Name, n.Description, l.Labels, env.ID
 	h.Version++
-	if !renamed && !moved {
+	if renamed || moved {
+		if err = checkNameFree(tx, h); err == nil {
+			is := lookup.Path(tx, h)
+			err = withRoles(tx, h.ID, func() error {
+				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
+			})
+		}
+	} else if relabelled {
+		err = withRoles(tx, h.ID, func() error { return state.Put(tx, h) })
+	} else {
 		err = state.Put(tx, h)
-	} else if err = checkNameFree(tx, h); err == nil {
-		is := lookup.Path(tx, h)
-		err = withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
 	}
 	if err != nil {
 		return nil, err
@@ -175,6 +186,9 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 		return nil, err
 	}
 	for _, c := range lookup.Contexts(tx, from.OrgID, from.ID) {
+		if _, given := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, c.AppID)); c.ByRole && !given {
+			continue
+		}
 		doc := document.ApplicationContext(tx, c, lookup.Show{})
 		doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(c))
 		if _, err := InstallApplication(tx, from.OrgID, to.ID, doc); err != nil {
@@ -188,10 +202,16 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 // new one. It gets a running instance with the given properties (contract section 3.3). Errors: NotFound (the environment),
 // Invalid (the name), Conflict (a host of that name has a machine already).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
+	return adoptHost(tx, orgID, envID, name, nil, props, nil)
+}
+
+// adoptHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
+// The host gets the labels that it lacks first, since they decide its roles.
+func adoptHost(tx *state.Tx, orgID, envID, name string, labels model.Labels, props []model.Property, report func(*state.Tx, *model.HostRow) error) (*model.HostRow, error) {
 	h, ok := state.Find[model.HostRow](tx, model.ObjectNamed(envID, name))
 	if !ok {
 		var err error
-		if h, err = CreateHost(tx, orgID, envID, model.Host{Name: name}); err != nil {
+		if h, err = CreateHost(tx, orgID, envID, model.Host{Name: name, Labels: labels}); err != nil {
 			return nil, err
 		}
 	}
@@ -202,6 +222,14 @@ func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property)
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
 			"If it is that machine, reinstalled, enrol it with the line from: muster machine reenrol %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
+	}
+	if report != nil {
+		if err := report(tx, h); err != nil {
+			return nil, err
+		}
+	}
+	if err := addDefaultLabels(tx, h.ID, labels); err != nil {
+		return nil, err
 	}
 	return h, createInstance(tx, h, sortedProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }

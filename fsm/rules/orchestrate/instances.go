@@ -17,13 +17,26 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 	i := &model.InstanceRow{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Version: 1, State: model.InstanceRunning, Properties: sortedProperties(nil, props), Created: tx.Now(),
 	}
-	if err := withProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, i) }); err != nil {
+	waiting := *i
+	waiting.Provisioning = true // so that nothing is queued before the installation
+	if err := withProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
 		return err
 	}
-	if err := skipDeferred(tx, h); err != nil {
+	if err := prepareInstallation(tx, h); err != nil {
+		return err
+	}
+	if err := state.Put(tx, i); err != nil {
 		return err
 	}
 	return installAll(tx, h.ID)
+}
+
+// prepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write concerns it.
+func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
+	if err := CatchUp(tx, h.ID); err != nil {
+		return err
+	}
+	return followMachine(tx, h)
 }
 
 // installAll queues the installation of all applications of a host.
@@ -142,9 +155,13 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 		return err
 	}
 	all := sortedProperties(i.Properties, props)
-	return withProperties(tx, h, i.Properties, all, func() error {
+	err = withProperties(tx, h, i.Properties, all, func() error {
 		i.Properties = all
 		i.Version++
 		return state.Put(tx, i)
 	})
+	if err != nil {
+		return err
+	}
+	return followMachine(tx, h)
 }

@@ -281,13 +281,13 @@ func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*
 	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil { // before the installation, which uses them
 		return nil, err
 	}
+	if err := prepareInstallation(tx, h); err != nil {
+		return nil, err
+	}
 	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
 	i.Provisioning, i.State, i.Error, i.Gone = false, model.InstanceRunning, "", false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
-		return nil, err
-	}
-	if err := skipDeferred(tx, h); err != nil {
 		return nil, err
 	}
 	if err := endWaitForAgent(tx, i); err != nil {

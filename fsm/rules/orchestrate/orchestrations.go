@@ -67,7 +67,7 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 		return none, model.Errorf(model.Invalid, "operation %d: give either handler or serviceAction", i+1)
 	case handler && a.Document.Handler(*op.Handler) == nil:
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name", i+1, a.Name, *op.Handler)
-	case !handler && a.Document.Service(op.ServiceAction.Name) == nil:
+	case !handler && !a.Document.MayHaveService(op.ServiceAction.Name):
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name", i+1, a.Name, op.ServiceAction.Name)
 	case !handler && op.ServiceAction.Action == "":
 		return none, model.Errorf(model.Invalid, "operation %d: serviceAction has no action: give one, such as STOP", i+1)

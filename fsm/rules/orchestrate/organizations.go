@@ -136,10 +136,10 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
-	if err := doc.CheckDrift(); err != nil {
+	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
-	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, DriftRule: doc.DriftRule}
+	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Waves: doc.Waves, DriftRule: doc.DriftRule}
 	return e, createLinked(tx, e, doc.Settings)
 }
 
@@ -156,6 +156,13 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	if e.DriftRule, err = mergeDriftRule(e.DriftRule, patch); err != nil {
 		return nil, err
 	}
+	paced, err := model.Merge(struct {
+		Waves model.Waves `json:"waves"`
+	}{e.Waves}, patch)
+	if err := cmp.Or(err, checkDefaultWaves(paced.Waves)); err != nil {
+		return nil, err
+	}
+	e.Waves = paced.Waves
 	was, renamed := lookup.Path(tx, e), n.Name != e.Name
 	oldName := e.Name
 	e.Name, e.Description = n.Name, n.Description
@@ -202,7 +209,7 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 		return nil, err
 	}
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
-		Name: name, Description: from.Description, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, Waves: from.Waves, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

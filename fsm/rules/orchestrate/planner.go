@@ -97,7 +97,9 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		for _, c := range scope.Contexts() {
 			w.hosts = append(w.hosts, c.HostID)
 		}
-		w.hosts = slices.Compact(w.hosts)
+		if w.hosts = slices.Compact(w.hosts); p.Kind == model.DeferredRole {
+			w.hosts, _ = outdatedHosts(view, p) // a conflict becomes the problem of its host
+		}
 		if m, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
 			w.next, _ = slices.BinarySearch(w.hosts, m.After+"\x00")
 		}
@@ -164,6 +166,9 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	state.Delete[model.DeferredProgress](tx, p.Key())
 	state.Delete[model.DeferredPlan](tx, p.Key())
 	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts", document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, progress.Done)
+	if role, ok := state.Get[model.RoleRow](tx, p.Owner.ID); ok && role.Deleting && len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
+		deleteRow(tx, role)
+	}
 	return done, notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 

@@ -24,7 +24,7 @@ func inFlight(w *rulestest.World) int {
 // A deferred plan counts as the hosts that it affects, until their changes replace it.
 func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 	t.Parallel()
-	w, app, hosts := fleet(t, manyHosts)
+	w, app, hosts := newFleet(t, manyHosts)
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	other := ""
 	w.Do(func(tx *state.Tx) error { // hosts without a machine do not count

@@ -76,6 +76,9 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	if p.Unsent {
 		return 0
 	}
+	if p.Kind == model.DeferredRole {
+		return p.Hosts // planRole has counted them
+	}
 	r, past := tx.Untracked(), tx.Before()
 	scope := plan.NewScope(past, r, p)
 	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))

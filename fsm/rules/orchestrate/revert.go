@@ -18,7 +18,7 @@ import (
 func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	for _, w := range tx.WritesByKind() {
 		switch table, _, _ := strings.Cut(w.Kind, "."); table {
-		case "organization", "environment", "host", "hostgroup":
+		case "organization", "environment", "host", "hostgroup", "role":
 			return nil, nil
 		}
 	}
@@ -167,12 +167,5 @@ func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 		return err
 	}
 	old.Object, old.Lock, old.Thumb, old.LastFile = current.Object, current.Lock, current.Thumb, current.LastFile
-	if bytes.Equal(model.ToJSON(old.Document.Parameters), model.ToJSON(current.Document.Parameters)) {
-		return applyEdit(tx, old.OrgID, old.ID, false, func() error { return putTemplated(tx, &old) })
-	}
-	var keys []string
-	for _, p := range append(current.Document.Parameters, old.Document.Parameters...) {
-		keys = append(keys, p.Key)
-	}
-	return putParameters(tx, &old, keys...)
+	return applyEdit(tx, old.OrgID, old.ID, false, func() error { return putTemplated(tx, &old) })
 }

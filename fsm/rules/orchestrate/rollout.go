@@ -28,6 +28,9 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
 		defaults = org.Waves
+		if w.Batch == "" && w.MaxFailures == 0 {
+			ro.Environments = environmentWaves(r, ro.OrgID)
+		}
 	}
 	old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces))
 	proven := ro.Reverts && ok && old.Replaces == "" // reverting a correction or a revert brings back what had failed
@@ -41,16 +44,33 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
 	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
-	if w.Batch == "" && w.MaxFailures > 0 {
-		w.Batch = defaultBatch
-	}
-	w.Batch, w.MaxFailures = cmp.Or(w.Batch, model.BatchAll), max(w.MaxFailures, 1)
-	if w.Batch != model.BatchAll || w.Canary != "" {
+	// The changes of a site are held until all are planned, so that each host gets one.
+	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || len(ro.Environments) > 0 || ro.Site != "" && ro.LastPlan != "" {
 		ro.Waves, ro.Active = w, true
 	}
 }
 
-// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization.
+// completeWaves fills in the defaults of the batch and of the limit of failures.
+func completeWaves(w model.Waves) model.Waves {
+	if w.Batch == "" && w.MaxFailures > 0 {
+		w.Batch = defaultBatch
+	}
+	w.Batch, w.MaxFailures = cmp.Or(w.Batch, model.BatchAll), max(w.MaxFailures, 1)
+	return w
+}
+
+// environmentWaves returns the waves of the environments that have their own, by id.
+func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
+	all := map[string]model.Waves{}
+	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
+		if e.Waves != (model.Waves{}) {
+			all[e.ID] = completeWaves(e.Waves)
+		}
+	}
+	return all
+}
+
+// checkDefaultWaves returns Invalid if the waves cannot be the default of an organization or environment.
 func checkDefaultWaves(w model.Waves) error {
 	if w.Canary != "" {
 		return model.Errorf(model.Invalid, "waves: a canary cannot be the default, since no host is part of every write: name it with the write")
@@ -87,6 +107,9 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	hosts, samples := countHosts(changes, plans), sampleChanges(tx, ro.OrgID, changes, plans)
 	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return false, err
+	}
+	if ro.Site != "" && len(plans) > 0 {
+		ro.LastPlan = plans[len(plans)-1].Key()
 	}
 	SetWaves(tx.Untracked(), ro, asked, hosts > 1)
 	for _, c := range samples {
@@ -183,8 +206,13 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	c := *queued
 	c.Rollout, c.Held = ro.Key(), ro.InWaves()
-	needed, err := takeOver(tx, ro, &c)
-	if err != nil {
+	needed, merged, err := true, false, error(nil)
+	if ro.Site == "" {
+		needed, err = takeOver(tx, ro, &c)
+	} else {
+		merged, err = mergeForSite(tx, ro, &c)
+	}
+	if err != nil || merged {
 		return err
 	}
 	for _, w := range withdrawnIn(tx.Untracked(), &c) {

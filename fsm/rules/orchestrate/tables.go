@@ -47,6 +47,7 @@ func tables() []state.TableDef {
 		// The inventory produces no events: one run changes the documents of thousands of hosts.
 		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
 		internal(sealed, state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }}),
+		internal(sealed, state.TableOptions[model.FactsRow]{Sealed: func(_ state.Reader, f *model.FactsRow) string { return f.OrgID }}),
 		internal(sealed, state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }}),
 		define(sealed, state.TableOptions[model.RunRow]{
 			Audit: state.AuditContent, Masked: []string{"selector", "hosts", "answered", "failed"},
@@ -81,6 +82,7 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.RequestRow]{}),
 		internal(inClear, state.TableOptions[model.RequestMark]{}),
 		internal(inClear, state.TableOptions[model.DeferredCounter]{}),
+		internal(inClear, state.TableOptions[model.SiteRow]{}),
 		internal(inClear, state.TableOptions[model.DeferredProgress]{}),
 		internal(inClear, state.TableOptions[model.Delivery]{}),
 		internal(inClear, state.TableOptions[model.WebhookHealth]{}),

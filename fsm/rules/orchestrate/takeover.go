@@ -65,6 +65,9 @@ func replacedHost(r state.Reader, ro *model.RolloutRow, hostID string) *model.Ro
 	if ro.Replaces == "" || ro.Action != nil {
 		return nil
 	}
+	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && ofSameSite(ro, old) { // see takeOverSite
+		return nil
+	}
 	row, _ := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
 	return row
 }
@@ -140,7 +143,7 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 		return needed, err
 	}
 	c.Keys, c.Warnings = union(c.Keys), union(c.Warnings)
-	c.Tasks = plan.MergeTasks(append(lists, c.Tasks)...)
+	c.Tasks = plan.JoinTasks(append(lists, c.Tasks)...)
 	err = agents.CreateChange(tx, c)
 	*queued = *c
 	return true, err
@@ -215,10 +218,10 @@ func unreachedBy(r state.Reader, hostID string) (names string) {
 	return names
 }
 
-// replaceCorrected makes ro the correction of an earlier edit of the same application or setting: of the oldest that has stopped, or
+// replaceCorrected makes ro the correction of an earlier edit of the same application, setting or site: of the oldest that has stopped, or
 // else of one that has a waiting change which ro corrects.
 func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Change) error {
-	if ro.Edit == nil || ro.Reverts {
+	if ro.Edit == nil && ro.Site == "" || ro.Reverts {
 		return nil
 	}
 	r := tx.Untracked()
@@ -232,7 +235,9 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 			}
 		}
 	}
-	i := slices.IndexFunc(found, func(old *model.RolloutRow) bool { return old.Outcome == "" && ro.Edit.Overlaps(old.Edit) })
+	i := slices.IndexFunc(found, func(old *model.RolloutRow) bool {
+		return old.Outcome == "" && (ro.Edit.Overlaps(old.Edit) || ofSameSite(ro, old) && old.Halt == model.RolloutStopped)
+	})
 	if i < 0 {
 		return nil
 	}
@@ -254,7 +259,7 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 		switch halt := other.HaltIn(r.Epoch()); {
 		case other.ID == ro.Replaces && (ro.Reverts || other.Halt == model.RolloutStopped && len(other.Carries) == 0): // SetWaves has its waves
 		case all && (asked || hosts == 1):
-		case all:
+		case all, ofSameSite(ro, other) && other.Halt == model.RolloutStopped:
 			slowDown(ro, other.Waves, hosts)
 		case held && !some && other.ID != ro.Replaces && (halt == model.RolloutPaused || halt == model.RolloutStopped):
 			return model.Errorf(model.Conflict, "this write would take rollout %s, which is %s, to hosts that it has not reached: resume, cancel or revert it first", other.ID, halt)
@@ -298,6 +303,9 @@ func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 func slowDown(ro *model.RolloutRow, w model.Waves, hosts int, carried ...string) {
 	if w != (model.Waves{}) {
 		ro.Waves, ro.Active = ro.Waves.Stricter(w, hosts), true
+		for id, own := range ro.Environments {
+			ro.Environments[id] = own.Stricter(w, hosts)
+		}
 	}
 	ro.Carries = union(ro.Carries, carried)
 }

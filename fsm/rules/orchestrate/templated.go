@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -37,6 +38,14 @@ func putTemplated(tx *state.Tx, k model.TemplatedRow) error {
 	}
 	k.Base().Version++
 	completeParts(k)
+	if a, ok := k.(*model.ApplicationRow); ok {
+		if err := plan.CheckApplication(tx, a); err != nil {
+			return err
+		}
+		if err := storeInlineContents(tx, a); err != nil {
+			return err
+		}
+	}
 	return storeTemplated(tx, k)
 }
 
@@ -64,7 +73,7 @@ func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	if err := k.Check(); err != nil {
 		return err
 	}
-	if err := checkParameters(*k.ParameterList()); err != nil {
+	if err := checkParameters(k); err != nil {
 		return err
 	}
 	for i := range *k.ParameterList() {

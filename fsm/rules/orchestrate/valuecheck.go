@@ -62,7 +62,7 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 }
 
 // checkParameter checks that the schema of a parameter is valid and accepts its default. Error: Invalid.
-func checkParameter(p *model.Parameter, c *jsonschema.Checker) error {
+func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Checker) error {
 	s, err := jsonschema.Compile(p.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
@@ -71,6 +71,9 @@ func checkParameter(p *model.Parameter, c *jsonschema.Checker) error {
 	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
 		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`, p.Name, p.Key)
 	}
+	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
+		return nil // the expansion checks what it gives
+	}
 	if err := c.Check(s, p.Value); err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", p.Name, err)
 	}
@@ -78,10 +81,11 @@ func checkParameter(p *model.Parameter, c *jsonschema.Checker) error {
 }
 
 // checkParameters checks all parameters of a new object.
-func checkParameters(list []model.Parameter) error {
+func checkParameters(k model.TemplatedRow) error {
 	var c jsonschema.Checker
+	list := *k.ParameterList()
 	for i := range list {
-		if err := checkParameter(&list[i], &c); err != nil {
+		if err := checkParameter(k, &list[i], &c); err != nil {
 			return err
 		}
 	}

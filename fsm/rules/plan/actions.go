@@ -5,13 +5,12 @@ import (
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // ApplyResource plans to apply one resource of an application on a host.
 func ApplyResource(r state.Reader, ctx *model.ContextRow, res model.Resource) Draft {
-	return planTasks(r, ctx, "", func(p *planner) { p.apply(res) })
+	return planTasks(r, ctx, "", func(p *planner) { p.reapply(res) })
 }
 
 // ApplyResources plans to apply those of the given resources that applications of a host declare.
@@ -23,7 +22,7 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 		}
 		for _, res := range inOrder(&p.app.Document) {
 			if ref := res.Ref(); slices.Contains(resources, model.Origin{Application: p.app.Name, Type: ref.Type, Name: ref.Name}) {
-				p.apply(res)
+				p.reapply(res)
 			}
 		}
 	}
@@ -31,6 +30,7 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 	if len(p.draft.Tasks) == 1 {
 		p.draft.Description = "Reapply " + p.draft.Tasks[0].Origin.ID()
 	}
+	p.addReactions()
 	return p.draft
 }
 
@@ -58,6 +58,7 @@ func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, r
 	return planTasks(r, ctx, "", func(p *planner) {
 		t := p.taskFor(pkg, VerbApply, what)
 		t.Watch = described
+		p.notify(&t, pkg.Ref())
 		p.want(t, want)
 	})
 }
@@ -77,6 +78,7 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	if description == "" {
 		description = p.draft.Tasks[0].Description
 	}
+	p.addReactions()
 	p.draft.Description = description + " of application " + p.app.Name
 	return p.draft
 }
@@ -92,6 +94,13 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 	obsolete := listObsolete(old, declared)
 	for i := range old.Tasks {
 		t := old.Tasks[i]
+		if t.Collection == collectionApplications {
+			err := expansionError(r, h.ID, t.AppID)
+			if err == nil { // the write that corrected it has planned the application
+				continue
+			}
+			t.Fail = err.Error()
+		}
 		if obsolete[keyOfTask(&t)] || len(obsolete) > 0 && t.Dropped { // the edit that replaced its successor releases it
 			continue
 		}
@@ -164,7 +173,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
 		return nil, nil, false
 	}
-	ctx, app, err := lookup.ContextByName(r, h.OrgID, h.ID, t.Origin.Application)
+	ctx, app, err := Installed(r, h.OrgID, h.ID, t.Origin.Application)
 	if err != nil {
 		return nil, nil, false
 	}
@@ -173,7 +182,7 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 		t.Risky = inheritRisky(RiskyOf(&app.Document, res), t.Risky)
 	}
 	switch res.(type) {
-	case *model.File, *model.UserResource, *model.Entry:
+	case *model.File, *model.UserResource, *model.Repository, *model.Entry:
 	default: // does not depend on the host
 		return nil, nil, false
 	}

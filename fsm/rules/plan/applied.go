@@ -83,7 +83,23 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 	first := map[resourceKey]Unapplied{}
 	var out []Unapplied
 	for _, ctx := range ContextsByPosition(r, a.HostID) {
-		d := Apply(r, ctx)
+		p := newPlanner(r, ctx)
+		if p == nil {
+			continue
+		}
+		whole := Unapplied{Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name}, Title: "application " + p.app.Name}
+		if whole.Why = heldFacts(r, ctx); whole.Why != "" {
+			out = append(out, whole)
+		}
+		if p.failed != nil {
+			whole.Why = p.failed.Error()
+			out = append(out, whole)
+			for key, t := range applied {
+				declared[key] = declared[key] || p.owns(t)
+			}
+			continue
+		}
+		d := p.applyExcept(nil)
 		out = addConflicts(out, r, ctx, d)
 		for i := range d.Tasks {
 			t := &d.Tasks[i]
@@ -194,6 +210,9 @@ func (p *planner) removeLeftovers() map[string][]int {
 			for _, res := range p.app.Document.Resources() {
 				delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
 			}
+			if p.failed != nil {
+				maps.DeleteFunc(left, func(_ resourceKey, t *model.Task) bool { return p.owns(t) })
+			}
 		}
 	}
 	byApp, ids := map[string][]model.Resource{}, map[string]string{}
@@ -203,7 +222,7 @@ func (p *planner) removeLeftovers() map[string][]int {
 	}
 	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
-		p.ctx, p.app = &model.ContextRow{}, &model.ApplicationRow{} // the application may be deleted
+		p.ctx, p.app, p.failed = &model.ContextRow{}, &model.ApplicationRow{}, nil // the application may be deleted
 		p.app.Name, p.app.ID = name, ids[name]
 		removal := p.beginRemoval((&owed{leftovers: byApp[name]}).withLeftovers(nil), edited)
 		removal.finish()

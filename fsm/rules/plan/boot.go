@@ -53,7 +53,7 @@ func textOf(value json.RawMessage) (text string) {
 func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
 	packages, services = []string{}, []string{}
 	for _, ctx := range lookup.Contexts(r, host.OrgID, host.ID) {
-		app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+		app, ok := ApplicationOn(r, ctx)
 		if !ok {
 			continue
 		}

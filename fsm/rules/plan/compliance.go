@@ -69,8 +69,11 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 // described returns the declared state of a resource with the names of contract section 3.6; nil if it is no longer declared.
 func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
-	app, ok2 := state.Get[model.ApplicationRow](r, c.AppID)
-	if !ok || !ok2 {
+	if !ok {
+		return nil
+	}
+	app, ok := ApplicationOn(r, ctx)
+	if !ok {
 		return nil
 	}
 	res := app.Document.Resource(c.Type, c.Name)

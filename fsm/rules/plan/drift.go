@@ -91,6 +91,8 @@ func inWords(key string, want, found any) string {
 	switch key {
 	case "error":
 		return cannotBeChecked + fmt.Sprint(found)
+	case collection.Differs:
+		return strings.Join(strings.Fields(fmt.Sprintf("%.1000v", found)), " ")
 	case "content":
 		return ContentDiffers
 	case "passwordHash":

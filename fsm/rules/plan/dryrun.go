@@ -105,6 +105,9 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 			doc.File = t.Origin.Name
+			if bytes.Contains(t.Want, []byte(`"keepContent":true`)) {
+				doc.Note = cmp.Or(doc.Note, "the content is written only if the file is missing")
+			}
 		} else if t.Place != "" && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 		}
@@ -191,6 +194,9 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 		}
 		f = all[i]
 	}
+	if f.Ensure == model.Absent {
+		return nil, false, nil
+	}
 	content, _, err := re.file(app, f)
 	return content, true, err
 }
@@ -202,9 +208,11 @@ func (o *HostPlan) context(r state.Reader, name string) (*model.ContextRow, *mod
 		if err != nil {
 			continue
 		}
-		app, ok := state.Get[model.ApplicationRow](r, a.ID)
-		ctx, ok2 := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
-		if ok && ok2 {
+		ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
+		if !ok {
+			continue
+		}
+		if app, ok := ApplicationOn(r, ctx); ok {
 			return ctx, app
 		}
 	}

@@ -1,12 +1,14 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -40,8 +42,8 @@ func attributeError(attribute string, err error) error {
 	return fmt.Errorf("attribute %q: %w", attribute, err)
 }
 
-// CheckEntryTemplates returns Invalid if a string in the attributes of an application's entries is no valid template.
-func CheckEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
+// checkEntryTemplates returns Invalid if a string in the attributes of an application's entries is no valid template.
+func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 	for i := range app.Document.Entries {
 		e := &app.Document.Entries[i]
 		for _, t := range e.Templates() {
@@ -75,23 +77,23 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 		return secrets, nil, nil
 	}
 	d, _ := collection.Get(e.Collection)
+	re.bound = model.BindingOf(e)
 	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if e.IsData(name) {
+			continue
+		}
 		secret := d.IsSecret(name)
-		want[name], err = d.Render(name, want[name], func(template string) (string, error) {
-			t, err := parseAttribute(re.r, template)
-			if err != nil {
-				return "", err
-			}
-			text, read, err := re.render(context.Background(), t)
+		note := func(t *freemarker.Template, text string, read []model.Source, err error) error {
 			if of := SecretOwners(read); len(of) > 0 {
 				secret, owners = true, model.AddOwners(owners, of)
 				secrets.Texts = append(secrets.Texts, re.secretsIn(text, t.Uses())...)
 			}
 			if re.entryBytes += len(text); re.entryBytes > maxRenderedEntries {
-				return "", fmt.Errorf("the templates of the application's resources give more than %d bytes together", maxRenderedEntries)
+				return fmt.Errorf("the templates of the application's resources give more than %d bytes together", maxRenderedEntries)
 			}
-			return text, err
-		})
+			return err
+		}
+		want[name], err = re.attribute(d, name, want[name], note)
 		if err != nil {
 			return secrets, owners, attributeError(name, err)
 		}
@@ -102,14 +104,42 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 	return secrets, owners, nil
 }
 
+// attribute renders the templates in an attribute; in format 2 their values keep their types. note gets each result, and returns its error.
+func (re *Renderer) attribute(d collection.Definition, name string, value any, note func(*freemarker.Template, string, []model.Source, error) error) (any, error) {
+	if !re.bound.Expanded {
+		return d.Render(name, value, func(template string) (string, error) {
+			t, err := parseAttribute(re.r, template)
+			if err != nil {
+				return "", err
+			}
+			text, read, err := re.render(context.Background(), t)
+			return text, note(t, text, read, err)
+		})
+	}
+	return d.Evaluate(name, value, func(template string) (json.RawMessage, error) {
+		t, err := parseAttribute(re.r, template)
+		if err != nil {
+			return nil, err
+		}
+		result, read, err := re.evaluate(t)
+		return result, note(t, cmp.Or(textOf(result), string(result)), read, err)
+	})
+}
+
 // secretsIn returns the values of secret settings that a template has copied into a string.
 func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string) {
-	for _, key := range slices.Sorted(maps.Keys(uses.Names)) {
+	keys := slices.Sorted(maps.Keys(uses.Names))
+	if re.compiled != nil { // items and defaults may contain any of them
+		keys = re.chain.keys(re.r)
+	}
+	for _, key := range keys {
 		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
 			found = append(found, re.marks.of(re.chain, key, nil).Texts(e.Value)...)
 		}
 	}
-	return slices.DeleteFunc(found, func(secret string) bool { return !strings.Contains(text, secret) })
+	return slices.DeleteFunc(found, func(secret string) bool {
+		return !strings.Contains(text, secret) && !strings.Contains(text, strings.Trim(strconv.Quote(secret), `"`)) // in a list or object
+	})
 }
 
 // attributes renders and validates an entry for the host, in want.
@@ -118,11 +148,8 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	if len(e.Templates()) == 0 {
 		return nil
 	}
-	if p.data == nil {
-		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
-	}
 	p.draft.noteTemplate(t, string(model.ToJSON(want)))
-	secrets, owners, err := p.data.entry(e, want)
+	secrets, owners, err := p.renderer().entry(e, want)
 	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
 	if len(secrets.Attributes) > 0 {
 		want[collection.SecretsMember] = secrets
@@ -168,13 +195,16 @@ func (p *planner) writes(file string) bool {
 	return ok
 }
 
-// RestartsServices reports whether the services of an application restart when one of its resources changes.
+// RestartsServices reports whether the services of an application restart when one of its resources changes, unless a handler names it.
 func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
 	}
 	if placeOf(r) != "" {
 		return (&model.Entry{Collection: r.Ref().Type}).Restarts()
+	}
+	if f, ok := r.(*model.File); ok {
+		return f.Place != model.AfterServices
 	}
 	return r.Ref().Type == model.TypeFiles
 }

@@ -13,9 +13,11 @@ import (
 
 // failure is the last unresolved failure of one action on one resource.
 type failure struct {
-	Num    int // of its change
-	Change string
-	exec   string // path of the file to run; "": another action
+	Num     int // of its change
+	Change  string
+	exec    string // path of the file to run; "": another action
+	appID   string // of the application that could not be expanded; "": another task
+	handles string // the notification that stays due, or ""
 	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it is nil.
 	Action *Unapplied
 }
@@ -30,7 +32,7 @@ func Subject(t *model.Task) (thing, part string) {
 
 // Failures returns the unresolved failures of a host's machine by subject. A failure is resolved by a later task that did the
 // same, by one that applied the resource, or by a retry of the change. It does not count any more if it concerns the execution of
-// a file that no application declares, or an earlier machine of the host.
+// a file that no application declares, an expansion that now succeeds, or an earlier machine of the host.
 func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 	left, first := map[[2]string]failure{}, -1
 	for _, c := range state.List[model.Change](r, model.FailedChangesOf(i.HostID)) {
@@ -45,9 +47,12 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			if t.Status != model.TaskError || t.Resolved || left[[2]string{what, part}].Num > c.OrderNum {
 				continue
 			}
-			f := failure{Num: c.OrderNum, Change: c.ID}
+			f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
 			if t.Collection == collectionExecutables {
 				f.exec = t.Resource
+			}
+			if t.Collection == collectionApplications {
+				f.appID = t.AppID
 			}
 			if part != "" && began {
 				why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(part, ifRunning), c.OrderNum)
@@ -63,6 +68,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 		return nil
 	}
 	deleteUndeclared(r, i.HostID, left)
+	maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil })
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
 	for n := first + 1; ok && n < counter.Next && len(left) > 0; n++ { // failures are usually resolved soon
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(i.HostID, n)); ok && c.Done {
@@ -96,7 +102,7 @@ func deleteUndeclared(r state.Reader, hostID string, left map[[2]string]failure)
 	}
 	declared := map[string]bool{}
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
-		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok {
+		if app, ok := ApplicationOn(r, ctx); ok {
 			for _, f := range app.Document.AllFiles() {
 				declared[f.Path] = true
 			}

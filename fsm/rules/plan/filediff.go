@@ -30,7 +30,7 @@ type version struct {
 // VersionsOf returns a file of an application on a host, as described and as last applied. Errors: NotFound, Invalid (the template's
 // error, if the file was never applied), Forbidden (it reads settings that see hides).
 func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
-	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
+	ctx, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
 		return nil, err
 	}

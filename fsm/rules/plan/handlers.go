@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"strings"
@@ -22,30 +23,41 @@ func (p *planner) handlers(keys ...string) {
 
 func (p *planner) handler(h *model.Handler) {
 	for _, do := range h.Do {
-		kind, name, _ := do.Target()
-		f, s := p.app.Document.File(name), p.app.Document.Service(name)
-		switch {
-		case kind == "file" && f != nil && do.Action == "update":
-			p.apply(f)
-		case kind == "file" && f != nil && do.Action == "execute":
-			p.act(p.execute(f))
-		case kind == "file": // of a tree; validation has found all others
-			t := p.execute(&model.File{Name: name, Path: "/" + name})
-			t.Fail = "a handler names the file " + name + ", which is not in its tree: upload the tree with this file, or change the handler"
-			p.act(t)
-		case kind == "resource":
-			p.apply(p.app.Document.Entry(name))
-		case kind == "tree":
-			for _, r := range p.app.Document.Tree(name).Resources() {
-				p.apply(r)
-			}
-		case kind == "service" && s != nil && do.Action == "update":
-			p.apply(s)
-		case kind == "service" && s != nil:
-			p.serviceHandler(serviceOn(p.ctx, s), do.Action)
-		}
-		p.markAction(h.Risky, do)
+		p.action(h, do, func(*model.Task) {})
 	}
+}
+
+// action adds one action of a handler. edit may change the task of any action but update before it is added.
+func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Task)) {
+	act := func(t model.Task) {
+		edit(&t)
+		p.act(t)
+	}
+	kind, name, _ := do.Target()
+	f, s := p.app.Document.File(name), p.app.Document.Service(name)
+	switch {
+	case kind == "file" && f != nil && do.Action == "update":
+		p.apply(f)
+	case kind == "file" && f != nil && do.Action == "execute":
+		act(p.execute(f))
+	case kind == "file": // of a tree; validation has found all others
+		t := p.execute(&model.File{Name: name, Path: "/" + name})
+		t.Fail = "a handler names the file " + name + ", which is not in its tree: upload the tree with this file, or change the handler"
+		act(t)
+	case kind == "resource" && do.Action == "execute":
+		act(p.runCommand(p.app.Document.Entry(name)))
+	case kind == "resource":
+		p.apply(p.app.Document.Entry(name))
+	case kind == "tree":
+		for _, r := range p.app.Document.Tree(name).Resources() {
+			p.apply(r)
+		}
+	case kind == "service" && s != nil && do.Action == "update":
+		p.apply(s)
+	case kind == "service" && s != nil && mayRun(serviceOn(p.ctx, s)):
+		act(p.serviceHandler(serviceOn(p.ctx, s), do.Action))
+	}
+	p.markAction(h.Risky, do)
 }
 
 func (p *planner) execute(f *model.File) model.Task {
@@ -54,21 +66,24 @@ func (p *planner) execute(f *model.File) model.Task {
 	return t
 }
 
+// runCommand returns the task that runs a command. The agent has its attributes from the task that applied it.
+func (p *planner) runCommand(e *model.Entry) model.Task {
+	t := p.taskFor(e, verbAct, "Execute command "+e.Name)
+	t.Action = "run"
+	return t
+}
+
 // ifRunning begins the actions of services that do nothing if the service is stopped.
 const ifRunning = "try-"
 
-// serviceHandler restarts or reloads a service for a handler. One that should be stopped, or that is stopped and not described as running,
-// is not started.
-func (p *planner) serviceHandler(s *model.Service, action string) {
-	if !mayRun(s) {
-		return
-	}
+// serviceHandler returns the task that restarts or reloads a service for a handler. One that is not described as running is not started.
+func (p *planner) serviceHandler(s *model.Service, action string) model.Task {
 	t := p.serviceAction(s, action)
 	if s.Enabled == nil {
 		t.Action = ifRunning + action
 		t.Description += " if it runs"
 	}
-	p.act(t)
+	return t
 }
 
 func (p *planner) serviceAction(s *model.Service, action string) model.Task {
@@ -84,6 +99,11 @@ func (p *planner) act(t model.Task) {
 		p.add(t)
 		return
 	}
+	was := &p.draft.Tasks[before]
+	if t.Handles = cmp.Or(t.Handles, was.Handles); t.IfNotified {
+		t.IfNotified, t.Description = was.IfNotified, was.Description
+	}
+	was.Handles, was.IfNotified, was.Description = t.Handles, t.IfNotified, t.Description
 	updated := slices.ContainsFunc(p.draft.Tasks[before+1:], func(o model.Task) bool { return o.Verb == VerbApply })
 	if t.Collection == model.TypeServices && updated {
 		p.removeTask(before)

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"slices"
+	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -165,6 +166,7 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	if !ok || len(keys) == 0 {
 		return
 	}
+	keys = withDependents(x.r, app, keys)
 	run, written := make([]bool, len(app.Document.Handlers)), map[string]bool{}
 	for i, hd := range app.Document.Handlers {
 		run[i] = slices.ContainsFunc(keys, hd.Triggers)
@@ -177,6 +179,9 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	if slices.Contains(run, true) {
 		x.handlers(h, app, run)
 	}
+	if app.Document.IsTemplate() {
+		x.declarations(h, o, app, keys, written)
+	}
 	x.files(h, o, app, keys, written)
 	for _, e := range app.Document.Entries {
 		name := e.Collection + "/" + e.Name
@@ -187,6 +192,28 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 		}
 		if !written["resource://"+name] && slices.ContainsFunc(keys, uses.Reads) {
 			x.other(h, o, name)
+		}
+	}
+}
+
+// declarations adds the resources whose fields, conditions or lists may read one of the keys, and marks them as written.
+func (x *impact) declarations(h *model.HostRow, o model.Owner, app *model.ApplicationRow, keys []string, written map[string]bool) {
+	c := compile(x.r, app)
+	for i, res := range app.Document.Resources() {
+		ref := res.Ref()
+		at := app.ID + "@" + strconv.Itoa(i)
+		uses, ok := x.uses[at]
+		if !ok {
+			uses = c.usesIn(model.ToJSON(model.FieldTemplatesOf(res)))
+			x.uses[at] = uses
+		}
+		address := "resource://" + ref.Type + "/" + ref.Name
+		if ref.Type == model.TypeFiles {
+			address = "file://" + ref.Name
+		}
+		if !written[address] && slices.ContainsFunc(keys, uses.Reads) {
+			written[address] = true
+			x.other(h, o, ref.Type+"/"+ref.Name)
 		}
 	}
 }

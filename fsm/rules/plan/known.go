@@ -25,6 +25,9 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 		}
 		if app, ok := k.(*model.ApplicationRow); ok {
 			uses := entryUses(r, app.Document.Entries...)
+			if app.Document.IsTemplate() {
+				uses = addUses(uses, compile(r, app).uses)
+			}
 			maps.Copy(found, uses.Names)
 			all = all && !uses.Any
 			for _, h := range app.Document.Handlers {

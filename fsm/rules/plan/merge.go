@@ -14,6 +14,7 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	var out []model.Task
 	restarts := map[string][]resourceKey{} // the files for which a task restarts its service, by doneKey
 	early := map[resourceKey]bool{}        // files that a repository needs
+	always := map[string]bool{}            // actions that need no notification, by doneKey
 	var entries []resourceKey
 	for _, list := range lists {
 		entries = mergeEntryOrder(entries, list)
@@ -22,6 +23,9 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		for i := range list {
 			t := &list[i]
 			repeated[doneKey(t)] = true
+			if t.Verb == verbAct && !t.IfNotified {
+				always[doneKey(t)] = true
+			}
 			if t.Verb != verbAct {
 				verbs[keyOfTask(t)] = t.Verb
 			}
@@ -40,7 +44,10 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	slices.SortStableFunc(out, func(a, b model.Task) int {
 		order := cmp.Compare(phase(&a, early[keyOfTask(&a)]), phase(&b, early[keyOfTask(&b)]))
 		if order == 0 && a.Verb == VerbApply && a.Collection == model.TypeDirectories {
-			return cmp.Compare(a.Resource, b.Resource) // parents first
+			if removes(&a) {
+				a, b = b, a
+			}
+			return cmp.Compare(a.Resource, b.Resource) // parents are made first, and removed last
 		}
 		if order == 0 && a.Place != "" {
 			return slices.Index(entries, keyOfTask(&a)) - slices.Index(entries, keyOfTask(&b))
@@ -50,7 +57,7 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	numbers := map[resourceKey]int{}
 	for i := range out {
 		t := resetTask(out[i], i)
-		t.Restart = nil
+		t.Restart, t.IfNotified = nil, t.IfNotified && !always[doneKey(&t)]
 		for _, file := range restarts[doneKey(&t)] {
 			if n, ok := numbers[file]; ok {
 				t.Restart = append(t.Restart, n)
@@ -85,26 +92,78 @@ func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
 	return order
 }
 
+// removes reports whether a task applies an absent file, directory or account.
+func removes(t *model.Task) bool { return string(t.Want) == `{"ensure":"absent"}` }
+
 // phase returns the position of a task's kind in a change.
 func phase(t *model.Task, early bool) int {
 	const first, beforeRepositories, last = "first", "before repositories", "last"
-	kind := cmp.Or(string(t.Place), t.Collection)
+	const directories, files, removed, entries, parts = 0, 1, 2, 3, 4 // of one place
+	kind, part := cmp.Or(string(t.Place), t.Collection), entries
 	switch {
 	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast(), kind):
 		kind = last
 	case t.Verb != VerbApply:
 		kind = first
-	case early:
+	case early && t.Placed == "":
 		kind = beforeRepositories
+	case kind == model.TypeFiles:
+		kind, part = string(cmp.Or(t.Placed, model.BeforeServices)), files
+	case kind == model.TypeDirectories:
+		if kind, part = string(cmp.Or(t.Placed, model.BeforeServices)), directories; removes(t) {
+			part = removed
+		}
+	case kind == model.TypeGroups && removes(t):
+		kind = "absent groups"
 	}
-	return slices.Index([]string{
-		first, model.TypeGroups, model.TypeUsers, string(model.BeforePackages), beforeRepositories, model.TypeRepositories, model.TypePackages,
-		string(model.BeforeFiles), model.TypeDirectories, model.TypeFiles, string(model.BeforeServices), model.TypeServices,
-		string(model.AfterServices), last,
+	return part + parts*slices.Index([]string{
+		first, model.TypeGroups, model.TypeUsers, "absent groups", string(model.BeforePackages), beforeRepositories, model.TypeRepositories,
+		model.TypePackages, string(model.BeforeFiles), string(model.BeforeServices), model.TypeServices, string(model.AfterServices), last,
 	}, kind)
 }
 
 // RunsPrograms reports whether one of the tasks executes a file.
 func RunsPrograms(tasks []model.Task) bool {
 	return slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Collection == collectionExecutables })
+}
+
+// JoinTasks is MergeTasks for lists that may have tasks of several applications. The applications keep the order in which they first appear.
+// A failed expansion is dropped if a later list has tasks of its application.
+func JoinTasks(lists ...[]model.Task) (out []model.Task) {
+	var names []string
+	byApp := map[string][][]model.Task{}
+	for _, list := range lists {
+		for from, to := 0, 0; from < len(list); from = to {
+			name := list[from].Origin.Application
+			for to < len(list) && list[to].Origin.Application == name {
+				to++
+			}
+			if byApp[name] == nil {
+				names = append(names, name)
+			}
+			earlier := slices.DeleteFunc(byApp[name], func(l []model.Task) bool { return len(l) == 1 && l[0].Collection == collectionApplications })
+			byApp[name] = append(earlier, movedTasks(list[from:to], 0, -from))
+		}
+	}
+	for _, name := range names {
+		tasks := byApp[name][0]
+		if len(byApp[name]) > 1 {
+			tasks = MergeTasks(byApp[name]...)
+		}
+		out = append(out, movedTasks(tasks, len(out), len(out))...)
+	}
+	return out
+}
+
+// movedTasks returns pending copies of tasks that are numbered from first. Their references to other tasks move by an offset.
+func movedTasks(tasks []model.Task, first, offset int) []model.Task {
+	out := make([]model.Task, len(tasks))
+	for i, t := range tasks {
+		out[i] = resetTask(t, first+i)
+		out[i].Restart = slices.Clone(t.Restart)
+		for j := range t.Restart {
+			out[i].Restart[j] += offset
+		}
+	}
+	return out
 }

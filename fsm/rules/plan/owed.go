@@ -37,6 +37,7 @@ func (o *owed) includes(t *model.Task) bool {
 func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	o, failed := &owed{}, p.failedTasks()
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
+	behind = behind || p.lost
 	drops := was != &p.app.Document && len(declaredKeys(was, &p.app.Document)) > len(declaredKeys(&p.app.Document))
 	if !behind && len(failed) == 0 && !last && !drops {
 		return o
@@ -67,7 +68,7 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 			o.applied = applied
 		}
 	}
-	if len(failed) == 0 && o.applied == nil && !last { // the open changes may well succeed
+	if len(failed) == 0 && o.applied == nil && !last && !p.lost { // the open changes may well succeed
 		if drops { // but one of them may have the successor
 			return o
 		}

@@ -6,7 +6,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection"
 )
@@ -63,11 +62,17 @@ type planner struct {
 	r     state.Reader
 	host  *model.HostRow
 	ctx   *model.ContextRow
-	app   *model.ApplicationRow
+	app   *model.ApplicationRow // as the host has it
 	draft Draft
 	files []int          // orderNums of the context's tasks that restart its services: those of files and of some entries
 	done  map[string]int // orderNum of the draft's tasks by doneKey
 	data  *Renderer
+
+	described *model.ApplicationRow // app before its expansion
+	failed    error                 // why it cannot be expanded; then app declares nothing
+	lost      bool                  // no expansion says what the machine has of it, so the applied catalogs do
+
+	reacting []reacting // the applications of format 2 that the draft has resources of
 }
 
 // newPlanner begins a draft for an application on a host. It returns nil if host or application was deleted.
@@ -89,7 +94,11 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 	if !ok {
 		return false
 	}
-	p.ctx, p.app, p.files, p.data = ctx, app, nil, nil
+	if ctx != p.ctx {
+		p.app, p.failed = Expansion(p.r, ctx)
+		p.lost = p.failed != nil
+	}
+	p.ctx, p.described, p.files, p.data = ctx, app, nil, nil
 	return true
 }
 
@@ -100,24 +109,35 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 		return Draft{}
 	}
 	p.draft.Description = "Install application " + p.app.Name
+	if p.failed != nil {
+		return p.failure(p.draft.Description, p.failed)
+	}
 	removal := p.beginEdit(nil, p.listOwed(&p.app.Document, false))
 	p.files = slices.Clone(removal.files)
 	p.applyAll()
 	removal.finishEdit()
 	p.handlers("_install")
 	p.draft.Warnings = p.conflicts()
+	p.addReactions()
 	return p.draft
 }
 
 // Apply plans to apply all resources of an application, without handlers.
-func Apply(r state.Reader, ctx *model.ContextRow) Draft { return applyExcept(r, ctx, nil) }
-
-func applyExcept(r state.Reader, ctx *model.ContextRow, except map[model.ResourceRef]bool) Draft {
+func Apply(r state.Reader, ctx *model.ContextRow) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
 		return Draft{}
 	}
-	p.draft.Description = "Apply application " + p.app.Name
+	return p.applyExcept(nil)
+}
+
+// applyExcept returns a new draft that applies the current application without some resources.
+func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
+	p = &planner{r: p.r, host: p.host, ctx: p.ctx, app: p.app, described: p.described, failed: p.failed, done: map[string]int{}}
+	p.draft = Draft{Description: "Apply application " + p.app.Name, Contents: map[int][]byte{}}
+	if p.failed != nil {
+		return p.failure(p.draft.Description, p.failed)
+	}
 	for _, res := range inOrder(&p.app.Document) {
 		if !except[res.Ref()] {
 			p.apply(res)
@@ -136,14 +156,22 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	released := p.removeLeftovers()
 	services := map[string]*model.Service{}
+	var failures []model.Task
 	for _, ctx := range ContextsByPosition(r, hostID) {
 		if p.setContext(ctx) {
+			if p.failed != nil {
+				failures = append(failures, p.failureTask(p.failed))
+			}
 			p.files = released[ctx.AppID]
 			p.applyAll()
 			p.restartShared(services)
 		}
 	}
 	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
+	p.addReactions()
+	for _, t := range failures { // last, so that the other applications are applied
+		p.add(t)
+	}
 	p.draft.Description = "Apply the whole expected state"
 	return p.draft
 }
@@ -231,7 +259,7 @@ func inOrder(doc *model.Application) []model.Resource {
 	}
 	var early, rest []model.Resource
 	for _, r := range all {
-		if f, ok := r.(*model.File); ok && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
+		if f, ok := r.(*model.File); ok && f.Place == "" && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
 			early = append(early, r)
 		} else {
 			rest = append(rest, r)
@@ -244,15 +272,24 @@ func inOrder(doc *model.Application) []model.Resource {
 // apply adds the task that applies and then watches a resource, unless the draft has it already. An error, for instance of a
 // template, becomes the task's.
 func (p *planner) apply(r model.Resource) {
-	r, err := p.onHost(r)
+	r, owners, err := p.withSecrets(r)
+	if err == nil {
+		r, err = p.onHost(r)
+	}
 	title, want := r.Apply()
 	t := p.taskFor(r, VerbApply, title)
 	num, had := p.done[doneKey(&t)]
 	if !had {
 		num = len(p.draft.Tasks)
+		if len(owners) > 0 {
+			t.Secret, p.draft.Secrets = true, model.AddOwners(p.draft.Secrets, owners)
+			p.draft.noteTemplate(&t, model.BindingOf(r).Secret)
+		}
 		switch r := r.(type) {
 		case *model.File:
-			err = p.content(r, &t, want)
+			t.Placed, err = r.Place, p.content(r, &t, want)
+		case *model.Directory:
+			t.Placed = r.Place
 		case *model.Entry:
 			err = p.attributes(r, &t, want)
 		}
@@ -265,7 +302,8 @@ func (p *planner) apply(r model.Resource) {
 		}
 		p.want(t, want)
 	}
-	if RestartsServices(r) && (!had || !slices.Contains(p.files, num)) {
+	p.notify(&p.draft.Tasks[num], r.Ref())
+	if p.reactions().Restarts(r) && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
 	}
 }
@@ -283,7 +321,7 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	case *model.Service:
 		return serviceOn(p.ctx, r), nil
 	case *model.UserResource:
-		if r.Password == "" || strings.ContainsAny(r.Password[:1], "$!*") {
+		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
 		}
 		u, err := *r, error(nil)
@@ -295,6 +333,12 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 
 // content renders a file for the host into its task.
 func (p *planner) content(f *model.File, t *model.Task, want map[string]any) error {
+	if f.Ensure == model.Absent || f.KeepContent { // it needs no upload
+		p.draft.noteTemplate(t, "none")
+	}
+	if f.Ensure == model.Absent {
+		return nil
+	}
 	if digest := p.app.Files[f.Name].Content; digest != "" {
 		start, end := f.Marks()
 		p.draft.noteTemplate(t, digest+start+end)
@@ -303,10 +347,7 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 		t.Content = digest
 		return nil
 	}
-	if p.data == nil {
-		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
-	}
-	content, read, err := p.data.file(p.app, f)
+	content, read, err := p.renderer().file(p.app, f)
 	owners := SecretOwners(read)
 	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
 	switch {

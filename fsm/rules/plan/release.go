@@ -53,8 +53,11 @@ type declaration struct {
 func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
-		a, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
-		if !ok || ctx.ID == exceptContext {
+		if ctx.ID == exceptContext {
+			continue
+		}
+		a, ok := ApplicationOn(r, ctx)
+		if !ok {
 			continue
 		}
 		for _, res := range inOrder(&a.Document) {
@@ -86,6 +89,7 @@ type removal struct {
 	files   []int               // tasks that release files or hand them over
 	written map[string][]int    // tasks that hand files over, by the context that gets them
 	risky   map[model.ResourceRef]*model.Risky
+	reacted bool // the draft has the actions that follow the releases, or gets them at its end
 }
 
 // beginRemoval stops services, and releases what their restarts depend on. resources are in the order of Application.Resources.
@@ -99,10 +103,17 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	var own []model.ResourceRef
 	restarts := map[model.ResourceRef]bool{}
 	early := map[model.ResourceRef]bool{} // entries that were applied after the services
+	kept := p.keptByFailed()
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
-		restarts[ref], early[ref] = RestartsServices(r), placeOf(r) == model.AfterServices
-		if _, left := r.(leftover); !left {
+		if kept[sharedKey(ref.Type, ref.Key)] {
+			continue
+		}
+		restarts[ref], early[ref] = p.reactions().Restarts(r), placeOf(r) == model.AfterServices
+		if why != edited { // a service that stays is not reloaded
+			restarts[ref] = RestartsServices(r)
+		}
+		if _, left := r.(leftover); !left || p.failed != nil {
 			m.reasons[ref] = why
 		}
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
@@ -134,14 +145,28 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
 	waits := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
+	m.reacted = why == edited
 	for len(own) > 0 && !slices.Contains(waits, own[0].Type) {
+		if own[0].Type == model.TypePackages {
+			m.react()
+		}
 		if num := p.add(m.task(own[0])); restarts[own[0]] {
 			m.files = append(m.files, num)
 		}
 		own = own[1:]
 	}
+	m.react()
 	m.later = own
 	return m
+}
+
+// react adds the commands that follow the resources which an uninstallation has released so far, while they have their packages.
+func (m *removal) react() {
+	if m.reacted {
+		return
+	}
+	m.reacted = true
+	m.p.addReactionsOf(func(x Reaction) bool { return x.Collection == collection.Commands })
 }
 
 // releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing refers to them any
@@ -199,6 +224,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 	}
 	t := m.p.task(ref, VerbRelease, title+noun(ref))
 	t.Monitor, t.Purge, t.Dropped, t.Risky = new(bool), m.reasons[ref] == purged, m.reasons[ref] == edited, m.risky[ref]
+	m.p.notify(&t, ref)
 	return t
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -27,20 +26,34 @@ type Renderer struct {
 	sources map[string]model.Source   // by key, of the settings that renderings have read
 	derived map[string][]model.Source // by name, of variables that are computed from others
 
+	see      See                 // nil: nothing is masked
+	compiled *compiled           // of an application of format 2
+	defaults variables           // its defaults that apply and are templates; load replaces them by their values
+	bound    model.Binding       // of the resource that is being rendered
+	items    map[string]itemList // by each
+
 	entryBytes int // that templates in entries have given so far
 }
 
 // newRenderer returns a Renderer that masks what see hides.
 func newRenderer(r state.Reader, host *model.HostRow, owner model.Owner, see See) *Renderer {
 	out, vars := resolveVariables(r, owner, see)
-	out.data, out.err = dataOf(r, host, vars)
+	out.load(host, vars)
 	return out
 }
 
 // resolveVariables returns the settings of an owner, and a Renderer that knows their sources but has no data yet.
 func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, variables) {
-	state.Admit(r, owner.OrgID)
-	out := &Renderer{r: r, chain: listedChain(r, owner), marks: newMarks(r, owner.OrgID), sources: map[string]model.Source{}}
+	return resolveChain(r, owner.OrgID, listedChain(r, owner), see)
+}
+
+// resolveChain is resolveVariables for a chain. Defaults that are templates are left to Renderer.load.
+func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer, variables) {
+	state.Admit(r, orgID)
+	out := &Renderer{r: r, chain: chain, marks: newMarks(r, orgID), sources: map[string]model.Source{}, see: see}
+	if chain.templateOf() != nil {
+		out.defaults, out.items = variables{}, map[string]itemList{}
+	}
 	vars := map[string]json.RawMessage{}
 	for _, e := range out.chain.resolve(r) {
 		if see != nil {
@@ -48,7 +61,11 @@ func resolveVariables(r state.Reader, owner model.Owner, see See) (*Renderer, va
 			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)
 			e = see.shown(e, secrecy, out.sources[e.Key])
 		}
-		vars[e.Key] = e.Value
+		if chain.isComputed(r, e.Key) {
+			out.defaults[e.Key] = e.Value
+		} else {
+			vars[e.Key] = e.Value
+		}
 	}
 	return out, vars
 }
@@ -92,10 +109,11 @@ func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 
 // render renders a template, and returns the sources of the settings that it read, up to an error.
 func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string, []model.Source, error) {
-	if re.err != nil { // that depends on all settings
-		return "", re.sourcesOf(freemarker.Uses{Any: true}), re.err
+	data, sources, err := re.scope()
+	if err != nil {
+		return "", sources, err
 	}
-	text, read, err := t.RenderWithUses(ctx, re.data)
+	text, read, err := t.RenderWithUses(ctx, data)
 	return text, re.sourcesOf(read), err
 }
 
@@ -148,7 +166,7 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	case p.template == nil:
 		return bytes.Clone(p.content), nil, nil
 	}
-	re.timed = re.timed || p.timed()
+	re.timed, re.bound = re.timed || p.timed(), model.BindingOf(f)
 	text, read, err := re.render(context.Background(), p.template)
 	return []byte(text), read, err
 }
@@ -166,7 +184,7 @@ func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, 
 // parsedFile returns the content of a file with its template.
 func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
-	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, f.Name, start, end}, func() (p parsed) {
+	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
 		if p.content = storedContent(r, k, f.Name); isText(p.content) {
 			p.template, p.err = parseTemplate(f, p.content)
 		}
@@ -195,6 +213,9 @@ func parseTemplate(f *model.File, content []byte) (*freemarker.Template, error) 
 // CheckTemplate returns Invalid, with line and column, for a content of an organization that is no valid template, or that would not be
 // rendered because of its encoding.
 func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) error {
+	if f.Verbatim() {
+		return nil
+	}
 	if !isText(content) {
 		return checkEncoding(f, content)
 	}
@@ -277,6 +298,13 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 // RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns the sources of the
 // settings that it read, up to an error.
 func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot) ([]byte, []model.Source, error) {
+	if ctx, ok := state.Get[model.ContextRow](r, owner.ID); ok && k.Key() == ctx.AppID {
+		app, err := Expansion(r, ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		k = app
+	}
 	f, err := lookup.FindAnyFile(k, file)
 	useDefault := owner.Level == model.LevelPlatformContext && boot.Files[file] != nil && k.State().Files[file].Content == ""
 	if err != nil && !useDefault {
@@ -297,9 +325,8 @@ func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, 
 	} else {
 		content, read, err = re.file(k, f)
 	}
-	var fault *freemarker.Error
-	if errors.As(err, &fault) {
-		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, fault)
+	if err != nil {
+		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
-	return content, read, err
+	return content, read, nil
 }

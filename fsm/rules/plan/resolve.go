@@ -62,7 +62,7 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 		}
 		c.Owners, grouped = append(c.Owners, at), false
 		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
-	case model.LevelHostgroup:
+	case model.LevelHostgroup, model.LevelRole:
 		c.Owners = append(c.Owners, at)
 	}
 	if at.Level == model.LevelHost {
@@ -87,11 +87,14 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 	return c
 }
 
-// groupOwners returns the host groups of a host by name.
+// groupOwners returns the host groups of a host by name, and then its roles.
 func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
 	var out []model.Owner
 	for _, g := range lookup.HostgroupsOf(r, h.ID) {
 		out = append(out, lookup.OwnerOf(g))
+	}
+	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
+		out = append(out, lookup.OwnerOf(role))
 	}
 	return out
 }
@@ -239,6 +242,9 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 	}
 	to, key, ok := linkTarget(r, row)
 	if !ok {
+		return Effective{}, false
+	}
+	if to.isComputed(r, key) { // only its own application evaluates it
 		return Effective{}, false
 	}
 	return resolveKey(r, to, key, append(slices.Clone(seen), row.Key()))

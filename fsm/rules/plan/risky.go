@@ -91,7 +91,8 @@ func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]
 		tree, _ := model.TreeOf(t.Origin.Name)
-		named := t.Origin.Type == kind+"s" && t.Origin.Name == name || kind == "tree" && tree == name
+		named := t.Origin.Type == kind+"s" && t.Origin.Name == name || kind == "tree" && tree == name ||
+			kind == "resource" && t.Origin.Type+"/"+t.Origin.Name == name
 		if named && t.Origin.Application == p.app.Name && update == (t.Verb == VerbApply) {
 			t.Risky = inheritRisky(mark, t.Risky)
 		}

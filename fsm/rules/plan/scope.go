@@ -3,8 +3,6 @@ package plan
 import (
 	"bytes"
 	"cmp"
-	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -31,6 +29,9 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 	s := &Scope{Write: write, before: before, after: after}
 	if write.Kind == model.DeferredSettings {
 		s.places = placesOf(write.Owner, write.Keys, before, after)
+	}
+	for _, written := range write.Settings {
+		s.places = append(s.places, placesOf(written.Owner, written.Keys, before, after)...)
 	}
 	return s
 }
@@ -79,11 +80,14 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	return out
 }
 
-// OwnerIDs returns the ids of the owners of the written settings, and of those that link to them.
+// OwnerIDs returns the ids of the owners of the written settings, of those that link to them, and of the hosts that a role lists.
 func (s *Scope) OwnerIDs() map[string]bool {
 	ids := map[string]bool{}
 	for _, p := range s.places {
 		ids[p.owner.ID] = true
+	}
+	for _, id := range s.Write.HostIDs {
+		ids[id] = true
 	}
 	return ids
 }
@@ -118,8 +122,8 @@ func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
 
 // Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
 func (s *Scope) Size() (n int) {
-	if s.Write.Kind == model.DeferredApplication {
-		return len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
+	for _, id := range s.Write.Edited() {
+		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
 	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		below, bounded := hostsBelow(s.after, o)
@@ -148,16 +152,18 @@ func hostsBelow(r state.Reader, o model.Owner) (int, bool) {
 		if g, ok := state.Get[model.HostgroupRow](r, o.ID); ok {
 			return len(g.Hosts), true
 		}
+	case model.LevelRole:
+		return len(state.Keys[model.MembershipRow](r, model.MembersOf(o.ID))), true
 	}
 	return 1, true
 }
 
 // Contexts returns the contexts that the write may affect, by host and order of installation.
 func (s *Scope) Contexts() []*model.ContextRow {
-	if s.Write.Kind == model.DeferredApplication {
-		return sortContexts(state.List[model.ContextRow](s.after, model.ContextsOfApplication(s.Write.AppID)))
-	}
 	var out []*model.ContextRow
+	for _, id := range s.Write.Edited() {
+		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
+	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		for _, ctx := range contextsFor(s.after, o, app.ID) {
 			if s.within(o, ctx) {
@@ -186,7 +192,7 @@ func contextsFor(r state.Reader, o model.Owner, appID string) []*model.ContextRo
 		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok && ctx.AppID == appID {
 			return []*model.ContextRow{ctx}
 		}
-	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		return state.List[model.ContextRow](r, model.ContextsOfApplication(appID))
 	}
 	return nil
@@ -206,6 +212,8 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 		case model.LevelHostgroup:
 			g, ok := state.Get[model.HostgroupRow](r, o.ID)
 			return ok && slices.Contains(g.Hosts, ctx.HostID)
+		case model.LevelRole:
+			return slices.Contains(lookup.Membership(r, ctx.HostID).Roles, o.ID)
 		}
 		return ctx.ID == o.ID
 	}
@@ -258,8 +266,11 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
 		return false
 	}
+	if _, listed := slices.BinarySearch(s.Write.HostIDs, hostID); listed || s.Write.ManyHosts {
+		return true
+	}
 	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)), func(ctx *model.ContextRow) bool {
-		return s.Write.Kind == model.DeferredApplication && ctx.AppID == s.Write.AppID || len(s.keys(ctx, differ)) > 0
+		return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
 	})
 }
 
@@ -274,40 +285,17 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if s.Write.Unsent {
 		return Draft{Compare: len(s.keys(ctx, false)) > 0}
 	}
-	if s.Write.Kind == model.DeferredSettings {
+	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)
 	}
-	was, ok := state.Get[model.ApplicationRow](s.before, ctx.AppID)
-	if !ok || ctx.AppID != s.Write.AppID {
+	was, p := newPlanner(s.before, ctx), newPlanner(r, ctx)
+	if was == nil || p == nil {
 		return Draft{}
 	}
-	p := newPlanner(r, ctx)
-	if p == nil {
-		return Draft{}
-	}
-	o := p.listOwed(&was.Document, false)
-	if s.Write.Force {
-		return p.difference(&was.Document, o, Draft{}, Apply(r, ctx))
-	}
-	same := unchangedFiles(r, was) // so that the upload of one file does not render thousands
-	maps.DeleteFunc(same, func(ref model.ResourceRef, _ bool) bool { return o.mayInclude(ref) })
-	return p.difference(&was.Document, o, applyExcept(s.before, ctx, same), applyExcept(r, ctx, same))
-}
-
-// unchangedFiles returns the files of an application that have the same description and template in r.
-func unchangedFiles(r state.Reader, was *model.ApplicationRow) map[model.ResourceRef]bool {
-	is, ok := state.Get[model.ApplicationRow](r, was.ID)
-	if !ok {
-		return nil
-	}
-	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
-	for _, f := range was.Document.AllFiles() {
-		old[f.Name] = f
-	}
-	for _, f := range is.Document.AllFiles() {
-		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && reflect.DeepEqual(old[f.Name], f)
-	}
-	return same
+	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(was, p), s.keys(ctx, true)...))))
+	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
+	d.Compare = was.app.Document.Format == model.Format2 && p.holdsFacts()
+	return d
 }
 
 // difference returns the tasks of is that differ from before or are owed, with the services that restart because of changed files. It adds

@@ -27,12 +27,17 @@ func (s *Scope) Readers() []string {
 	keys = slices.Compact(keys)
 	return slices.DeleteFunc(slices.Compact(apps), func(id string) bool {
 		app, ok := state.Get[model.ApplicationRow](s.after, id)
-		if ok && slices.ContainsFunc(keys, entryUses(s.after, app.Document.Entries...).Reads) {
-			return false
-		}
-		return !ok || !slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
-			return freemarker.MayUse(string(storedContent(s.after, app, f.Name)), keys...) && mayRead(s.after, app, f, keys)
-		})
+		return !ok || !readsAny(s.after, app, keys)
+	})
+}
+
+// readsAny reports whether the templates of an application may read one of some keys.
+func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
+	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
+		return true
+	}
+	return slices.ContainsFunc(keys, entryUses(r, app.Document.Entries...).Reads) || slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+		return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
 	})
 }
 
@@ -47,7 +52,7 @@ func installedBelow(r state.Reader, o model.Owner) (apps []string) {
 		for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(o.ID)) {
 			apps = append(apps, ctx.AppID)
 		}
-	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup:
+	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		for _, id := range state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.OrgID)) {
 			if len(state.Keys[model.ContextRow](r, model.ContextsOfApplication(id))) > 0 {
 				apps = append(apps, id)
@@ -88,6 +93,9 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	p, was := newPlanner(r, ctx), newPlanner(s.before, ctx)
 	if p == nil || was == nil {
 		return Draft{}
+	}
+	if p.app.Document.Format == model.Format2 {
+		return s.templateDraft(was, p, keys)
 	}
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
@@ -154,6 +162,19 @@ func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
 
 // uses returns the variables that a resource of the application may read.
 func (p *planner) uses(res model.Resource) freemarker.Uses {
+	uses, b := p.ownUses(res), model.BindingOf(res)
+	if b.Each == "" && b.Secret == "" {
+		return uses
+	}
+	bound := state.Cached(p.r, model.Binding{Each: b.Each, Secret: b.Secret}, func() freemarker.Uses {
+		c := compile(p.r, p.described)
+		return addUses(c.usesIn([]byte(b.Each)), c.usesIn(model.ToJSON(b.Secret)))
+	})
+	return addUses(addUses(freemarker.Uses{}, uses), bound)
+}
+
+// ownUses is uses for the content or the attributes.
+func (p *planner) ownUses(res model.Resource) freemarker.Uses {
 	if f, ok := res.(*model.File); ok && !f.Verbatim() {
 		return usesOf(p.r, p.app, f)
 	}
@@ -191,6 +212,10 @@ func (p *planner) inputs(f *model.File) string {
 	all, uses := []string{string(file.content), start, end}, usesOf(p.r, p.app, f)
 	if uses.Reads(HostVariable) {
 		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
+	}
+	if p.data.compiled != nil { // items and defaults may depend on anything
+		uses.Any = true
+		all = append(all, f.Name, model.BindingOf(f).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}
 	for _, e := range p.data.chain.resolve(p.r) {
 		if uses.Reads(e.Key) {

@@ -32,6 +32,9 @@ func NewTrial(r state.Reader, host *model.HostRow, ctx *model.ContextRow, o free
 			t.Public[key] = value
 		}
 	}
+	if re.chain.templateOf() != nil { // no setting can stand for the facts, or for what is computed
+		re.load(host, vars)
+	}
 	return t
 }
 

@@ -259,7 +259,7 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	if err != nil {
 		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster application list", origin.Application)
 	}
-	if a.Resource != "" && app.Document.Resource(origin.Type, origin.Name) == nil {
+	if a.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
 		return model.Errorf(model.Invalid, "application %q has no resource %.200q", app.Name, origin.Type+"/"+origin.Name)
 	}
 	return nil

@@ -71,7 +71,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 	onlyRetries := limit != "" || ro.Halt == model.RolloutStopped || slices.ContainsFunc(s.rows, retriesNow)
 	busy := len(s.awaited(r)) > 0
 	if free := ro.WaveSize - len(wave); free > 0 && busy {
-		if rows := s.candidates(r, onlyRetries, free); len(rows) > 0 {
+		if rows := s.candidates(r, onlyRetries, free, wave); len(rows) > 0 {
 			return step{rollout: &ro, rows: rows, each: w.release}
 		}
 	}
@@ -90,7 +90,7 @@ func (w World) nextWave(r state.Reader, s status) step {
 			return step{at: until}
 		}
 	}
-	rows := s.candidates(r, onlyRetries, s.waveSize())
+	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary() {
 		rows, ro.Waves.Canary = rows[:1], rows[0].HostID
 	}
@@ -99,12 +99,6 @@ func (w World) nextWave(r state.Reader, s status) step {
 	}
 	ro.Wave, ro.WaveSize = ro.Wave+1, len(rows)
 	return step{rollout: &ro, rows: rows, each: w.release}
-}
-
-// waveSize returns how many hosts may be in the next wave. A share counts only the hosts that have work.
-func (s status) waveSize() int {
-	working := s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped })
-	return s.Waves.Size(cmp.Or(len(working), len(s.rows)))
 }
 
 // sharesEdit reports whether two rollouts edit the same application or setting, or take the same edit to hosts.
@@ -164,10 +158,22 @@ func (s status) limitReached(r state.Reader) string {
 	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
 		return "the canary failed"
 	}
-	if len(failed) >= s.Waves.MaxFailures {
-		return fmt.Sprintf("the limit of failed hosts (%d) was reached", s.Waves.MaxFailures)
+	count := map[string]int{}
+	for _, row := range failed {
+		group, waves := s.wavesOf(row)
+		if count[group]++; count[group] >= waves.MaxFailures {
+			return fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)
+		}
 	}
 	return ""
+}
+
+// wavesOf returns the waves of a host, and the id of the environment whose own they are, or "".
+func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Waves) {
+	if own, ok := s.Environments[row.EnvID]; ok {
+		return row.EnvID, own
+	}
+	return "", s.Waves
 }
 
 // awaited returns the running hosts that the next wave waits for: all but the unreachable ones that a resume has accepted.
@@ -186,8 +192,9 @@ func (s status) stalled(r state.Reader) bool {
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) == "" })
 }
 
-// candidates returns up to n pending hosts that can begin now, by name. A pending canary is the only candidate.
-func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*model.RolloutHostRow) {
+// candidates returns up to n pending hosts that can begin now, by name, and that fit their batches beside those in a wave. A pending canary
+// is the only candidate.
+func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*model.RolloutHostRow) (rows []*model.RolloutHostRow) {
 	pending := s.in(model.RolloutPending)
 	if onlyRetries {
 		pending = s.where(s.retries)
@@ -199,12 +206,26 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int) (rows []*mod
 		pending = pending[i : i+1]
 	}
 	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return cmp.Compare(a.Name, b.Name) })
+	// A share counts only the hosts that have work.
+	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped }))
+	all, taken := s.countByWaves(s.rows), s.countByWaves(wave)
 	for _, row := range pending {
-		if len(rows) < n && s.waitsFor(r, row) == "" {
+		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) && s.waitsFor(r, row) == "" {
 			rows = append(rows, row)
+			taken[group]++
 		}
 	}
 	return rows
+}
+
+// countByWaves counts hosts by the groups of wavesOf.
+func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
+	count := map[string]int{}
+	for _, row := range rows {
+		group, _ := s.wavesOf(row)
+		count[group]++
+	}
+	return count
 }
 
 // waitsFor returns why a host cannot work on the rollout now, or "".

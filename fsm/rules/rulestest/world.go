@@ -173,6 +173,9 @@ func TaskLine(t *testing.T, tasks []model.Task) string {
 		if len(task.Restart) > 0 {
 			s += fmt.Sprint(" restart", task.Restart)
 		}
+		if task.IfNotified {
+			s += " if notified"
+		}
 		if task.Fail != "" {
 			s += " FAIL"
 		}

@@ -21,6 +21,7 @@ func sampleEntries() map[string]sampleEntry {
 	return map[string]sampleEntry{
 		"archives":     {`{"path": "/srv/cache/site", "source": "/opt/site.tar"}`, "rm /srv/cache/site/page"},
 		"certificates": {"", "rm /usr/local/share/ca-certificates/*sample*"},
+		"commands":     {`{"check": "test -e /run/made", "run": "touch /run/made", "interval": 1}`, "rm /run/made"},
 		"cron":         {`{"schedule": "@yearly", "command": "echo ${token}", "user": "deploy"}`, "sed -i 's/echo/printf/' /etc/cron.d/*muster*"},
 		"firewall":     {`{"rules": [{"action": "drop", "ports": ["${port}"]}]}`, "nft delete table inet muster"},
 		"git":          {`{"path": "/srv/code", "url": "/opt/origin"}`, "mv /srv/code /opt/moved"},

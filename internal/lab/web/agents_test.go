@@ -70,7 +70,13 @@ func quietDir(t testing.TB) string {
 // enrol starts more machines, and waits until they are in sync.
 func (m *machineSet) enrol(environment string, hosts ...string) {
 	m.t.Helper()
-	token := decodeAs[struct{ Token, Line string }](m.t, m.Do("POST", "{O}/environments/"+environment+"/enroltokens/", `{"uses": 0, "applications": ["web"]}`))
+	m.enrolWith(`{"uses": 0, "applications": ["web"]}`, environment, hosts...)
+}
+
+// enrolWith is enrol with the request for the token.
+func (m *machineSet) enrolWith(request, environment string, hosts ...string) {
+	m.t.Helper()
+	token := decodeAs[struct{ Token, Line string }](m.t, m.Do("POST", "{O}/environments/"+environment+"/enroltokens/", request))
 	if m.driver == nil {
 		bus := regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(token.Line, -1)
 		driver, err := simulate.New(simulate.Options{Dir: m.dir, URLs: bus, Log: slog.New(slog.DiscardHandler), Version: "dev"})

@@ -84,7 +84,7 @@ func newHostile(t *testing.T) *Server {
 	create("environments/*/hosts/", `{NAMED, SETTINGS, "platform": "NAME", "distribution": "NAME", "applications": ["NAME"]}`)
 	create("environments/*/hosts/*/instance/", `{}`)
 	create("hostgroups/", `{NAMED, SETTINGS, "hosts": [{"environment": "NAME", "host": "NAME"}]}`)
-	create("selectors/", `{NAMED, "q": "*"}`)
+	create("roles/", `{NAMED, SETTINGS, "q": "*", "applications": ["NAME"]}`)
 	create("applicationkeys/", `{NAMED, "method": "TOKEN", "group": "users"}`)
 	create("webhooks/", `{NAMED, "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`)
 	create("notifications/", `{"channel": "NAME", "description": "TEXT", "value": "{}"}`)

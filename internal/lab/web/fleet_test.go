@@ -107,7 +107,7 @@ func TestFilterStaysWhenItsLastHostRecovers(t *testing.T) {
 	p.Click("Save view")
 	p.Fill("Name", "first one")
 	submit(p)
-	waitText(p, ".query .tag, td.host-name", `group:"first one"|web1`)
+	waitText(p, ".query .tag, td.host-name", `role:"first one"|web1`)
 }
 
 func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {

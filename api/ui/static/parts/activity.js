@@ -13,7 +13,7 @@ const nouns = {
   machine: "the machine",
   notifications: "channel",
   rollouts: "a rollout",
-  selectors: "view",
+  roles: "role",
 };
 const pastTense = {
   cancel: "cancelled",

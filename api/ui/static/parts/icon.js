@@ -9,6 +9,7 @@ const paths = {
   drift: "M8 2 14 8 8 14 2 8zM8 5.6v2.8M8 10.4h.01",
   rollouts: "M2 8h3l2-5 3 10 2-5h2",
   applications: "M8 2 13.5 5v6L8 14l-5.5-3V5zM2.7 5.1 8 8l5.3-2.9M8 8v6",
+  roles: "M2.5 2.5h5l6 6-5 5-6-6zM5.5 5.5h.01",
   settings: "M2.5 4.5h6M11.5 4.5h2M2.5 11.5h2M7.5 11.5h6" + circle(10, 4.5, 1.5) + circle(6, 11.5, 1.5),
   platforms: "m8 2.5 6 3-6 3-6-3zM2 8.5l6 3 6-3M2 11l6 3 6-3",
   distributions: circle(8, 8, 5.8) + circle(8, 8, 1.6),

@@ -105,7 +105,6 @@ function objectsText(objects) {
     machinework: "machine operation",
     notification: "notification channel",
     rpmmodule: "RPM module",
-    selector: "view",
   };
   const texts = objects
     .filter(({ kind }) => !/^((platform|distribution)context|machinework)/.test(kind))

@@ -49,7 +49,7 @@ export function LevelChoice({ levels, level }) {
   const id = ({ kind, name }) => `${kind}:${name}`;
   const schema = {
     enum: levels.map(id),
-    enumNames: levels.map(({ kind, label, name }) => (kind === "hostgroup" ? `${label} ${name}` : label)),
+    enumNames: levels.map(({ kind, label, name }) => (["role", "hostgroup"].includes(kind) ? `${label} ${name}` : label)),
   };
   const choose = (chosen) => setParams({ level: chosen });
   return levels.length > 1 && html`<${SchemaForm} label="Set at level" schema=${schema} value=${id(level)} onChange=${choose} />`;

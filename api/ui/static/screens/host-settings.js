@@ -13,7 +13,7 @@ import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Card, EmptyState } from "../parts/page.js";
 import { closed, SettingForm } from "../parts/setting-form.js";
 
-const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "machine"] };
+const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"] };
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);
 const winner = (explanation) => explanation?.candidates.find((candidate) => candidate.counts);
 
@@ -33,17 +33,20 @@ function sectionsOf(org, env, host, doc) {
     doc.platform && context("Platform", doc.platform, "platform"),
     doc.distribution && context("Distribution", doc.distribution, "distribution"),
     { id: "", level: at() },
-  ].filter(Boolean);
+  ]
+    .filter(Boolean)
+    .map((section) => ({ ...section, roles: doc.roles ?? [] }));
 }
 
 /** Returns the kinds of levels and their headings, from the default to the most specific. */
-function columnsOf({ noun, level }) {
+function columnsOf({ noun, level, roles }) {
   const ofMachine = noun && noun !== "Application";
   return Object.entries({
     default: "Default",
     definition: ofMachine && noun,
     organization: "Organization",
     environment: "Environment",
+    role: !ofMachine && roles.length > 0 && (roles.length === 1 ? `Role ${roles[0]}` : "Role"),
     hostgroup: !ofMachine && "Host group",
     host: "Host",
     context: noun ? level.label : "Host (app)",
@@ -116,6 +119,7 @@ function Form({ org, env, host, section, name }) {
     ofMachine && levelAt(org, ...section.owner),
     levelAt(org),
     levelAt(org, "environments", env),
+    ...(ofMachine ? [] : section.roles).map((role) => levelAt(org, "roles", role)),
     ...(groups.data?.items ?? []).filter(isMember).map((group) => levelAt(org, "hostgroups", group.name)),
     levelAt(org, "environments", env, "hosts", host),
     section.noun && section.level,

@@ -100,11 +100,11 @@ function Actions({ org, selection, answer }) {
 }
 
 function Views({ org }) {
-  const views = useData(may("read", org) && orgPath(org, "selectors", ""), { on: ["selector"] }).data?.items ?? [];
+  const views = useData(may("read", org) && orgPath(org, "roles", ""), { on: ["role"] }).data?.items ?? [];
   const q = param("q");
   const save = () => openScreenDialog("save-view", { org, q });
   return html`
-    <${Menu} label="Views" items=${views.map(({ name }) => ({ label: name, href: urlWith({ q: term("group", name) }) }))} />
+    <${Menu} label="Views" items=${views.map(({ name }) => ({ label: name, href: urlWith({ q: term("role", name) }) }))} />
     ${q && may("operate", org) && html`<button class="btn" onClick=${save}>Save view</button>`}
   `;
 }

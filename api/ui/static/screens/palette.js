@@ -24,9 +24,8 @@ export function resultURL({ type, name, path }) {
       return hostURL(org, owner, host);
     case "environment":
     case "hostgroup":
+    case "role":
       return hostsURL(org, term(type, name));
-    case "selector":
-      return hostsURL(org, term("group", name));
     case "setting":
       return withQuery(levelAt(org, ...parts.slice(0, -2)).url, { key: name });
     case "file":

@@ -9,12 +9,12 @@ import { WriteDialog } from "../parts/write.js";
 /** SaveView saves a query under a name, for everybody in the organization. */
 export default function SaveView({ org, q, onClose }) {
   const [name, setName] = useState("");
-  const request = name ? { method: "POST", path: orgPath(org, "selectors", ""), body: { name, q } } : null;
-  const group = term("group", name || "NAME");
+  const request = name ? { method: "POST", path: orgPath(org, "roles", ""), body: { name, q } } : null;
+  const role = term("role", name || "NAME");
   return html`
-    <${WriteDialog} title="Save view" request=${request} command=${command("host", "selector", "create", name, { q, org })} onClose=${onClose}
-      onDone=${() => setParams({ q: group })}>
-      <${Field} label="Name" help="Everybody in the organization can then use ${group} in queries." value=${name} onInput=${setName} />
+    <${WriteDialog} title="Save view" request=${request} command=${command("host", "role", "create", name, { q, org })} onClose=${onClose}
+      onDone=${() => setParams({ q: role })}>
+      <${Field} label="Name" help="Everybody in the organization can then use ${role} in queries." value=${name} onInput=${setName} />
       <code>${q}</code>
     <//>
   `;

@@ -1,4 +1,4 @@
-// The settings of the organization, its environments and its host groups, and these levels themselves.
+// The settings of the organization, its environments, roles and host groups, and these levels themselves.
 import { html } from "../vendor/preact.js";
 import { orgPath, withQuery } from "../api.js";
 import { hostsURL } from "../fleet.js";
@@ -21,10 +21,11 @@ const maxOverrides = 200;
 const screenOf = (org, kind) => (name) => withQuery(orgURL(org, "settings"), { [kind === "environment" ? "env" : "group"]: name });
 
 /** Returns the levels below a level, each as [names of its path, its settings]. @param {import("../../types.js").SettingTree} tree */
-function* levelsBelow(level, tree, groups) {
+function* levelsBelow(level, tree, roles, groups) {
   const members =
     level.kind === "hostgroup" && new Set(groups.find(({ name }) => name === level.name)?.hosts.map((host) => host.canonicalName));
   const { env } = level.flags;
+  for (const role of members ? [] : roles) yield [["roles", role.name], role.settings];
   for (const group of members ? [] : groups) {
     if (!env || group.hosts.some((host) => host.environment === env)) yield [["hostgroups", group.name], group.settings];
   }
@@ -39,10 +40,10 @@ function* levelsBelow(level, tree, groups) {
   }
 }
 
-function Overrides({ org, level, name, groups }) {
+function Overrides({ org, level, name, roles, groups }) {
   const { data } = useDocument(withQuery(orgPath(org, "tree", "settings", ""), { key: name }), onSettings);
   if (!data) return null;
-  const rows = [...levelsBelow(level, data, groups)].flatMap(([parts, settings]) => {
+  const rows = [...levelsBelow(level, data, roles, groups)].flatMap(([parts, settings]) => {
     const setting = settings?.find(({ key }) => key === name);
     return setting ? [{ ...levelAt(org, ...parts), setting, of: parts.slice(4).join(":") }] : [];
   });
@@ -83,7 +84,7 @@ function editMembers(org, { name, path }) {
   });
 }
 
-function Levels({ org, level, environments, groups }) {
+function Levels({ org, level, environments, roles, groups }) {
   const link = (other) => html`
     <a href=${other.url} aria-current=${other.path === level?.path ? "page" : undefined}><span class="truncate">${other.name}</span></a>
   `;
@@ -98,12 +99,14 @@ function Levels({ org, level, environments, groups }) {
     <nav class="facets" aria-label="Levels">
       ${may("read", org) && html`<div><h2>Organization</h2>${link(levelAt(org))}</div>`}
       ${section("Environments", "environment", environments, "Add environment")}
+      ${roles.length > 0 && html`<div><h2>Roles</h2>${roles.map(({ name }) => link(levelAt(org, "roles", name)))}</div>`}
       ${(groups.length > 0 || may("operate", org)) && section("Host groups", "hostgroup", groups, "Add host group")}
     </nav>
   `;
 }
 
 function selectedLevel(org, environments) {
+  if (param("role")) return levelAt(org, "roles", param("role"));
   if (param("group")) return levelAt(org, "hostgroups", param("group"));
   if (may("read", org) && !param("env")) return levelAt(org);
   const env = param("env") || environments[0]?.name;
@@ -114,6 +117,7 @@ export default function Settings({ org }) {
   const all = useData(orgPath(org, "environments", ""), { on: ["environment"] });
   const environments = all.data?.items.filter(({ name }) => may("read", org, name)) ?? [];
   const groups = useDocument(may("read", org) && orgPath(org, "hostgroups", ""), { on: ["hostgroup", "setting"] }).data?.items ?? [];
+  const roles = useDocument(may("read", org) && orgPath(org, "roles", ""), { on: ["role", "setting"] }).data?.items ?? [];
   const applications = useDocument(orgPath(org, "applications", ""), { on: ["application"] });
   const level = selectedLevel(org, environments);
   if (!level) {
@@ -133,17 +137,18 @@ export default function Settings({ org }) {
   const note = html`
     <span class="muted">${level.label} ${name}</span>
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
+    ${kind === "role" && html`<a class="link" href=${hostsURL(org, term(kind, name))}>Its hosts</a>`}
   `;
   return html`
     <${Page} title="Settings" note=${note} command=${command("setting", "list", level.flags)}>
       ${kind === "hostgroup" && level.writable && html`<button class="btn" onClick=${() => editMembers(org, level)}>Edit hosts</button>`}
       <${SettingButtons} level=${level} />
-      ${kind !== "organization" && level.writable && html`<${Menu} items=${actions} />`}
+      ${!["organization", "role"].includes(kind) && level.writable && html`<${Menu} items=${actions} />`}
     <//>
     <div class="with-facets">
-      <${Levels} org=${org} level=${level} environments=${environments} groups=${groups} />
+      <${Levels} org=${org} level=${level} environments=${environments} roles=${roles} groups=${groups} />
       <${LevelSettings} level=${level} parameters=${applications.data?.items.flatMap((app) => app.parameters ?? [])}>
-        ${param("key") && may("read", org) && html`<${Overrides} org=${org} level=${level} name=${param("key")} groups=${groups} />`}
+        ${param("key") && may("read", org) && kind !== "role" && html`<${Overrides} org=${org} level=${level} name=${param("key")} roles=${roles} groups=${groups} />`}
       <//>
     </div>
   `;

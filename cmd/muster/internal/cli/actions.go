@@ -72,6 +72,9 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 }
 
 func contextAction(s *session, a *model.HostAction) error {
+	if a.Action == "configure" && s.on("force") {
+		return usagef("--force is for one host: name it, and leave out the selector")
+	}
 	if a.Action == "configure" && s.text("file") == "" {
 		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 	}
@@ -122,7 +125,7 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 
 // onSelection prints the plan of an action on the hosts that -q selects, and begins it on exactly these hosts.
 func (s *session) onSelection(action string, complete actionFunc) (err error) {
-	for _, flag := range []string{"host", "hostgroup", "platform", "distribution", "no-handlers", "property"} {
+	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
 		if s.cmd.Flags().Changed(flag) {
 			return usagef("give -q or --%s, not both", flag)
 		}

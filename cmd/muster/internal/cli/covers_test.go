@@ -21,6 +21,8 @@ func uncovered() map[string]string {
 		"distributions.rename": update, "applications.rename": update,
 		"account.verify":                    "how the published client logs in; muster login begins a session instead",
 		"rollouts.start":                    "needs hosts that match -q: TestSelectorBecomesAnAction",
+		"sites.apply":                       "needs a site folder: TestSiteIsOneRolloutWithOneChangePerHost",
+		"sites.list":                        "muster diff and muster apply ask for it",
 		"host.drift.resource.reapply":       "muster drift reapply asks for it as host.drift.reapply",
 		"host.machine.timeline.show":        "used by muster machine provision --wait",
 		"platforms.machines.delete":         "muster platform clean, for each orphan in the list",
@@ -53,7 +55,7 @@ func settingsAt(level string) string {
 	return map[string]string{
 		"": "", "organization": "", "environment": " -E e", "host": " -E e --host h", "context": " -E e --host h --application a",
 		"platformcontext": " -E e --host h --platform p", "distributioncontext": " -E e --host h --distribution d",
-		"platform": " --platform p", "distribution": " --distribution d", "application": " --application a", "hostgroup": " --hostgroup g",
+		"platform": " --platform p", "distribution": " --distribution d", "application": " --application a", "hostgroup": " --hostgroup g", "role": " --role r",
 	}[level]
 }
 
@@ -80,13 +82,13 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "organizations", "organization", all)
 	nounLines(lines, "environments", "environment", all+" clone")
 	nounLines(lines, "hosts", "host -E e", all)
-	for rows, noun := range map[string]string{"applications": "application", "platforms": "platform", "distributions": "distribution", "orchestrations": "orchestration"} {
+	for rows, noun := range map[string]string{"applications": "application", "platforms": "platform", "distributions": "distribution", "orchestrations": "hostgroup orchestration"} {
 		nounLines(lines, rows, noun, all+" clone")
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "hostgroup", all)
-	nounLines(lines, "selectors", "host selector", all)
-	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "search x"
+	nounLines(lines, "roles", "host role", all)
+	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "organization search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
@@ -94,7 +96,7 @@ func commandLines(file string) map[string]string {
 	lines["actions.list"] = "job actions"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
-	nounLines(lines, "orchestrations.handlers", "orchestration handler --orchestration o", all)
+	nounLines(lines, "orchestrations.handlers", "hostgroup orchestration handler --orchestration o", all)
 	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
 	nounLines(lines, "applications.gits", "application git --application a", all)
 	nounLines(lines, "flavors", "distribution flavor", "list show")
@@ -114,7 +116,7 @@ func commandLines(file string) map[string]string {
 			lines[level+kind+".list"] = "muster log " + kind + flags
 		}
 	}
-	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution"} {
+	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution", "role"} {
 		settingLines(lines, "settings.", "@"+level, settingsAt(level))
 		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)

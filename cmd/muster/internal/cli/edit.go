@@ -28,6 +28,9 @@ func (n noun) edit(s *session) error {
 	if err := cmp.Or(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
 		return err
 	}
+	if n.Name == "application" {
+		show.Query, update.Query = withParam(show.Query, "contents"), withParam(update.Query, "parts")
+	}
 	var doc json.RawMessage
 	tag, err := s.cl.CallTagged(s.ctx, show, &doc)
 	if err != nil {
@@ -89,7 +92,12 @@ func (n noun) editor(s *session, path string, text []byte, refused error) ([]byt
 	if refused != nil {
 		head += "#\n# It was not accepted:\n#   " + oneLine(refused.Error()) + "\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
-		head += "# Fields that you remove keep their values. Leave the text unchanged, or empty, to change nothing.\n"
+		if n.Name == "application" && bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
+			head += "# This is the whole application. "
+		} else {
+			head += "# Fields that you remove keep their values. "
+		}
+		head += "Leave the text unchanged, or empty, to change nothing.\n"
 		if fields := n.elsewhere(); len(fields) > 0 {
 			head += "# Not here, as other commands change them: " + strings.Join(fields, ", ") + ".\n"
 		}
@@ -125,7 +133,7 @@ func (n noun) elsewhere() []string {
 	if n.Settings {
 		fields = append(fields, "settings")
 	}
-	if n.Files {
+	if n.Files && n.Name != "application" {
 		fields = append(fields, "files", "parameters")
 	}
 	return fields
@@ -140,6 +148,15 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	for _, f := range slices.Concat([]string{"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs",
 		"locked", "accessKey", "secretKey", "lastUsed"}, n.elsewhere()) {
 		o.RemoveValueForKey(f)
+	}
+	for _, list := range []string{"files", "parameters"} {
+		parts, _ := o.Map()[list].([]any)
+		for _, part := range parts {
+			if fields, ok := part.(*ordered.Object); ok {
+				fields.RemoveValueForKey("uuid")
+				fields.RemoveValueForKey("version")
+			}
+		}
 	}
 	b, err := json.Marshal(o)
 	if err != nil {

@@ -34,6 +34,9 @@ func (s *session) expectDescription(op client.Op) {
 	if p["hg"] != "" {
 		s.expected.selector = model.Term("hostgroup", p["hg"])
 	}
+	if p["role"] != "" {
+		s.expected.selector = model.Term("role", p["role"])
+	}
 }
 
 // updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, since the same update may have failed before.

@@ -39,12 +39,12 @@ func (n noun) extend(c *command) {
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
-		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), typeCommand("quota"),
+		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), searchCommand(), typeCommand("quota"),
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
+	case "hostgroup":
+		c.sub = append(c.sub, typeCommand("orchestration"))
 	case "environment":
 		c.alias = "env"
-	case "selector":
-		c.alias = "rule"
 	case "application":
 		c.alias = "app"
 		c.sub = append(c.sub, treeCommand(), collectionCommand())

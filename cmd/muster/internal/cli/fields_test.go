@@ -102,7 +102,7 @@ resources: [{collection: links, name: l, attributes: {path: /l, target: /d}}]
 compatibility: [{type: debian, version: "12"}]`))
 	for _, line := range []string{
 		"parameter create P --key p --platform cloud", "setting set k v --distribution os", "setting set k v --host web2 -E Dev",
-		"setting set k v --host web2 --distribution os -E Dev", "host selector create s -f " + sh.file("s.yaml", "q: app:web"),
+		"setting set k v --host web2 --distribution os -E Dev", "host role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}"),
 		"job create j --action reapply -q app:web",
 		"host application configure web2 web -E Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]"),
 		"notification webhook update hook -f " + sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),

@@ -28,7 +28,10 @@ func flagsThatNeedData() map[string]string {
 		"help": "cobra handles it", "yes": "it answers a question, if there is one",
 		"no-environment": "it needs a default environment: TestEnvironmentOfAVariableCounts", "setting set --json": "1 is JSON without it, too",
 		"login --code": "it is sent in a header", "login --context": "it names the login in a file", "export --force": "it needs an earlier export: TestFolderRoundTrip",
-		"full": responses, "summary": responses, "inventory run --wait": responses, "inventory run --timeout": responses,
+		"apply --force":       "it needs a site: TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected",
+		"init --organization": "it is written to a file: TestNewSiteAndExampleApplyAsTheyAre",
+		"export --site":       "it needs an organization: TestExportedSiteHasEveryTypeAndDoesNotDiffer",
+		"full":                responses, "summary": responses, "inventory run --wait": responses, "inventory run --timeout": responses,
 		"inventory runs show --wait": responses, "inventory runs show --timeout": responses, "inventory runs show --output": responses,
 	}
 }
@@ -130,6 +133,9 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 			if args[len(args)-1] == "" {
 				args[len(args)-1] = "x"
 			}
+		}
+		if cmd.Name() == "init" { // it would write into the source
+			args = append(args, file+".site")
 		}
 		lines = append(lines, args)
 	}

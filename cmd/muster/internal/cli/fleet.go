@@ -50,7 +50,7 @@ func statusColumns() (cols []model.Column) {
 
 func searchCommand() command {
 	return command{use: "search WORD...", short: "Find hosts, applications, settings, files and other objects by name", run: searchObjects, in: []string{"org"},
-		example: "  muster search nginx\n  muster search 10.57.189",
+		example: "  muster organization search nginx\n  muster organization search 10.57.189",
 		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") }}
 }
 

@@ -37,8 +37,9 @@ func foldersOf(owner string) string {
 // folderCommands returns the commands for folders in the layout of the published client.
 func folderCommands() []command {
 	return []command{
-		{use: "export DIR", short: "Write an organization into a folder, in the layout of the published client", run: exportFolder, in: []string{"org"},
-			long: `Write an organization to a folder, in the layout of the published client:
+		{use: "export DIR", short: "Write an organization into a folder: as a site, or in the layout of the published client", run: exportFolder, in: []string{"org"},
+			long: `With --site, write an organization to a new folder as a site: muster.yaml, and a file or folder for each application, platform
+and distribution. Secrets are left out and named. Without --site, write the layout of the published client:
 
   definition.json
   applications/APPLICATION/definition.json, files/FILE, trees/TREE/..., thumb, ` + foldersOf("application") + `
@@ -50,9 +51,10 @@ func folderCommands() []command {
 Secret values are left out and named, unless --with-secrets is given: then only their owner can read the files.
 A folder that holds something is refused; with --force the folders named above are replaced, and all else, like .git,
 stays. One file that holds a whole organization, with sealed secrets: muster organization export.`,
-			example: "  muster export ./acme -O acme\n  muster export ./acme -O acme --only applications/web --force",
+			example: "  muster export ./site --site -O acme\n  muster export ./acme -O acme\n  muster export ./acme -O acme --only applications/web --force",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("force", false, "replace what an export wrote there before")
+				f.Bool("site", false, "write a site in YAML, to be edited by hand")
 				f.Bool("with-secrets", false, "write the values of secrets, too")
 			})},
 		{use: "import DIR", short: "Create the objects of a folder that the server does not have", run: importFolder, in: []string{"org"},
@@ -65,16 +67,22 @@ Secrets whose values are not in the folder are named, and not created.`,
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("skip-conflicts", false, "skip objects that exist and differ")
 			})},
-		{use: "diff DIR", short: "Compare a folder with the server", run: diffFolder, in: []string{"org"},
-			long: `Compare a folder, in the layout of muster export, with the server: what muster apply would create (+) and change (~), and
+		{use: "diff DIR", short: "Compare a folder with the server", run: diffFolder, markdown: true, in: []string{"org"},
+			long: `Compare a site, or a folder in the layout of muster export, with the server: what muster apply would create (+) and change (~), and
 what it would delete (-) with --prune. Missing fields, collections without a folder, and fields that
-only the server sets are ignored. Secrets are not shown.`,
-			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n  muster diff ./acme -o json",
+only the server sets are ignored. Secrets are not shown.
+
+-o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would be refused.`,
+			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n  muster diff ./site -o markdown > comment.md",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
 			})},
 		{use: "apply -f DIR", short: "Apply a folder to the server", run: applyFolder, in: []string{"org"}, waits: waitsForAll,
-			long: `Apply a folder, in the layout of muster export, to the server: create missing objects, and update those that differ.
+			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host gets one change, and all are one
+rollout, in the waves of their environments. A step that is known to fail on a host refuses it, unless --force is given. --dry-run
+prints the plan. --prune deletes only what this site has created, never a host with a machine, and a secret only after a question.
+
+A folder in the layout of muster export is applied one object after the other: create missing objects, and update those that differ.
 With --prune also delete objects that only the server has, in collections that have a folder, and in lists that the documents
 have. For example, a folder without environments/ deletes no environment. Secrets and hosts with machines are never pruned.
 
@@ -89,9 +97,11 @@ its hosts before the next is written. --batch all does not wait.
 
 If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6): see
 muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
-			example: "  muster apply -f ./acme --dry-run\n  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
+			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.StringP("file", "f", "", "the folder")
+				f.Bool("force", false, "apply a site although steps are known to fail on hosts")
+				f.Bool("yes", false, "prune the secrets of a site without a question")
 				f.Bool("prune", false, "delete what only the server has")
 				f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
 			})},
@@ -100,9 +110,15 @@ muster diff, and apply again. It stops at the first error, which names the objec
 
 // readFolder reads a folder. If a flag names an organization, the folder is renamed to it.
 func (s *session) readFolder(dir string) (*folder.Tree, error) {
-	tree, err := folder.Read(dir)
+	var tree *folder.Tree
+	var err error
+	if folder.IsSite(dir) {
+		tree, err = s.readSite(dir, s.env)
+	} else if tree, err = folder.Read(dir); err != nil {
+		err = usageError(err)
+	}
 	if err != nil {
-		return nil, usageError(err)
+		return nil, err
 	}
 	org, variable := s.text("organization"), s.env("MUSTER_ORGANIZATION")
 	if org == "" && variable != "" && tree.Organization != "" && variable != tree.Organization {
@@ -131,6 +147,9 @@ type comparison struct {
 	local   *folder.Tree
 	all     []folder.Difference
 	missing []string // secrets whose values neither has
+
+	site            *folder.SiteComparison // nil unless the folder is a site
+	newOrganization bool
 }
 
 // compare compares a folder with the server, after prepare has changed the folder. It warns of what has no effect.
@@ -141,6 +160,11 @@ func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c co
 	for _, f := range prepare {
 		f(c.local)
 	}
+	return s.compareWithServer(c.local)
+}
+
+func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error) {
+	c.local = local
 	server, err := s.fetchFolder(c.local.Organization, false)
 	if err == nil && folder.NeedsSecrets(c.local, server) {
 		server, err = s.fetchFolder(c.local.Organization, true)
@@ -158,8 +182,13 @@ func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c co
 		return c, usageError(err)
 	}
 	s.noteWarnings(warnings)
-	c.all, c.missing = folder.Compare(c.local, server), folder.MissingSecrets(c.local, server)
-	return c, nil
+	c.missing, c.newOrganization = folder.MissingSecrets(c.local, server), server == nil
+	if local.Site == "" {
+		c.all = folder.Compare(local, server)
+	} else if c.site, err = s.compareSite(local, server); err == nil {
+		c.all = c.site.Differences
+	}
+	return c, err
 }
 
 // checkOnly returns an error if a path in --only names nothing that the folder describes.
@@ -184,6 +213,12 @@ func exportFolder(s *session) error {
 	if err := cmp.Or(s.refuseDryRun(), s.named("org", params)); err != nil {
 		return err
 	}
+	if s.on("site") && (s.on("force") || s.on("with-secrets") || len(s.list("only")) > 0) {
+		return usagef("--site writes a whole organization without secrets into a new folder: leave out --force, --with-secrets and --only")
+	}
+	if !s.on("site") && folder.IsSite(s.args[0]) {
+		return usagef("%s is a site, which Muster never rewrites: choose another folder", s.args[0])
+	}
 	tree, err := s.fetchFolder(params["org"], s.on("with-secrets"))
 	if err != nil {
 		return err
@@ -194,7 +229,12 @@ func exportFolder(s *session) error {
 		}
 	}
 	tree = tree.Only(s.list("only")...)
-	if err := tree.Write(s.args[0], s.on("force"), s.on("with-secrets")); err != nil {
+	if s.on("site") {
+		err = tree.WriteSite(s.args[0], params["org"])
+	} else {
+		err = tree.Write(s.args[0], s.on("force"), s.on("with-secrets"))
+	}
+	if err != nil {
 		return err
 	}
 	for _, name := range tree.Masked() {
@@ -204,6 +244,9 @@ func exportFolder(s *session) error {
 }
 
 func importFolder(s *session) error {
+	if folder.IsSite(s.args[0]) {
+		return usagef("%s is a site: use muster apply", s.args[0])
+	}
 	var pausable, paused, conflicts []string
 	c, err := s.compare(s.args[0], func(local *folder.Tree) {
 		if local.Renamed {
@@ -245,8 +288,11 @@ func (s *session) noteMissing(secrets []string) {
 func diffFolder(s *session) error {
 	c, err := s.compare(s.args[0])
 	if err == nil {
-		s.noteMissing(c.missing)
-		err = s.printDifferences(c.all)
+		if s.noteMissing(c.missing); s.form == formMarkdown {
+			err = s.printMarkdown(c)
+		} else {
+			err = s.printDifferences(c.all)
+		}
 	}
 	if err == nil && s.on("detailed-exitcode") && len(c.all) > 0 {
 		return errDifferences
@@ -266,25 +312,31 @@ func applyFolder(s *session) error {
 		return model.Errorf(model.Conflict, "the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
 			"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
-	all, kept, err := folder.Deletable(c.all, s.on("prune"))
-	if err != nil {
-		return err
+	s.expected = &expectation{org: c.local.Organization, concerns: c.local.Concerns, withDrift: true}
+	apply := s.applyObjects
+	if c.site != nil {
+		apply = s.applySite
 	}
-	s.noteWarnings(kept)
-	org := c.local.Organization
-	s.expected = &expectation{org: org, concerns: c.local.Concerns, withDrift: true}
-	if s.on("dry-run") || s.whole() {
-		if err := s.printDifferences(all); err != nil {
-			return err
-		}
-	}
-	if err := s.apply(org, all); err != nil {
-		return err
-	}
-	if s.on("detailed-exitcode") && len(all) > 0 {
+	all, err := apply(c)
+	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
 		return errDifferences
 	}
-	return nil
+	return err
+}
+
+// applyObjects applies a folder that is no site, one object after the other. It returns the differences that were applied.
+func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
+	all, kept, err := folder.Deletable(c.all, s.on("prune"))
+	if err != nil {
+		return nil, err
+	}
+	s.noteWarnings(kept)
+	if s.on("dry-run") || s.whole() {
+		if err := s.printDifferences(all); err != nil {
+			return nil, err
+		}
+	}
+	return all, s.apply(c.local.Organization, all)
 }
 
 // apply applies the differences to the server, and prints a line for each.
@@ -303,7 +355,15 @@ func (s *session) apply(org string, all []folder.Difference) error {
 		line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
 	}})
 	line.clear()
-	for _, d := range all[:done] {
+	if err != nil && done > 0 {
+		err = fmt.Errorf("%w (%d of %d were applied: run it again to continue)", err, done, len(all))
+	}
+	return cmp.Or(s.printApplied(all[:done]), err)
+}
+
+// printApplied prints a line for each difference that was applied.
+func (s *session) printApplied(all []folder.Difference) error {
+	for _, d := range all {
 		text := d.Path
 		if s.whole() {
 			break
@@ -315,10 +375,7 @@ func (s *session) apply(org string, all []folder.Difference) error {
 			return err
 		}
 	}
-	if err != nil && done > 0 {
-		err = fmt.Errorf("%w (%d of %d were applied: run it again to continue)", err, done, len(all))
-	}
-	return err
+	return nil
 }
 
 // tryApply prints the plans of the steps that would change hosts.
@@ -359,15 +416,19 @@ func (s *session) printDifferences(all []folder.Difference) error {
 		return s.printList(items, columns("PATH", "path"))
 	}
 	var b strings.Builder
-	for _, d := range all {
-		sign := map[string]string{folder.Create: "+", folder.Update: "~", folder.Delete: "-"}[d.Action]
-		fmt.Fprintf(&b, "%s %s\n", sign, oneLine(d.Title()))
-		for _, f := range d.Fields {
-			writeField(&b, f)
-		}
-	}
+	writeDifferences(&b, all)
 	_, err := io.WriteString(s.w, b.String())
 	return err
+}
+
+func writeDifferences(b *strings.Builder, all []folder.Difference) {
+	for _, d := range all {
+		sign := map[string]string{folder.Create: "+", folder.Update: "~", folder.Delete: "-"}[d.Action]
+		fmt.Fprintf(b, "%s %s\n", sign, oneLine(d.Title()))
+		for _, f := range d.Fields {
+			writeField(b, f)
+		}
+	}
 }
 
 // writeField writes the difference of a field, first the server's value.

@@ -30,8 +30,8 @@ func (sh *shell) fill() *shell {
 		"setting set greeting hello --host web2 --application web -E Dev",
 		"setting set size big --host web2 --platform cloud -E Dev",
 		"hostgroup create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
-		"orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
-		"orchestration handler create on --trigger domain --orchestration roll",
+		"hostgroup orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
+		"hostgroup orchestration handler create on --trigger domain --orchestration roll",
 		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
 		"notification create chat --channel chat",
 	} {

@@ -18,15 +18,15 @@ func helpGroups() map[string][]helpGroup {
 			{"Daily work", "host application setting apply rollout drift machine inventory"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment hostgroup file parameter template platform distribution"},
-			{"Operate", "change search log enrol-token job orchestration"},
-			{"Folders", "export import diff"},
+			{"Operate", "change log enrol-token job"},
+			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},
 			{"Nodes", "server cluster"},
 		},
 		"muster host": {
 			{"Look", "list show timeline count trend render link orchestrations"},
 			{"Act", "install uninstall reapply run-handler pause resume service package"},
-			{"Describe", "create update edit clone label move delete application platform distribution selector"},
+			{"Describe", "create update edit clone label move delete application platform distribution role"},
 		},
 		"muster cluster": {
 			{"Members", "status token join leave remove transfer-leadership reset-time"},

@@ -64,7 +64,7 @@ func hostCommands() []command {
 		link("HOST APPLICATION FILE", "host.applications.files.link.show"),
 		{use: "orchestrations HOST", short: "List the orchestrations that it is in", route: "host.orchestrations.list", list: true, columns: columns("NAME", "name")},
 		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
-		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("selector", "environment"),
+		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("role", "environment"),
 	}
 }
 
@@ -74,9 +74,13 @@ func hostApplicationCommand() command {
 		{use: "show HOST APPLICATION", short: "Show an application on a host, with its settings", route: "host.applications.show",
 			columns: columns("APPLICATION", "application", "SETTINGS", "settings", "SERVICES", "services", "ENABLED", "enabled")},
 		{use: "configure HOST APPLICATION", short: "Change which services of an application run on it", route: "host.applications.update", waits: waitsForHost,
-			columns: columns("APPLICATION", "application", "SERVICES", "services"), flags: fileFlag("document in JSON or YAML; - reads standard input"),
+			columns: columns("APPLICATION", "application", "SERVICES", "services"),
+			flags: func(f *pflag.FlagSet) {
+				fileFlag("document in JSON or YAML; - reads standard input")(f)
+				f.Bool("force", false, "apply all its resources, with the latest facts even if they remove some; for one host")
+			},
 			request: func(s *session, op *client.Op) (err error) {
-				if s.text("file") == "" {
+				if s.text("file") == "" && !s.on("force") {
 					return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 				}
 				op.Strict = true

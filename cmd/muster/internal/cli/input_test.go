@@ -69,8 +69,12 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	sh := newShell(t).seed()
 	shown := sh.ok("application show web -o yaml")
 	sh.expect("application update -f "+sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1)), exitDone, "updated")
-	sh.expect("application update -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1)), exitFailed, `does not change "files"`)
-	sh.expect("application update web -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"), exitFailed, "use muster parameter")
+	sh.expect("application update -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1)), exitDone, "updated")
+	if !strings.Contains(sh.ok("application show web -o yaml"), `mode: "600"`) {
+		t.Error("the update has dropped the mode")
+	}
+	sh.ok("distribution create other")
+	sh.expect("distribution update other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"), exitFailed, "use muster parameter")
 	sh.expect("host update web1 -E Dev --install web", exitFailed, "use muster host install")
 	sh.expect("application update web -f "+sh.file("lock.yaml", "locked: true"), exitDone, `warning: only the server sets "locked"`)
 }
@@ -78,7 +82,7 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, ensure: absent}]"), exitUsage, `users[0]: there is no field "ensure"`)
+	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]"), exitUsage, `users[0]: there is no field "state"`)
 	sh.expect("application update web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]"), exitUsage, "is no pattern")
 	var warnings []string
 	cl, err := client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse", Warn: func(w []string) { warnings = w }})

@@ -10,17 +10,17 @@ func templateLevel(s *session) (string, error) {
 
 // settingLevel returns the innermost level in the flags, or else that of scopeLevel.
 func settingLevel(s *session) (string, error) {
-	of := s.given("application", "platform", "distribution", "hostgroup")
+	of := s.given("application", "platform", "distribution", "hostgroup", "role")
 	host := s.text("host") != ""
 	switch {
 	case len(of) > 1:
-		return "", usagef("give one of --application, --platform, --distribution and --hostgroup")
+		return "", usagef("give one of --application, --platform, --distribution, --hostgroup and --role")
 	case len(of) == 0:
 		return scopeLevel(s)
 	case of[0] == "application" && !host:
 		return "", usagef("--application names an application on a host: give --host too")
-	case of[0] == "hostgroup" && host:
-		return "", usagef("--hostgroup and --host name two places: give one")
+	case (of[0] == "hostgroup" || of[0] == "role") && host:
+		return "", usagef("--%s and --host name two places: give one", of[0])
 	case host:
 		return map[string]string{"application": "context", "platform": "platformcontext", "distribution": "distributioncontext"}[of[0]], nil
 	}

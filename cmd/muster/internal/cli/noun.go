@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,7 +25,7 @@ type noun struct {
 // nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an environment are
 // subcommands of their owner. Some others are subcommands of a related command.
 func nounCommands() []command {
-	related := []string{"flavor", "invitation", "machine", "quota", "selector", "webhook"}
+	related := []string{"flavor", "invitation", "machine", "orchestration", "quota", "role", "webhook"}
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
@@ -70,9 +71,15 @@ func (n noun) verbs() []command {
 		updateHelp = "Files, parameters and settings in the document must be unchanged. To change them, use muster file,\n" +
 			"muster parameter and muster setting, or muster apply for a folder with everything."
 	}
+	var showFlags func(*pflag.FlagSet)
+	if n.Name == "application" {
+		updateHelp = "The files of the document, their contents and its parameters are written too, all as one change.\n" +
+			"A document with format: 2 and a name is the whole application: what it lacks is removed."
+		showFlags = func(f *pflag.FlagSet) { f.Bool("contents", false, "with format 2, add the contents of the files") }
+	}
 	all := []command{
 		{use: "list", short: "List the " + many, list: true, columns: cols},
-		{use: "show " + name, short: "Show " + one, columns: cols},
+		{use: "show " + name, short: "Show " + one, columns: cols, flags: showFlags},
 		{use: "create [" + name + "]", short: "Create " + one, extra: 1, run: n.write("create"), flags: n.flags, waits: waits},
 		{use: "update [" + name + "]", short: "Change the given fields of " + one, long: updateHelp, run: n.write("update"), flags: n.flags, waits: waits},
 		{use: "delete " + name, short: "Delete " + one, waits: waits},
@@ -103,7 +110,7 @@ func (n noun) verbs() []command {
 func (n noun) words() (one, many string) {
 	word := cmp.Or(map[string]string{
 		"enrol-token": "enrolment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
-		"notification": "channel", "selector": "saved selector",
+		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
 	one, many = "a "+word, word+"s"
 	if strings.ContainsAny(word[:1], "aeio") {
@@ -172,11 +179,23 @@ func (n noun) write(verb string) func(s *session) error {
 		if err := n.fill(s, &op, path); err != nil {
 			return err
 		}
+		if verb == "update" && n.Name == "application" && s.text("file") != "" {
+			op.Query = withParam(op.Query, "parts")
+		}
 		if verb == "update" && s.peek("wait") == "true" && slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
 			return n.updateAndExpect(s, op)
 		}
 		return command{columns: n.Command.Columns}.print(s, op)
 	}
+}
+
+// withParam returns a query, which may be nil, with a parameter that is true.
+func withParam(query url.Values, name string) url.Values {
+	if query == nil {
+		query = url.Values{}
+	}
+	query.Set(name, "true")
+	return query
 }
 
 // fill completes an operation on an object.

@@ -84,7 +84,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 	fmt.Fprintf(b, "hosts that would get changes: %d\n", p.Count)
 	if p.Waves != (model.Waves{}) {
-		fmt.Fprintf(b, "waves: %s\n", oneLine(p.Waves.String()))
+		fmt.Fprintf(b, "waves: %s\n", oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
 	}
 	for _, h := range p.Hosts {
 		if len(h.Machine) > 0 {

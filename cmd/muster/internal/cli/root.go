@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -72,10 +73,10 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
-	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(), searchCommand(),
+	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(),
 		accountCommand(), logCommand(), clusterCommand(), webCommand())
 	var cmds []*cobra.Command
-	for _, c := range append(all, folderCommands()...) {
+	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
 		cmds = append(cmds, c.build(env, true))
 	}
 	return append(cmds, loginCommand().build(env, true), logoutCommand().build(env, true), contextCommand(env))

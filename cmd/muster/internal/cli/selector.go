@@ -225,7 +225,7 @@ func selectorTopic() *cobra.Command {
   fact.os:debian           fact.cpus>=8
   package:nginx            package.openssl<3.0.15 compares as dpkg or rpm does; setting.python<v3.9 compares versions
   document.facter.a.b:x    a value in the response to an inventory command; document:facter is any response
-  group:shop               a saved selector: see muster host selector
+  role:shop                a role: see muster host role
 
 -TERM excludes. key:a,b takes either value. Combine terms with or and parentheses. Put values with spaces in double
 quotes. Braces hold an expression with arithmetic, regular expressions, or two keys. docs/reference/hosts.md has the details.

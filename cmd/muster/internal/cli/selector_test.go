@@ -32,16 +32,37 @@ func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 
 func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("host selector create z -q web* --label tier=front")
-	sh.ok("host selector create m -q group:z")
-	sh.ok("host selector create a -q group:m")
+	sh.ok("host role create z -q web* --label tier=front")
+	sh.ok("host role create m -q role:z")
+	sh.ok("host role create a -q role:m")
 	folder := t.TempDir()
 	sh.ok("export " + folder)
 	for _, name := range []string{"a", "m", "z"} {
-		sh.ok("host selector delete " + name)
+		sh.ok("host role delete " + name)
 	}
 	sh.ok("apply -f " + folder)
-	if out := sh.ok("host list group:a label.tier:front -o name"); out != "Dev/web1\n" {
+	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
+	}
+}
+
+func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
+	sh := newShell(t).seed()
+	sh.ok("application create base")
+	sh.ok("host role create all -q * --install base")
+	sh.ok("setting set color red --role all")
+	if out := sh.ok("setting explain color --host web1 -E Dev"); !strings.Contains(out, "roles/all") {
+		t.Errorf("the explanation is %s", out)
+	}
+	folder := t.TempDir()
+	sh.ok("export " + folder)
+	sh.ok("host role delete all")
+	sh.ok("apply -f " + folder)
+	if out := sh.ok("host list role:all app:base setting.color:red name:web1 -o name"); out != "Dev/web1\n" {
+		t.Errorf("the hosts are %q", out)
+	}
+	sh.ok("host role delete all")
+	if out := sh.ok("host list app:base -o name"); out != "" {
+		t.Errorf("the folder has installed the application by hand on %q", out)
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func extendSetting(n noun, c *command) {
-	c.in = []string{"env", "host", "app", "plat", "dist", "hg"}
+	c.in = []string{"env", "host", "app", "plat", "dist", "hg", "role"}
 	c.flags = func(f *pflag.FlagSet) {
 		f.String("application", "", "application on the host, for the settings of its context")
 		f.String("platform", "", "platform; with --host, the platform of the host, for any value")

@@ -41,6 +41,14 @@ func templateCommand() command {
 					delimiterFlags(f)
 					f.String("application", "", "application on the host whose settings are used")
 				}},
+			{use: "expand HOST (--application NAME | -f FILE)", short: "Show an application as a host would get it", route: "host.preview", request: expandRequest, send: printExpansion,
+				long: "Expand an application for a host, installed or not, and render its contents and attributes.\n" +
+					"Nothing is stored. Secrets are replaced by ********.",
+				example: "  muster template expand web1 --application nginx\n  muster template expand web1 -f nginx.yaml",
+				flags: func(f *pflag.FlagSet) {
+					f.String("application", "", "name of a stored application")
+					f.StringP("file", "f", "", "application in JSON or YAML; - reads standard input")
+				}},
 		}}
 }
 
@@ -114,4 +122,28 @@ func preview(s *session, op *client.Op) error {
 	}
 	op.Body = doc
 	return err
+}
+
+func expandRequest(s *session, op *client.Op) error {
+	body := map[string]any{"application": s.text("application"), "expand": true}
+	if op.Body = body; s.text("file") == "" && s.text("application") == "" {
+		return usagef("which application? give --application NAME or -f FILE")
+	}
+	doc, err := s.readDocument("applications.update")
+	if s.text("file") != "" {
+		body["document"] = doc
+	}
+	return err
+}
+
+// printExpansion prints the expanded application, by default as YAML.
+func printExpansion(s *session, op client.Op) error {
+	var doc []byte
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+	if s.form == "" || s.form == "table" {
+		s.form = "yaml"
+	}
+	return s.printDocument(doc)
 }

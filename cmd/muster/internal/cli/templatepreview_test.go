@@ -26,3 +26,33 @@ func TestTemplatePreview(t *testing.T) {
 		}
 	}
 }
+
+func TestApplicationOfOneFileIsCreatedExpandedAndUpdated(t *testing.T) {
+	sh := newShell(t).seed()
+	const doc = `format: 2
+name: motd
+parameters: [{key: teams, value: [a]}]
+files:
+  - {name: team, each: "${teams}", path: "/etc/${item}", content: "${item} on ${_host.name}"}
+`
+	sh.ok("application create -f " + sh.file("v1.yaml", doc))
+	expands := func(flags string, parts ...string) {
+		t.Helper()
+		got := sh.ok("template expand web1 -E Dev " + flags)
+		for _, part := range parts {
+			if !strings.Contains(got, part) {
+				t.Errorf("%q is not in\n%s", part, got)
+			}
+		}
+	}
+	expands("--application motd", "team[a]", "a on web1")
+	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+"  - {name: new, path: /new, content: fresh}\n")
+	expands("-f "+v2, "b on web1", "fresh")
+	sh.ok("application update -f " + v2)
+	expands("--application motd", "b on web1", `mode: "600"`, "fresh")
+	shown := sh.ok("application show motd --contents -o yaml")
+	if !strings.Contains(shown, "content: ${item} on ${_host.name}") || strings.Contains(sh.ok("application show motd -o yaml"), "content:") {
+		t.Errorf("show --contents prints\n%s", shown)
+	}
+	sh.ok("application update -f " + sh.file("shown.yaml", shown))
+}

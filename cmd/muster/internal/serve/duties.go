@@ -65,6 +65,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "old timelines", Run: d.repeat(orchestrate.DeleteOldTimelines, "deleted old timelines of machines")},
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
 		{Name: "plans", Run: d.onNode(planDeferred)},
+		{Name: "facts", Run: d.onNode(planFacts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
 		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
@@ -114,6 +115,11 @@ func (d *duties) onNode(run func(ctx context.Context, lead *cluster.Lead, n *clu
 // planDeferred carries out deferred plans.
 func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.NewPlanner(lead).Work(ctx, waitPending(n, orchestrate.HasDeferredPlans))
+}
+
+// planFacts plans what changed facts mean for applications.
+func planFacts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
+	return orchestrate.WorkOnFacts(ctx, lead, waitPending(n, orchestrate.HasPendingFacts))
 }
 
 // reportHostStates turns changes of the summaries of hosts into events.

@@ -2,12 +2,12 @@ package folder
 
 import "github.com/muster-hq/muster/internal/selector"
 
-// usedFirst returns the objects in their order, except that a saved selector comes after those that it uses.
+// usedFirst returns the objects in their order, except that a role comes after those that it uses.
 func usedFirst(objects []*Object) []*Object {
-	selectors := map[string]*Object{}
+	roles := map[string]*Object{}
 	for _, o := range objects {
-		if o.Type.Name == "selector" {
-			selectors[o.name] = o
+		if o.Type.Name == "role" {
+			roles[o.name] = o
 		}
 	}
 	var sorted []*Object
@@ -17,11 +17,11 @@ func usedFirst(objects []*Object) []*Object {
 		if o == nil || seen[o] {
 			return
 		}
-		if seen[o] = true; selectors[o.name] == o {
+		if seen[o] = true; roles[o.name] == o {
 			text, _ := o.Doc.Get("q").(string)
 			tree, _ := selector.Parse(text) // the server reports errors
-			for _, group := range selector.ValuesOf(tree, "group") {
-				add(selectors[group.Text])
+			for _, used := range selector.ValuesOf(tree, "role") {
+				add(roles[used.Text])
 			}
 		}
 		sorted = append(sorted, o)

@@ -1,0 +1,171 @@
+// Package commands runs a script when another one, its check, fails. collection.Command describes the attributes.
+package commands
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/executables"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// maxOutput is how many bytes of each output of a script are kept, from the beginning and the end.
+const maxOutput = 4 << 10
+
+// Collection implements resource.Collection, Actor, Scheduler and Restorer.
+type Collection struct{ programs *executables.Collection }
+
+// New returns the collection for a machine.
+func New(s executables.System) *Collection {
+	return &Collection{executables.New(s, executables.Options{Limit: maxOutput})}
+}
+
+// Name returns "commands".
+func (*Collection) Name() string { return collection.Commands }
+
+func decode(id string, want json.RawMessage) (w collection.Command, err error) {
+	err = collection.Decode(id, want, &w)
+	return w, named(id, err)
+}
+
+// named adds the command to an error, which may be nil.
+func named(id string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("command %s: %w", id, err)
+}
+
+func seconds(stated *int, byDefault int) time.Duration {
+	return time.Duration(*cmp.Or(stated, &byDefault)) * time.Second
+}
+
+// run runs one of the scripts of a command.
+func (c *Collection) run(ctx context.Context, w collection.Command, attribute, script string) (resource.Output, error) {
+	out, err := c.programs.RunScript(ctx, script, executables.Args{
+		Cwd: w.Directory, Env: w.Environment, User: w.User, Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
+	})
+	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
+		exit.Stderr = strings.TrimSpace(out.Stdout) + "\n" + out.Stderr // never empty, so that a step reports the whole error
+		return out, fmt.Errorf("its %s %w", attribute, exit)
+	} else if err != nil {
+		return out, fmt.Errorf("its %s: %w", attribute, err)
+	}
+	return out, nil
+}
+
+// check runs the check, if there is one. A check that does not end by itself is an error, not a difference.
+func (c *Collection) check(ctx context.Context, w collection.Command) (d resource.Diff, err error) {
+	if w.Check == "" {
+		return d, nil
+	}
+	_, err = c.run(ctx, w, "check", w.Check)
+	if _, ended := errors.AsType[*resource.ExitError](err); ended {
+		d.Add(collection.Differs, false, err.Error())
+		return d, nil
+	}
+	return d, err
+}
+
+// execute runs the command, after which its check must pass.
+func (c *Collection) execute(ctx context.Context, w collection.Command) (resource.Output, error) {
+	out, err := c.run(ctx, w, "script", w.Run)
+	if err != nil {
+		return out, err
+	}
+	d, err := c.check(ctx, w)
+	if err == nil && !d.Empty() {
+		err = fmt.Errorf("it ran, but then %v", d.Observed[collection.Differs])
+	}
+	return out, err
+}
+
+// Read returns an error: only the check of a command knows its state.
+func (*Collection) Read(_ context.Context, id string) (resource.State, error) {
+	return nil, named(id, errors.New("it has no state to read: the drift of the host shows whether its check passes"))
+}
+
+// Check runs the check.
+func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	w, err := decode(id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d, err := c.check(ctx, w)
+	return d, named(id, err)
+}
+
+// Apply runs the command if its check fails.
+func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	w, err := decode(id, want)
+	if err != nil {
+		return resource.Diff{}, err
+	}
+	d, err := c.check(ctx, w)
+	if err == nil && !d.Empty() {
+		_, err = c.execute(ctx, w)
+	}
+	if err != nil {
+		return resource.Diff{}, named(id, err)
+	}
+	return d, nil
+}
+
+// Act runs the command whatever its check says. The arguments are its attributes, with their secrets marked.
+func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+	if a.Verb != executables.Run {
+		return resource.Output{}, named(id, fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
+	}
+	if len(a.Args) == 0 {
+		return resource.Output{}, named(id, errors.New("the machine does not have it: reapply the host"))
+	}
+	want, secrets := collection.CutSecrets(a.Args)
+	w, err := decode(id, want)
+	if err != nil {
+		return resource.Output{}, secrets.MaskError(err)
+	}
+	out, err := c.execute(ctx, w)
+	out.Stdout, out.Stderr = secrets.MaskText(out.Stdout), secrets.MaskText(out.Stderr)
+	return out, secrets.MaskError(named(id, err))
+}
+
+// Done always returns resource.ErrOutcomeUnknown.
+func (*Collection) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
+	return false, named(id, resource.ErrOutcomeUnknown)
+}
+
+// Schedule implements resource.Scheduler.
+func (*Collection) Schedule(want json.RawMessage) (interval, timeout time.Duration) {
+	var w collection.Command
+	_ = json.Unmarshal(want, &w) // Check reports the mistakes
+	return seconds(w.Interval, collection.DefaultCommandInterval), seconds(w.Timeout, collection.DefaultCommandTimeout)
+}
+
+// Record implements resource.Restorer. It runs nothing: a check that fails does not prove that something was missing.
+func (*Collection) Record(context.Context, string, json.RawMessage, resource.Copies) (resource.Original, error) {
+	return resource.Original{Exists: true}, nil
+}
+
+// Restore implements resource.Restorer. Only a purge runs undo.
+func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
+	stays := resource.Plan{Effect: resource.Stays, Detail: "it has no undo", Lost: "what a command did cannot be put back"}
+	want, _ := collection.CutSecrets(r.Applied)
+	w, err := decode(id, want)
+	if err != nil || w.Undo == "" { // it may never have been applied
+		return stays, nil
+	}
+	if !r.Purge {
+		stays.Detail = "its undo runs only with --purge"
+		return stays, nil
+	}
+	return resource.Plan{Effect: resource.Removed, Detail: "by its undo", Do: func(ctx context.Context) error {
+		_, err := c.run(ctx, w, "undo", w.Undo)
+		return named(id, err)
+	}}, nil
+}

@@ -1,0 +1,61 @@
+package api_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+const secretToken = `{"key": "token", "value": "hunter2", "schema": {"secret": true}}`
+
+func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
+	t.Parallel()
+	s, dev := newSite(t).seed(), inAcme+"/environments/Dev"
+	s.play([]exchange{
+		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
+		{"POST", inAcme + "/roles/", `{"name": "plain", "q": "label.plain:yes", "settings": [{"key": "color", "value": "red"}]}`, 201, ""},
+		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
+	})
+	s.user("eve", model.GroupAdmin, "acme/Dev")
+	s.join("eve", model.GroupReadonly, "acme")
+	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
+	for _, e := range []exchange{
+		{"PUT", dev + "/hosts/web1", `{"labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
+		{"POST", dev + "/hosts/", `{"name": "new", "labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
+		{"POST", dev + "/enroltokens/", `{"labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
+		{"POST", dev + "/enroltokens/", `{"host": "safe"}`, 403, `role \"vault\"`},
+		{"POST", dev + "/enroltokens/", `{"takeOver": true}`, 403, `role \"vault\"`},
+		{"POST", inAcme + "/rollouts/_start?batch=1", `{"q": "name:web1", "action": "label", "labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
+		{"PUT", inAcme + "/roles/vault", `{"q": "*"}`, 403, ""},
+		{"PUT", dev + "/hosts/web1", `{"labels": {"plain": "yes"}}`, 200, `"roles":["plain"]`},
+		{"POST", dev + "/enroltokens/", `{"labels": {"plain": "yes"}}`, 201, ""},
+		{"GET", inAcme + "/roles/", "", 200, "vault"},
+		{"GET", dev + "/hosts/safe/explanations/", "", 200, ""},
+		{"GET", dev + "/hosts/web1/explanations/", "", 200, "roles/plain"},
+	} {
+		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
+			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
+		}
+	}
+}
+
+func TestSecretThatComesLaterIsRefusedForRoleOfNames(t *testing.T) {
+	t.Parallel()
+	const why = "which a machine can choose"
+	newSite(t).seed().play([]exchange{
+		{"POST", inAcme + "/applications/", `{"name": "base"}`, 201, ""},
+		{"POST", inAcme + "/roles/", `{"name": "webs", "q": "web*", "applications": ["base"], "settings": [{"key": "pin", "value": "1"}]}`, 201, ""},
+		{"GET", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 200, `"byRole":true`},
+		{"GET", inAcme + "/hosts/?q=role:webs+setting.pin:1", "", 200, `"name":"web1"`},
+		{"DELETE", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 409, `role \"webs\"`},
+		{"POST", inAcme + "/roles/webs/settings/", secretToken, 409, why},
+		{"POST", inAcme + "/applications/base/parameters/", `{"name": "p", "key": "p", "schema": {"secret": true}}`, 409, why},
+		{"POST", inAcme + "/applications/", `{"name": "other", "parameters": [{"name": "pin", "key": "pin", "schema": {"secret": true}}]}`, 409, why},
+		{"PUT", inAcme + "/roles/webs/settings/", `{"newOrUpdatedSettings": [{"key": "pin", "value": "2"}]}`, 200, ""},
+		{"GET", inAcme + "/hosts/?q=setting.pin:2", "", 200, `"name":"web1"`},
+		{"DELETE", inAcme + "/roles/webs/settings/pin", "", 204, ""},
+		{"DELETE", inAcme + "/roles/webs", "", 204, ""},
+		{"GET", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 404, ""},
+	})
+}

@@ -1,0 +1,76 @@
+import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { hostsURL } from "../fleet.js";
+import { levelAt } from "../levels.js";
+import { useData } from "../live.js";
+import { term } from "../query.js";
+import { textField } from "../schema.js";
+import { may } from "../session.js";
+import { command, count } from "../text.js";
+import { button, menuColumn, textColumn } from "../parts/admin.js";
+import { deletion, editDocument, openForm } from "../parts/admin-form.js";
+import { List } from "../parts/list.js";
+import { EmptyState, Page } from "../parts/page.js";
+
+const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
+const fields = {
+  name: textField("Name", { required: true }),
+  description: textField("Description"),
+  q: textField("Selector", { required: true, code: true, description: "Which hosts, now and later: label.role:web env:Prod." }),
+  applications: lines("Applications", "One per line, in the order of installation."),
+  labels: lines("Labels", "That the hosts get. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
+};
+
+const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
+const toForm = ({ name, description, q, applications, ...role }) => ({ name, description, q, applications, labels: labelsOf(role) });
+const toDocument = ({ labels = [], applications = [], ...value }) => ({
+  ...value,
+  applications,
+  labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
+});
+
+function addRole(org) {
+  openForm({
+    title: "Add role",
+    verb: "Add role",
+    fields,
+    request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
+    command: ({ name, q, applications = [], labels = [], description }) =>
+      command("host", "role", "create", name, ...applications.map((install) => ({ install })), ...labels.map((label) => ({ label })), {
+        q,
+        description,
+        org,
+      }),
+  });
+}
+
+function actionsOf(org, { name }) {
+  const path = orgPath(org, "roles", name);
+  const line = (verb) => command("host", "role", verb, name, { org });
+  return [
+    { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields, toForm, toDocument, command: () => line("edit") }) },
+    deletion({ what: `role ${name}`, text: "Its hosts lose the applications that only this role gives.", path, command: line("delete") }),
+  ];
+}
+
+/** Roles shows what the hosts that match a selector get. */
+export default function Roles({ org }) {
+  const roles = useData(orgPath(org, "roles", ""), { on: ["role", "setting", "application"] });
+  const add = may("operate", org) && { label: "Add role", run: () => addRole(org) };
+  const columns = [
+    textColumn("Role", "name", { class: "name", href: (role) => hostsURL(org, term("role", role.name)) }),
+    textColumn("Selector", "q", { class: "mono truncate" }),
+    { title: "Applications", value: (role) => role.applications.join(", "), class: "truncate" },
+    { title: "Settings", value: (role) => count(role.settings.length, "setting"), href: (role) => levelAt(org, "roles", role.name).url },
+    { title: "Labels", value: (role) => labelsOf(role).join(", "), class: "truncate" },
+    textColumn("Description", "description", { class: "muted truncate" }),
+    add && menuColumn((role) => actionsOf(org, role)),
+  ];
+  const example = command("host", "role", "create", "web", { q: "label.role:web", install: "nginx", org });
+  const text = "A role gives applications and settings to all hosts that match, now and later.";
+  const empty = html`<${EmptyState} text=${text} command=${example}>${button(add)}<//>`;
+  return html`
+    <${Page} title="Roles" command=${command("host", "role", "list", { org })}>${button(add, "primary")}<//>
+    <${List} source=${roles} noun="role" columns=${columns} empty=${empty} />
+  `;
+}

@@ -1,0 +1,338 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// siteCommands returns the commands for a site that need no server.
+func siteCommands() []command {
+	return []command{
+		{use: "init [DIR]", short: "Write a new site: the folder that describes an organization", run: initSite, access: offline, in: []string{"org"},
+			long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with which editors complete
+and check them. No existing file is replaced. To begin with what an organization has, use muster export --site.`,
+			example: "  muster init site -O acme\n  muster apply -f site --dry-run"},
+		{use: "validate [DIR]", short: "Check a site, without a server", run: validateSite, access: offline,
+			long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors, applications and their
+templates. Each mistake is printed with file and line, and the exit status is 2. What depends on hosts is checked by
+muster apply --dry-run.`,
+			example: "  muster validate site\n  muster validate --schema site > site/.schema/site.json",
+			flags: func(f *pflag.FlagSet) {
+				f.String("schema", "", "print a JSON Schema instead: site for muster.yaml, application, or a key like roles")
+			}},
+	}
+}
+
+// siteTemplate is the muster.yaml of muster init, with the names of site and organization.
+const siteTemplate = `# yaml-language-server: $schema=.schema/site.json
+# Check it with muster validate, see the plan with muster apply -f . --dry-run, and apply it with muster apply -f . --wait.
+site: %s # apply --prune deletes only what this site has created
+organization: %s
+
+# Values for all hosts. Environments, roles and hosts override them.
+settings:
+  greeting: Welcome
+  # password: !env PASSWORD # a secret; also !file PATH
+
+# environments:
+#   Prod:
+#     drift: enforce
+#     waves: {batch: 25%%, maxFailures: 1}
+
+# Applications are in applications/. A host has the applications and settings of its roles, now and later.
+# To try it: muster host label HOST role=example
+roles:
+  example:
+    hosts: label.role:example # or "*" for all hosts; see muster help selectors
+    applications: [motd]
+
+# Only hosts that need something of their own.
+# hosts:
+#   Prod/web1: {settings: {greeting: Hello}}
+`
+
+const applicationTemplate = `# yaml-language-server: $schema=../.schema/application.json
+format: 2
+description: The message of the day
+parameters:
+  - {key: greeting, value: Hello}
+files:
+  - name: motd
+    path: /etc/motd
+    content: |
+      ${greeting} to ${_host.name}. Muster manages this machine.
+`
+
+func initSite(s *session) error {
+	dir := cmp.Or(append(s.args, ".")...)
+	abs, err := filepath.Abs(dir)
+	if err != nil {
+		return usageError(err)
+	}
+	org := cmp.Or(s.organization(), "acme")
+	name := filepath.Base(abs)
+	if model.CheckName("site", name) != nil {
+		name = org
+	}
+	files := map[string][]byte{
+		folder.SiteFile:          fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
+		"applications/motd.yaml": []byte(applicationTemplate),
+	}
+	for _, of := range []string{"site", "application"} {
+		if files[".schema/"+of+".json"], err = folder.Schema(of); err != nil {
+			return err
+		}
+	}
+	names := slices.Sorted(maps.Keys(files))
+	for _, name := range names {
+		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return model.Errorf(model.Conflict, "%s exists already, or cannot be read: choose another folder; nothing was written", filepath.Join(dir, name))
+		}
+	}
+	for _, name := range names {
+		file := filepath.Join(dir, name)
+		if err := cmp.Or(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, files[name], 0o644)); err != nil { //nolint:gosec // it is for git
+			return fmt.Errorf("writing the site: %w", err)
+		}
+	}
+	s.note("%s", oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster apply -f %s --dry-run", name, org, filepath.Join(dir, folder.SiteFile), dir)))
+	return nil
+}
+
+func validateSite(s *session) error {
+	if of := s.text("schema"); of != "" {
+		if len(s.args) > 0 {
+			return usagef("--schema checks no folder: leave out one of them")
+		}
+		schema, err := folder.Schema(of)
+		if err != nil {
+			return usageError(err)
+		}
+		_, err = s.w.Write(schema)
+		return err
+	}
+	tree, err := s.readSite(cmp.Or(append(s.args, ".")...), nil)
+	if err != nil {
+		return err
+	}
+	s.noteWarnings(tree.UnusedParts())
+	s.note("%s", oneLine(fmt.Sprintf("site %s is valid: %d objects", tree.Site, len(tree.Objects))))
+	return nil
+}
+
+// readSite reads a site, and prints each mistake on a line of its own. Without getenv it reads no secrets.
+func (s *session) readSite(dir string, getenv func(string) string) (*folder.Tree, error) {
+	tree, err := folder.ReadSite(dir, folder.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
+	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
+		for _, text := range all.Messages {
+			s.note("%s", oneLine(text))
+		}
+		return nil, usagef("the site has these %d mistakes; nothing was done", len(all.Messages))
+	}
+	if err != nil {
+		return nil, usageError(err)
+	}
+	return tree, nil
+}
+
+// checkTemplates parses the templates of an application.
+func checkTemplates(app *model.Application, contents map[string][]byte) error {
+	rows := state.NewStatic()
+	if err := plan.CheckApplication(rows, &model.ApplicationRow{Document: *app}); err != nil {
+		return err
+	}
+	for i := range app.Files {
+		if f := &app.Files[i]; f.Content == nil {
+			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
+				return model.Errorf(model.Invalid, "files[%d]: %v", i, err)
+			}
+		}
+	}
+	return nil
+}
+
+// compareSite compares a site with the server, whose tree is nil if the organization does not exist.
+func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteComparison, error) {
+	var created []string
+	if server != nil {
+		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{Name: "sites.list", Params: map[string]string{"org": local.Organization}})
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(sites, func(site model.Site) bool { return site.Name == local.Site }); i >= 0 {
+			created = sites[i].Objects
+		}
+	}
+	c := folder.CompareSite(local, server, created)
+	s.noteWarnings(c.Warnings)
+	return &c, nil
+}
+
+// siteOp returns the request that applies the differences of a site.
+func (s *session) siteOp(c comparison) (client.Op, error) {
+	writes, err := c.site.Writes(s.ctx, s.cl, c.local.Organization)
+	return client.Op{Name: "sites.apply", Params: map[string]string{"org": c.local.Organization}, Body: writes, Strict: true}, err
+}
+
+// planSite returns what a request of siteOp would change on hosts.
+func (s *session) planSite(op client.Op) (*model.Plan, error) {
+	err := s.cl.Trying().Call(s.ctx, op, nil)
+	if tried, ok := errors.AsType[*client.PlanError](err); ok {
+		return &tried.Plan, nil
+	}
+	if model.CodeOf(err) == model.TooLarge {
+		err = fmt.Errorf("%w; apply a part at a time with --only, like --only applications", err)
+	}
+	return nil, cmp.Or(err, errors.New("the server has answered a dry run without a plan"))
+}
+
+// applySite applies a site as one transaction. It returns the differences that were applied.
+func (s *session) applySite(c comparison) ([]folder.Difference, error) {
+	var first []folder.Difference
+	if c.newOrganization && !s.on("dry-run") { // the writes of a site need their organization
+		if err := s.cl.Call(s.ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
+			return nil, err
+		}
+		s.note("%s", oneLine("created organization "+c.local.Organization))
+		first = c.all
+		var err error
+		if c, err = s.compareWithServer(c.local); err != nil {
+			return nil, err
+		}
+	}
+	secrets := c.site.Select(s.on("prune"))
+	all := c.site.Differences
+	if s.on("dry-run") || s.whole() {
+		if err := s.printDifferences(all); err != nil {
+			return nil, err
+		}
+	}
+	if len(all) == 0 {
+		return first, nil
+	}
+	if c.newOrganization {
+		s.note("the organization does not exist yet, so no host would change")
+		return all, nil
+	}
+	op, err := s.siteOp(c)
+	if err == nil {
+		err = s.checkPlan(op, secrets)
+	}
+	if err != nil || s.on("dry-run") {
+		return all, err
+	}
+	if err := s.cl.Call(s.ctx, op, nil); err != nil {
+		return nil, err
+	}
+	return all, s.printApplied(all)
+}
+
+// checkPlan tries the writes of a site, prints the plan of a dry run, and returns an error if they must not be sent.
+func (s *session) checkPlan(op client.Op, secrets []string) error {
+	p, err := s.planSite(op)
+	if err != nil {
+		return fmt.Errorf("%w; nothing was done", err)
+	}
+	if s.on("dry-run") && s.tabular() {
+		var b strings.Builder
+		b.WriteString("\nNothing was done.\n")
+		writePlanHosts(&b, p)
+		if _, err := io.WriteString(s.w, b.String()); err != nil {
+			return err
+		}
+	}
+	if failure := firstFailure(p); !s.on("force") && failure != "" {
+		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same", failure)
+	}
+	if len(secrets) == 0 {
+		return nil
+	}
+	text := oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
+	if s.on("dry-run") {
+		s.note("warning: %s", text)
+		return nil
+	}
+	return s.confirm("yes", text)
+}
+
+// firstFailure describes the first step of a plan that is known to fail, or returns "".
+func firstFailure(p *model.Plan) string {
+	for _, g := range p.Groups {
+		for _, ch := range g.Changes {
+			for _, t := range ch.Tasks {
+				if t.Error != "" {
+					return fmt.Sprintf("%s would fail on %s: %s", t.Description, someHosts(g.Hosts), t.Error)
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// formMarkdown is the output of muster diff for a pull request.
+const formMarkdown = "markdown"
+
+// printMarkdown prints the differences of a folder as a comment, for a site with the plan for its hosts. If applying would be refused, the
+// comment says so, and so does the error.
+func (s *session) printMarkdown(c comparison) (refused error) {
+	var b, objects, hosts strings.Builder
+	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))
+	if len(c.all) > 0 {
+		writeDifferences(&objects, c.all)
+		writeBlock(&b, objects.String())
+	}
+	if c.site != nil && len(c.all) > 0 && !c.newOrganization {
+		var p *model.Plan
+		op, err := s.siteOp(c)
+		if err == nil {
+			p, err = s.planSite(op)
+		}
+		switch {
+		case model.CodeOf(err) == model.Forbidden:
+			hosts.WriteString("There is no plan for hosts, since it needs the right to apply: " + oneLine(err.Error()) + "\n")
+		case err != nil:
+			refused = err
+		case firstFailure(p) != "":
+			refused = model.Errorf(model.Invalid, "%s", firstFailure(p))
+		}
+		if refused != nil {
+			hosts.WriteString("muster apply would be refused: " + oneLine(refused.Error()) + "\n")
+		}
+		if p != nil {
+			writePlanHosts(&hosts, p)
+		}
+		b.WriteString("\n### Hosts\n")
+		writeBlock(&b, hosts.String())
+	}
+	_, err := io.WriteString(s.w, b.String())
+	return cmp.Or(err, refused)
+}
+
+// writeBlock writes text as a code block that it cannot end. Two blocks fit a comment of GitHub.
+func writeBlock(b *strings.Builder, text string) {
+	const most = 30_000
+	if len(text) > most {
+		text = text[:strings.LastIndexByte(text[:most], '\n')+1] + "... the rest is left out: see muster apply --dry-run\n"
+	}
+	fence := "```"
+	for strings.Contains(text, fence) {
+		fence += "`"
+	}
+	fmt.Fprintf(b, "\n%stext\n%s%s\n", fence, text, fence)
+}

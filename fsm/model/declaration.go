@@ -1,0 +1,89 @@
+package model
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"strings"
+)
+
+// Format2 is the Format of an application that is a template: Expand makes the application of a host from it. The result keeps the
+// format.
+const Format2 = 2
+
+// Declaration says for which hosts, and how often, an application of format 2 declares a resource. Expand evaluates and removes both
+// fields.
+type Declaration struct {
+	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this gives true
+	Each json.RawMessage `json:"each,omitempty"` // format 2: a list or an object; the resource is declared once for each `item`
+
+	binding Binding
+}
+
+// declared is implemented by the resources of an application.
+type declared interface{ declaration() *Declaration }
+
+func (d *Declaration) declaration() *Declaration { return d }
+
+// Binding is what remains to be evaluated of an expanded resource, since Expand sees no secrets.
+type Binding struct {
+	Expanded bool   // Expand made the resource
+	Each     string // JSON of the declaration's each; "": it has none
+	Index    int    // of the item in what Each gives
+	Count    int    // of these items
+	// Secret is the template of a user's password or of a repository's location, which may read secrets.
+	Secret string
+}
+
+// BindingOf returns the Binding of a resource. It is zero unless Expand made the resource.
+func BindingOf(r Resource) Binding {
+	if d, ok := r.(declared); ok {
+		return d.declaration().binding
+	}
+	return Binding{}
+}
+
+// maxInstanceKey is how many bytes of a key the name of an instance has.
+const maxInstanceKey = 64
+
+// InstanceName returns the name of a resource that is declared with each: NAME[KEY]. A key that cannot be part of a name is simplified,
+// and gets a digest so that it stays unique.
+func InstanceName(declared, key string) string {
+	if len(key) > maxInstanceKey || CheckName("key", key) != nil {
+		simple := strings.Map(func(r rune) rune {
+			if r <= ' ' || r > '~' || r == '/' || r == '%' {
+				return '_'
+			}
+			return r
+		}, key)
+		key = fmt.Sprintf("%.*s~%.4x", maxInstanceKey, simple, sha256.Sum256([]byte(key)))
+	}
+	return declared + "[" + key + "]"
+}
+
+// InstanceOf returns the declared name of an instance, such as "site" for "site[shop]", and any other name as it is. Use it only for
+// format 2, whose declared names contain no bracket.
+func InstanceOf(name string) string {
+	if declared, _, ok := strings.Cut(name, "["); ok && strings.HasSuffix(name, "]") && !strings.Contains(declared, "/") {
+		return declared
+	}
+	return name
+}
+
+// maxPlainKey is how many bytes of a key the id of an instance has.
+const maxPlainKey = 24
+
+// plainName returns NAME-KEY for the name of an instance. Ids of entries become names of files and units, which allow few characters.
+func plainName(instance string) string {
+	declared, key, _ := strings.Cut(strings.TrimSuffix(instance, "]"), "[")
+	simple := strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' {
+			return r
+		}
+		return '_'
+	}, key)
+	if simple != key || len(key) > maxPlainKey {
+		key = fmt.Sprintf("%.*s-%.4x", maxPlainKey, simple, sha256.Sum256([]byte(key)))
+	}
+	return declared + "-" + key
+}

@@ -1,0 +1,402 @@
+package model
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/typo"
+)
+
+// part is a resource, tree or handler in a list of an application.
+type part struct {
+	list  string // the field of the application
+	index int
+	value preserver // points into the list
+}
+
+// parts returns the resources, trees and handlers of an application. The handlers come last.
+func (a *Application) parts() []part {
+	var out []part
+	for _, f := range fieldsOf(nil, reflect.ValueOf(a).Elem()) {
+		for i := 0; f.value.Kind() == reflect.Slice && i < f.value.Len(); i++ {
+			if v, ok := f.value.Index(i).Addr().Interface().(preserver); ok && isPart(v) {
+				out = append(out, part{f.name, i, v})
+			}
+		}
+	}
+	return out
+}
+
+// isPart reports whether any field of a document may be a template in format 2.
+func isPart(v any) bool {
+	switch v.(type) {
+	case declared, *Tree, *Handler:
+		return true
+	}
+	return false
+}
+
+func (p part) place() string { return fmt.Sprintf("%s[%d]", p.list, p.index) }
+
+func (p part) name() string { return reflect.ValueOf(p.value).Elem().FieldByName("Name").String() }
+
+// label names a part for people: "file site".
+func (p part) label() string {
+	switch v := p.value.(type) {
+	case *Entry:
+		return collection.Noun(v.Collection) + " " + v.Name
+	case Resource:
+		return collection.Noun(v.Ref().Type) + " " + v.Ref().Name
+	case *Tree:
+		return "tree " + v.Name
+	}
+	return "handler " + cmp.Or(p.name(), fmt.Sprint(p.index+1))
+}
+
+// address returns what handlers call a part if it has a name.
+func (p part) address(name string) string {
+	if e, ok := p.value.(*Entry); ok {
+		return "resource://" + e.Collection + "/" + name
+	}
+	return strings.TrimSuffix(p.list, "s") + "://" + name
+}
+
+// declaration returns the part's when and each.
+func (p part) declaration() Declaration {
+	switch v := p.value.(type) {
+	case *Tree:
+		return Declaration{When: v.When}
+	case *Handler:
+		return Declaration{When: v.When}
+	}
+	return *p.value.(declared).declaration()
+}
+
+// fields returns the part as decoded JSON.
+func (p part) fields() map[string]any {
+	fields, _ := collection.ParseObject(ToJSON(preservedMap(p.value, nil))) // it is an object
+	return fields
+}
+
+// expands reports whether Expand evaluates the templates of a field. Of attributes it evaluates only the ids.
+func (p part) expands(field string) bool {
+	if e, ok := p.value.(*Entry); ok && e.Verbatim {
+		return false
+	}
+	if field == "name" {
+		return !slices.Contains([]string{"files", "resources", "trees", "handlers"}, p.list)
+	}
+	return !slices.Contains([]string{"when", "each", "collection", "attributes", "content", "template", "delimiter"}, field)
+}
+
+// templates returns the templates that Expand evaluates, by field.
+func (p part) templates() (out []FieldTemplate) {
+	fields := p.fields()
+	add := func(field string, value any) {
+		for _, text := range templatesIn(value) {
+			out = append(out, FieldTemplate{p.place() + "." + field, text})
+		}
+	}
+	for _, field := range slices.Sorted(maps.Keys(fields)) {
+		if p.expands(field) || field == "when" || field == "each" {
+			add(field, fields[field])
+		}
+	}
+	if e, ok := p.value.(*Entry); ok {
+		given := e.attributes()
+		for _, name := range e.templatedIDs() {
+			add("attributes."+name, given[name])
+		}
+	}
+	return out
+}
+
+// templatedIDs returns the attributes that identify an entry and contain templates.
+func (e *Entry) templatedIDs() (names []string) {
+	d, _ := collection.Get(e.Collection)
+	for _, t := range e.Templates() {
+		if d.IsID(t.Attribute) {
+			names = append(names, t.Attribute)
+		}
+	}
+	return slices.Compact(names)
+}
+
+func templatesIn(value any) (out []string) {
+	collection.MapTexts(value, func(text string) any {
+		if collection.IsTemplate(text) {
+			out = append(out, text)
+		}
+		return nil
+	})
+	return out
+}
+
+// TemplatesIn returns the strings of a JSON value that are templates.
+func TemplatesIn(value json.RawMessage) []string {
+	var decoded any
+	if !bytes.ContainsAny(value, `$<\`) || json.Unmarshal(value, &decoded) != nil {
+		return nil
+	}
+	return templatesIn(decoded)
+}
+
+// FieldTemplate is a string of a document of format 2 that is a template.
+type FieldTemplate struct {
+	Place string // such as files[1].path
+	Text  string
+}
+
+// FieldTemplates returns the templates that Expand evaluates.
+func (a *Application) FieldTemplates() (out []FieldTemplate) {
+	for _, p := range a.parts() {
+		out = append(out, p.templates()...)
+	}
+	for _, text := range TemplatesIn(ToJSON(a.Risky)) {
+		out = append(out, FieldTemplate{"risky", text})
+	}
+	return out
+}
+
+// FieldTemplatesOf returns the templates that Expand evaluates for one resource.
+func FieldTemplatesOf(r Resource) []FieldTemplate {
+	v, ok := r.(preserver)
+	if !ok {
+		return nil
+	}
+	return part{list: cmp.Or(ListOf(r.Ref().Type), "resources"), value: v}.templates()
+}
+
+// IsTemplate reports whether an application has to be expanded for each host.
+func (a *Application) IsTemplate() bool { return a.Format == Format2 && !a.expanded }
+
+// nameParameters gives the parameters of format 2 that have no name their keys as names.
+func (a *Application) nameParameters() {
+	for i := range a.Parameters {
+		if p := &a.Parameters[i]; a.Format == Format2 && p.Name == "" {
+			p.Name = p.Key
+		}
+	}
+}
+
+// untypedField returns the first field of a document that has a template in place of a value of its type, or "".
+func untypedField(v preserver) string {
+	kept := v.preservedFields().fields
+	if len(kept) == 0 {
+		return ""
+	}
+	for _, f := range fieldsOf(nil, reflect.ValueOf(v).Elem()) {
+		if f.value.IsZero() && len(TemplatesIn(kept[f.name])) > 0 {
+			return f.name
+		}
+	}
+	return ""
+}
+
+// refuseFormat2 reports what only format 2 may state of a part.
+func (c *checker) refuseFormat2(p part) {
+	d, field := p.declaration(), ""
+	f, isFile := p.value.(*File)
+	switch {
+	case len(d.When) > 0:
+		field = "when"
+	case len(d.Each) > 0:
+		field = "each"
+	case isFile && f.Content != nil:
+		field = "content"
+	case isFile && f.Literal:
+		field = "verbatim"
+	default:
+		field = cmp.Or(stateField(p.value), untypedField(p.value))
+	}
+	if field != "" {
+		c.fail(`%s.%s: this needs "format: 2"`, p.place(), field)
+	}
+}
+
+// validateFormat checks the format of a document that is no template.
+func (a *Application) validateFormat(c *checker) {
+	if a.Format < 0 || a.Format > Format2 {
+		c.fail("format is %d: use 2, or leave it out", a.Format)
+	}
+	if !a.expanded {
+		for _, p := range a.parts() {
+			c.refuseFormat2(p)
+		}
+	}
+}
+
+// validateTemplate checks what does not depend on a host of a document of format 2.
+func (a *Application) validateTemplate(c *checker) {
+	c.unknownFields("", reflect.ValueOf(a).Elem())
+	if len(TemplatesIn(ToJSON(a.Risky))) == 0 {
+		c.handling("application", a.Name, a.Handling)
+	}
+	a.validateParameters(c)
+	parts, addresses := a.parts(), map[string]bool{}
+	for _, p := range parts {
+		addresses[p.address(p.name())] = true
+		if collection.IsTemplate(p.name()) {
+			addresses[p.address("")] = true // it may have any name
+		}
+	}
+	for _, p := range parts {
+		c.declaration(p)
+		if h, ok := p.value.(*Handler); ok {
+			a.validateDeclaredHandler(c, p, h, addresses)
+			continue
+		}
+		var own checker // resources may share a path if their conditions exclude each other
+		own.declaredPart(p)
+		c.texts = append(c.texts, own.texts...)
+	}
+}
+
+// unknownFields refuses the unknown fields of a document and of its parts.
+func (c *checker) unknownFields(place string, doc reflect.Value) {
+	v, ok := doc.Addr().Interface().(preserver)
+	if _, entry := v.(*Entry); !ok || entry { // checkFields has a better message
+		return
+	}
+	var names []string
+	for _, f := range fieldsOf(nil, doc) {
+		names = append(names, f.name)
+		switch value := reflect.Indirect(f.value); {
+		case value.Kind() == reflect.Struct:
+			c.unknownFields(place+f.name+".", value)
+		case value.Kind() == reflect.Slice && value.Type().Elem().Kind() == reflect.Struct:
+			for i := range value.Len() {
+				c.unknownFields(fmt.Sprintf("%s%s[%d].", place, f.name, i), value.Index(i))
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.preservedFields().fields)) {
+		if slices.Contains(names, name) || isOriginalField(doc.Type(), name) {
+			continue
+		}
+		name = fmt.Sprintf("%.40s", name)
+		if near := typo.Nearest(name, names); near != "" {
+			c.fail("%s%s: unknown field: did you mean %q?", place, name, near)
+		} else {
+			c.fail("%s%s: unknown field: use one of %s", place, name, strings.Join(names, ", "))
+		}
+	}
+}
+
+// declaration checks the name, when and each of a part.
+func (c *checker) declaration(p part) {
+	d := p.declaration()
+	isTemplate := func(value json.RawMessage) bool { return value[0] == '"' && len(TemplatesIn(value)) > 0 }
+	if len(d.When) > 0 && !isTemplate(d.When) && string(d.When) != "true" && string(d.When) != "false" {
+		c.fail(`%s.when: write true, false, or an expression such as "${port > 0}"`, p.place())
+	}
+	if len(d.Each) > 0 && !isTemplate(d.Each) && d.Each[0] != '[' && d.Each[0] != '{' {
+		c.fail(`%s.each: write a list, an object, or an expression such as "${sites}"`, p.place())
+	}
+	name := p.name()
+	switch {
+	case p.list == "handlers" && name == "", p.expands("name") && collection.IsTemplate(name):
+	case collection.IsTemplate(name):
+		c.fail("%s.name: this name cannot be a template: write a plain one; each adds the key of the item to it", p.place())
+	case len(d.Each) > 0 && !hasInstances(p):
+		c.fail(`%s.name: with each, the name must depend on the item: write "${item}" or "${item.name}"`, p.place())
+	case strings.ContainsAny(name, "[]"):
+		c.fail("%s.name: brackets are reserved for the instances of each: remove them", p.place())
+	case !p.expands("name") || p.list == "directories" || len(d.When) == 0:
+		c.unique("name", p.address(name))
+	}
+}
+
+// hasInstances reports whether each appends the keys of items to the name of a part.
+func hasInstances(p part) bool {
+	return p.list == "files" || p.list == "resources" || p.list == "directories" && !collection.IsTemplate(p.name())
+}
+
+// declaredPart validates the fields of a resource or tree that are no templates. Valid values stand in for the required ones.
+func (c *checker) declaredPart(p part) {
+	fields := p.fields()
+	for field, value := range fields {
+		if p.expands(field) && len(templatesIn(value)) > 0 {
+			fields[field] = map[string]any{"name": "name", "path": "/path", "location": "https://example.org/ stable main"}[field]
+		}
+	}
+	v, err := decodePart(p, fields)
+	if err != nil {
+		c.fail("%s: %v", p.place(), err)
+		return
+	}
+	if e, ok := v.(*Entry); ok && len(e.templatedIDs()) > 0 {
+		d, _ := collection.Get(e.Collection)
+		c.check(CheckName("resource", e.Name))
+		if err := cmp.Or(e.checkFields(), d.CheckShape(e.attributes())); err != nil {
+			c.fail("%s: %v", e.Label(), err)
+		}
+		return
+	}
+	switch v := v.(type) {
+	case Resource:
+		v.validate(c)
+		c.handling(v.Ref().Type, v.Ref().Name, v.Handled())
+	case *Tree:
+		v.validate(c)
+		c.handling("tree", v.Name, v.Handling)
+	}
+}
+
+// decodePart decodes fields into a new value of the type of a part.
+func decodePart(p part, fields map[string]any) (preserver, error) {
+	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == nil })
+	v := reflect.New(reflect.TypeOf(p.value).Elem()).Interface().(preserver)
+	if err := decode(ToJSON(fields), v); err != nil {
+		return nil, err
+	}
+	if field := untypedField(v); field != "" {
+		return nil, fmt.Errorf("%s: gives a string, which this field cannot be", field)
+	}
+	return v, nil
+}
+
+// validateDeclaredHandler checks that a handler names parameters and resources of the application.
+func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, addresses map[string]bool) {
+	exists := func(address string) bool {
+		kind, name, _ := strings.Cut(address, "://")
+		tree, inTree := TreeOf(name)
+		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] || kind == "file" && inTree && addresses["tree://"+tree]
+	}
+	for _, on := range h.On {
+		kind, _, _ := strings.Cut(on, "://")
+		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || collection.IsTemplate(kind)
+		if (!watched || !exists(on)) && on != "_install" && on != "_uninstall" && a.Parameter(on) == nil {
+			c.fail("%s.on: %.80q is no parameter or resource: write a key, _install, _uninstall, file://NAME, tree://NAME, package://NAME or resource://COLLECTION/NAME", p.place(), on)
+		}
+	}
+	for i, do := range h.Do {
+		label := fmt.Sprintf("%s.do[%d]", p.place(), i)
+		if !exists(do.Resource) || len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource] {
+			a.validateAction(c, label, do)
+		}
+	}
+	if len(TemplatesIn(ToJSON(h.Risky))) == 0 {
+		c.risky(p.place(), h.Risky)
+	}
+}
+
+// MayHaveService reports whether the application has a service on some host: it does, or the name of one is a template.
+func (a *Application) MayHaveService(name string) bool {
+	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Name == name || a.IsTemplate() && collection.IsTemplate(s.Name) })
+}
+
+// IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and its fields are no
+// templates. It returns false for nil.
+func IsPlain(r Resource) bool {
+	d, ok := r.(declared)
+	return ok && len(d.declaration().Each) == 0 &&
+		!slices.ContainsFunc(FieldTemplatesOf(r), func(t FieldTemplate) bool { return !strings.HasSuffix(t.Place, ".when") })
+}

@@ -1,0 +1,40 @@
+package model
+
+import "time"
+
+// FactsRow is the row of the facts with which a host's applications are expanded. They follow the reported facts when the change has been
+// planned. Without this row, the reported facts count.
+type FactsRow struct {
+	OrgID   string               `json:"orgId"`
+	HostID  string               `json:"hostId"`
+	Digest  string               `json:"digest,omitempty"`  // of the content; "": there are no facts
+	Held    map[string]HeldFacts `json:"held,omitempty"`    // by the id of a context
+	Pending bool                 `json:"pending,omitempty"` // the reported facts are to be planned
+	Planned time.Time            `json:"planned,omitzero"`  // when that was last done
+}
+
+// HeldFacts are earlier facts that an application keeps, because the new ones would release a resource or cannot be expanded.
+type HeldFacts struct {
+	Digest string `json:"digest"`
+	Why    string `json:"why"`
+}
+
+// PendingFacts is the range of the rows whose facts are to be planned.
+const PendingFacts = "pending"
+
+// Table names the table of facts.
+func (*FactsRow) Table() string { return "facts" }
+
+// Key returns the host's id.
+func (f *FactsRow) Key() string { return f.HostID }
+
+// Ranges returns PendingFacts, or none.
+func (f *FactsRow) Ranges() []string {
+	if f.Pending {
+		return []string{PendingFacts}
+	}
+	return nil
+}
+
+// Parent returns the host.
+func (f *FactsRow) Parent() (table, key string) { return "host", f.HostID }

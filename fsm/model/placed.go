@@ -1,0 +1,109 @@
+package model
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Absent is the value of ensure for a resource that must not exist.
+const Absent = "absent"
+
+// places returns the places in their order.
+func places() []Place { return []Place{BeforePackages, BeforeFiles, BeforeServices, AfterServices} }
+
+// appendPlace appends the resources of one place: directories, files, absent directories and entries.
+func (a *Application) appendPlace(out []Resource, place Place) []Resource {
+	var absent []*Directory
+	for i := range a.Directories {
+		switch d := &a.Directories[i]; {
+		case knownPlace(d.Place) != place:
+		case d.Ensure == Absent:
+			absent = append(absent, d)
+		default:
+			out = append(out, d)
+		}
+	}
+	for i := 0; place == BeforeServices && i < len(a.Trees); i++ {
+		out = appendResources(out, a.Trees[i].directories)
+	}
+	for _, f := range a.AllFiles() {
+		if knownPlace(f.Place) == place {
+			out = append(out, f)
+		}
+	}
+	slices.SortStableFunc(absent, func(x, y *Directory) int { return cmp.Compare(y.Path, x.Path) }) // each before its parent
+	for _, d := range absent {
+		out = append(out, d)
+	}
+	return a.appendEntries(out, place)
+}
+
+// knownPlace returns the place of a file or directory. One with an invalid place is listed, too, so that it is validated.
+func knownPlace(stated Place) Place {
+	if stated == "" || !slices.Contains(places(), stated) {
+		return BeforeServices
+	}
+	return stated
+}
+
+// appendGroups appends the absent groups, or the others. A group can go only after its users.
+func (a *Application) appendGroups(out []Resource, absent bool) []Resource {
+	for i := range a.Groups {
+		if (a.Groups[i].Ensure == Absent) == absent {
+			out = append(out, &a.Groups[i])
+		}
+	}
+	return out
+}
+
+// removal returns the result of Resource.Apply for an absent resource. Its other fields are ignored, since a template may decide on ensure.
+func removal(what string) (string, map[string]any) {
+	return "Remove " + what, map[string]any{"ensure": Absent}
+}
+
+// ensure checks the field of that name.
+func (c *checker) ensure(kind, name, ensure string) {
+	if ensure != "" && ensure != "present" && ensure != Absent {
+		c.fail("%s %q: ensure is %.40q: use present or absent", kind, name, ensure)
+	}
+}
+
+// place checks the field of that name of a file or directory.
+func (c *checker) place(kind, name string, place Place) {
+	if place != "" && !slices.Contains(places(), place) {
+		c.fail("%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
+	}
+}
+
+// validator checks the field validate of a file.
+func (c *checker) validator(f *File) {
+	c.command(Errorf(Invalid, "file %q: validate", f.Name).Error(), f.Validator)
+	if err := collection.CheckValidator(f.Validator); err != nil {
+		c.fail("file %q: %v", f.Name, err)
+	}
+}
+
+// stateField returns the name of a field of a part that needs format 2 but is no template, or "".
+func stateField(v preserver) string {
+	stated := func(field string, is bool) string {
+		if is {
+			return field
+		}
+		return ""
+	}
+	switch v := v.(type) {
+	case *File:
+		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent), stated("validate", len(v.Validator) > 0), stated("place", v.Place != ""))
+	case *Directory:
+		return cmp.Or(stated("ensure", v.Ensure != ""), stated("place", v.Place != ""))
+	case *UserResource:
+		return stated("ensure", v.Ensure != "")
+	case *GroupResource:
+		return stated("ensure", v.Ensure != "")
+	case *Handler:
+		return stated("on", v.FollowsResources())
+	}
+	return ""
+}

@@ -1,0 +1,39 @@
+package model
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestFieldsOfResourcesAreRefusedWithoutFormat2OrEffect(t *testing.T) {
+	t.Parallel()
+	const file, needs = `"files": [{"name": "f", "path": "/f", `, `: this needs "format: 2"`
+	const command = `"resources": [{"collection": "commands", "name": "c", "attributes": {"run": "echo ${HOME:-/}"`
+	for doc, want := range map[string]string{
+		file + `"ensure": "absent"}]`:                                           "files[0].ensure" + needs,
+		file + `"keepContent": true}]`:                                          "files[0].keepContent" + needs,
+		file + `"validate": ["a", "%s"]}]`:                                      "files[0].validate" + needs,
+		file + `"place": "before-files"}]`:                                      "files[0].place" + needs,
+		`"directories": [{"name": "d", "path": "/d", "ensure": "absent"}]`:      "directories[0].ensure" + needs,
+		`"directories": [{"name": "d", "path": "/d", "place": "before-files"}]`: "directories[0].place" + needs,
+		`"users": [{"name": "u", "ensure": "absent"}]`:                          "users[0].ensure" + needs,
+		`"groups": [{"name": "g", "ensure": "absent"}]`:                         "groups[0].ensure" + needs,
+		`"handlers": [{"on": ["file://f"]}]`:                                    "handlers[0].on" + needs,
+		`"format": 2, ` + file + `"ensure": "gone"}]`:                           "use present or absent",
+		`"format": 2, ` + file + `"place": "first"}]`:                           "use before-packages",
+		`"format": 2, ` + file + `"validate": ["nginx", "-t"]}]`:                "needs an argument with %s",
+		`"format": 2, ` + command + `}}]`:                                       "would never run",
+		`"format": 2, ` + command + `, "check": "true", "timeout": 0}}]`:        "timeout must be",
+
+		`"format": 2, ` + file + `"mode": "600"}], "handlers": [{"on": ["file://f"], "do": [{"action": "update", "resource": "file://f"}]}]`: "update has no effect",
+		command + `}}], "handlers": [{"on": ["_install"], "do": [{"action": "execute", "resource": "resource://commands/c"}]}]`:              "",
+	} {
+		a, err := Decode[Application]([]byte(`{"name": "a", ` + doc + `}`))
+		if err == nil {
+			err = a.Validate()
+		}
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", doc, err, want)
+		}
+	}
+}

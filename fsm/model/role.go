@@ -1,0 +1,128 @@
+package model
+
+import (
+	"slices"
+	"strings"
+)
+
+// Limits of a role.
+const (
+	maxRoleSelector     = 4096 // bytes
+	maxRoleApplications = 64
+)
+
+// Role is the document of a role: a selector with a name, and what the hosts that it matches get.
+type Role struct {
+	UUID         string    `json:"uuid,omitempty"`
+	Version      int       `json:"version,omitempty"`
+	Name         string    `json:"name"`
+	Description  string    `json:"description"`
+	Organization string    `json:"organization"`
+	Query        string    `json:"q"`                                    // the selector
+	Labels       Labels    `json:"labels,omitempty"`                     // that matching hosts get
+	Applications []string  `json:"applications"`                         // that matching hosts get, in this order
+	Settings     []Setting `json:"settings" createonly:"muster setting"` // between those of host groups and of the environment
+}
+
+// Validate returns Invalid for a bad name, label or list of applications, and for a query that is empty or too long. It does not parse
+// the query.
+func (s *Role) Validate() error {
+	if err := CheckName("role", s.Name); err != nil {
+		return err
+	}
+	if strings.TrimSpace(s.Query) == "" || len(s.Query) > maxRoleSelector {
+		return Errorf(Invalid, "q: give a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts", maxRoleSelector)
+	}
+	if len(s.Applications) > maxRoleApplications {
+		return Errorf(Invalid, "applications: give at most %d", maxRoleApplications)
+	}
+	for i, name := range s.Applications {
+		if slices.Contains(s.Applications[:i], name) {
+			return Errorf(Invalid, "applications: %.80q is given twice: keep one", name)
+		}
+	}
+	return s.Labels.Validate()
+}
+
+// RoleRow is the row of a role.
+type RoleRow struct {
+	Object
+	Description string   `json:"description,omitempty"`
+	Query       string   `json:"q"`
+	Labels      Labels   `json:"labels,omitempty"`
+	AppIDs      []string `json:"applications,omitempty"`
+	Assigned    bool     `json:"assigned,omitempty"` // it gives applications or settings, so its hosts are stored
+	Deleting    bool     `json:"deleting,omitempty"` // its hosts are still leaving it, and only their settings find it
+}
+
+// Table names the table of roles.
+func (*RoleRow) Table() string { return string(LevelRole) }
+
+// Ranges returns those of every object, and the assigned roles. A role that is being deleted is in none of these.
+func (r *RoleRow) Ranges() []string {
+	switch {
+	case r.Deleting:
+		return []string{DeletingIn(r.OrgID)}
+	case r.Assigned:
+		return append(r.Object.Ranges(), AssignedRolesOf(r.OrgID))
+	}
+	return r.Object.Ranges()
+}
+
+// AssignedRolesOf returns the range of the roles of an organization that give applications or settings.
+func AssignedRolesOf(orgID string) string { return "assigned/" + orgID }
+
+// MembershipRow has the assigned roles of a host. A host without any has no row.
+type MembershipRow struct {
+	OrgID   string   `json:"orgId"`
+	HostID  string   `json:"hostId"`
+	Roles   []string `json:"roles,omitempty"`   // ids, sorted
+	Kept    []string `json:"kept,omitempty"`    // those of Roles that the host no longer matches, although no person changed that
+	AppIDs  []string `json:"appIds,omitempty"`  // the applications that Roles give, in the order of installation
+	Problem string   `json:"problem,omitempty"` // why the host lacks a role that it matches, or the reverse
+}
+
+// Table names the table of memberships.
+func (*MembershipRow) Table() string { return "membership" }
+
+// Key returns the host's id.
+func (m *MembershipRow) Key() string { return m.HostID }
+
+// Ranges returns the members of each role, and the memberships with a problem.
+func (m *MembershipRow) Ranges() (all []string) {
+	for _, id := range m.Roles {
+		all = append(all, MembersOf(id))
+	}
+	if m.Problem != "" {
+		all = append(all, MembershipProblemsOf(m.OrgID))
+	}
+	return all
+}
+
+// Parent returns the host.
+func (m *MembershipRow) Parent() (table, key string) { return string(LevelHost), m.HostID }
+
+// MembersOf returns the range of the memberships that have a role.
+func MembersOf(roleID string) string { return "role/" + roleID }
+
+// MembershipProblemsOf returns the range of the memberships of an organization that have a problem.
+func MembershipProblemsOf(orgID string) string { return "problem/" + orgID }
+
+func roleType() Type {
+	return Type{
+		Name: "role", Title: "role", Owner: "organization", Path: "roles", Route: "roles", Param: "role", NameField: "name",
+		New: func() any { return &Role{} }, Settings: true,
+		Command: Command{
+			Noun: "role", Argument: "ROLE", Summary: "Roles: applications, settings and labels for all hosts that match, now and later",
+			Example: "  muster host role create web -q label.role:web --install nginx\n  muster setting set port 8080 --role web\n" +
+				"  muster host list role:web\n  muster host role create debian -q fact.os:debian --label family=deb",
+			Columns: []Column{{"NAME", "name"}, {"APPLICATIONS", "applications"}, {"LABELS", "labels"}, {"DESCRIPTION", "description"}, {"QUERY", "q"}},
+			Flags: []Flag{
+				descriptionFlag(), {Name: "query", Short: "q", Field: "q", Help: "which hosts: see muster help selectors"},
+				{Name: "install", Field: "applications", Help: "application that the matching hosts get; may be repeated, and replaces the former ones", List: true},
+				{Name: "label", Field: "labels", Help: "KEY=VALUE that the matching hosts get; may be repeated, and replaces the former labels", List: true},
+			},
+			Waits: true,
+		},
+	}
+}

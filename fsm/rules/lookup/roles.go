@@ -1,0 +1,30 @@
+package lookup
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Membership returns the membership of a host, which is empty if it has no role. Do not change its lists.
+func Membership(r state.Reader, hostID string) model.MembershipRow {
+	if m, ok := state.Get[model.MembershipRow](r, hostID); ok {
+		return *m
+	}
+	return model.MembershipRow{}
+}
+
+// Roles returns the roles with some ids, by name. It includes those that are being deleted.
+func Roles(r state.Reader, ids []string) []*model.RoleRow {
+	var roles []*model.RoleRow
+	for _, id := range ids {
+		if role, ok := state.Get[model.RoleRow](r, id); ok {
+			roles = append(roles, role)
+		}
+	}
+	return SortedByName(roles, func(role *model.RoleRow) string { return role.Name })
+}
+
+// AssignedRoles returns the roles of an organization that give applications or settings, by name.
+func AssignedRoles(r state.Reader, orgID string) []*model.RoleRow {
+	return Roles(r, state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID)))
+}

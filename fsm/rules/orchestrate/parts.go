@@ -1,0 +1,99 @@
+package orchestrate
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/jsonschema"
+)
+
+// storeInlineContents moves the contents in the document of an application to where uploads are. They must have been validated.
+func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
+	for i := range a.Document.Files {
+		f := &a.Document.Files[i]
+		if f.Content == nil {
+			continue
+		}
+		st := a.Files[f.Name]
+		if content := []byte(*f.Content); st.Content != state.Digest(content) {
+			if st.Content, err = state.PutContent(tx, a.OrgID, content); err != nil {
+				return err
+			}
+			st.Version++
+		}
+		a.Files[f.Name], f.Content = st, nil
+	}
+	return nil
+}
+
+// carryParts prepares the files and parameters of doc to replace those of an application: it counts their versions, puts back masked
+// defaults, and checks what changed. Error: Invalid.
+func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) error {
+	old := map[string]model.File{}
+	for _, f := range a.Document.Files {
+		old[f.Name] = f
+	}
+	for _, f := range doc.Files {
+		was, had := old[f.Name]
+		inline := f.Content != nil
+		if f.Content = nil; !had || sameJSON(model.ToJSON(was), model.ToJSON(f)) {
+			continue
+		}
+		st := a.Files[f.Name]
+		st.Version++
+		a.Files[f.Name] = st
+		if !inline { // its delimiter may be new
+			if err := plan.CheckTemplate(tx, a.OrgID, &f, contentOf(tx, a.OrgID, st)); err != nil {
+				return err
+			}
+		}
+	}
+	// The files of a page have consecutive numbers.
+	if !slices.IsSortedFunc(doc.Files, func(f, g model.File) int { return position(a, f) - position(a, g) }) {
+		renumberFiles(a, doc.Files)
+	}
+	return carryParameters(a, doc)
+}
+
+// position returns the number of a file. New ones come last.
+func position(a *model.ApplicationRow, f model.File) int {
+	if st, ok := a.Files[f.Name]; ok {
+		return st.Number
+	}
+	return a.LastFile + 1
+}
+
+// renumberFiles gives files new numbers in their order, if there are enough of them for pages.
+func renumberFiles(a *model.ApplicationRow, files []model.File) {
+	if len(files) <= pageSize {
+		return
+	}
+	for _, f := range files {
+		st := a.Files[f.Name]
+		a.LastFile++
+		st.Number, st.Version = a.LastFile, max(st.Version, 1)
+		a.Files[f.Name] = st
+	}
+}
+
+func carryParameters(a *model.ApplicationRow, doc *model.Application) error {
+	var checker jsonschema.Checker
+	for i := range doc.Parameters {
+		p := &doc.Parameters[i]
+		p.Version = 1
+		if old := a.Document.Parameter(p.Key); old != nil {
+			if err := keepSecretDefault(p, old, true); err != nil {
+				return err
+			}
+			if p.Version = old.Version; !sameJSON(model.ToJSON(p), model.ToJSON(old)) {
+				p.Version++
+			}
+		}
+		if err := checkParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
+			return err
+		}
+	}
+	return nil
+}

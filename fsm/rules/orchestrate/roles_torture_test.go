@@ -1,0 +1,31 @@
+//go:build torture
+
+package orchestrate_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+)
+
+func TestTenThousandHostsInTwentyRolesAreListedInTime(t *testing.T) {
+	const budget = 100 * time.Millisecond
+	s, index := roleFleet(t, 10_000), &fleet.Index{}
+	index.Get(s.DB.Local(), s.Org)
+	s.expectOnlyHostIsPlanned()
+	fastest := time.Hour
+	for _, labels := range []string{`"role": "r2"`, `"role": "r3"`, `"role": "r4"`} {
+		s.Do(s.label("h0", labels))
+		began := time.Now()
+		selection, err := index.Get(s.DB.Local(), s.Org).Select("role:r1", fleet.FullAccess())
+		s.Must(err)
+		selection.SortByName()
+		if fastest = min(fastest, time.Since(began)); len(selection.Hosts) != 500 {
+			t.Errorf("the role has %d hosts, want 500", len(selection.Hosts))
+		}
+	}
+	if t.Log("the list took", fastest); fastest > budget {
+		t.Errorf("that is more than %s", budget)
+	}
+}

@@ -1,0 +1,331 @@
+package plan
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/jsonschema"
+)
+
+// maxCachedResources is how many resources the cached expansions of one application have together.
+const maxCachedResources = 2 * model.MaxFiles
+
+// compiled is what the hosts of an application of format 2 share.
+type compiled struct {
+	templates map[string]parsed             // of fields and defaults, by text
+	uses      freemarker.Uses               // of these, and the keys of parameters
+	defaults  map[string]freemarker.Uses    // by key, of the defaults that are templates
+	schemas   map[string]*jsonschema.Schema // by key
+	text      string                        // the templates that read facts
+
+	mu        sync.Mutex
+	results   map[string]expansion // by the values that they depend on
+	resources int                  // in results
+}
+
+// expansion is the result of expanding an application.
+type expansion struct {
+	app *model.ApplicationRow
+	err error
+}
+
+// compiledKey is the cache key of compiled.
+type compiledKey indexKey
+
+// compile parses the templates of an application of format 2, once for each version of its row.
+func compile(r state.Reader, app *model.ApplicationRow) *compiled {
+	key := compiledKey{app, app.Version}
+	if app.Derived == nil {
+		return state.Cached(r, key, func() *compiled { return newCompiled(r, app) })
+	}
+	c, ok := app.Derived.Load(key)
+	if !ok {
+		c, _ = app.Derived.LoadOrStore(key, newCompiled(r, app))
+	}
+	return c.(*compiled)
+}
+
+func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
+	state.Admit(r, app.OrgID)
+	c := &compiled{
+		templates: map[string]parsed{}, uses: freemarker.Uses{Names: map[string]bool{}}, defaults: map[string]freemarker.Uses{},
+		schemas: map[string]*jsonschema.Schema{}, results: map[string]expansion{},
+	}
+	var readFacts []string
+	add := func(text string) (uses freemarker.Uses) {
+		p, had := c.templates[text]
+		if !had {
+			p.template, p.err = parseField(text)
+			c.templates[text] = p
+		}
+		if p.err == nil {
+			uses = p.template.Uses()
+		}
+		if c.uses = addUses(c.uses, uses); uses.Names[FactsVariable] {
+			readFacts = append(readFacts, text)
+		}
+		return uses
+	}
+	for _, t := range app.Document.FieldTemplates() {
+		add(t.Text)
+	}
+	for _, p := range app.Document.Parameters {
+		for _, text := range model.TemplatesIn(p.Value) {
+			c.defaults[p.Key] = addUses(c.defaults[p.Key], add(text))
+		}
+		if s, err := jsonschema.Compile(p.Schema); err == nil && len(p.Schema) > 0 {
+			c.schemas[p.Key], c.uses.Names[p.Key] = s, true
+		}
+	}
+	for key := range c.defaults {
+		c.uses.Names[key] = true
+	}
+	c.text = strings.Join(readFacts, "\n")
+	return c
+}
+
+// clock matches the special variable with the current time.
+var clock = regexp.MustCompile(`(^|[^\w)\]])\.now\b`)
+
+func parseField(text string) (*freemarker.Template, error) {
+	if clock.MatchString(text) {
+		return nil, errors.New("only contents may read the time: remove .now")
+	}
+	return freemarker.Parse("field", text, freemarker.Options{Limits: freemarker.Limits{Output: 1 << 20, Steps: 500_000, Work: 16 << 20}})
+}
+
+// addUses adds more to the uses in to, which it may change.
+func addUses(to, more freemarker.Uses) freemarker.Uses {
+	if to.Names == nil {
+		to.Names = map[string]bool{}
+	}
+	maps.Copy(to.Names, more.Names)
+	to.Any = to.Any || more.Any
+	return to
+}
+
+// template returns a template of a field or default. Only an address that Expand has made is parsed anew.
+func (c *compiled) template(text string) (*freemarker.Template, error) {
+	if p, ok := c.templates[text]; ok {
+		return p.template, p.err
+	}
+	return parseField(text)
+}
+
+// usesIn returns the variables that the templates in a JSON value may read.
+func (c *compiled) usesIn(value json.RawMessage) (uses freemarker.Uses) {
+	for _, text := range model.TemplatesIn(value) {
+		if t, err := c.template(text); err == nil {
+			uses = addUses(uses, t.Uses())
+		}
+	}
+	return uses
+}
+
+// withDependents returns keys, and the parameters whose defaults may read one of them, directly or through others.
+func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []string {
+	if !app.Document.IsTemplate() {
+		return keys
+	}
+	c, keys := compile(r, app), slices.Clone(keys)
+	for _, p := range app.Document.Parameters {
+		if uses, ok := c.defaults[p.Key]; ok && !slices.Contains(keys, p.Key) && slices.ContainsFunc(keys, uses.Reads) {
+			keys = append(keys, p.Key)
+		}
+	}
+	return keys
+}
+
+// CheckApplication returns Invalid if a template in the document of an application has a mistake. Inline contents count, stored ones do not.
+func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
+	doc := &app.Document
+	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
+		return err
+	}
+	c := newCompiled(r, app)
+	for _, t := range doc.FieldTemplates() {
+		if _, err := c.template(t.Text); err != nil {
+			return model.Errorf(model.Invalid, "%s: %v", t.Place, err)
+		}
+	}
+	for i, p := range doc.Parameters {
+		for _, text := range model.TemplatesIn(p.Value) {
+			if _, err := c.template(text); err != nil {
+				return model.Errorf(model.Invalid, "parameters[%d].value: %v", i, err)
+			}
+		}
+		for _, later := range doc.Parameters[i:] {
+			if c.defaults[p.Key].Names[later.Key] {
+				return model.Errorf(model.Invalid, "parameters[%d].value: it reads %q, but may read only earlier parameters: change their order", i, later.Key)
+			}
+		}
+	}
+	for i := range doc.Files {
+		if f := &doc.Files[i]; f.Content != nil {
+			if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
+				return model.Errorf(model.Invalid, "files[%d].content: %v", i, err)
+			}
+		}
+	}
+	return nil
+}
+
+// Expansion returns the application of a context as its host has it: one of format 2 is expanded. If that fails, it returns the application
+// without resources and an Invalid error that names application, field and host. The row is nil if the application was deleted. Do not change it.
+func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, error) {
+	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
+	if !ok || !app.Document.IsTemplate() {
+		return app, nil
+	}
+	host, ok := state.Get[model.HostRow](r, ctx.HostID)
+	if !ok {
+		return app.Unexpanded(), nil
+	}
+	return expandFor(r, host, app, listedChain(r, lookup.OwnerOf(ctx)), SeeAll)
+}
+
+// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares nothing. It returns false if the
+// application was deleted.
+func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
+	app, _ := Expansion(r, ctx) // the planner reports it
+	return app, app != nil
+}
+
+// Installed is lookup.ContextByName with the Expansion of the application. Errors: NotFound, Invalid.
+func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
+	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
+	if err != nil {
+		return nil, nil, err
+	}
+	app, err := Expansion(r, ctx)
+	return ctx, app, err
+}
+
+// expandFor expands an application with the settings of a chain. Secrets, and what see hides, are masks.
+func expandFor(r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See) (*model.ApplicationRow, error) {
+	chain.Templated = app
+	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
+	c, facts := compile(r, app), re.facts(host)
+	key := c.key(r, host, app, vars, facts)
+	c.mu.Lock()
+	x, ok := c.results[key]
+	c.mu.Unlock()
+	if !ok {
+		re.load(host, vars)
+		x.app, x.err = c.expand(re, app, vars, facts)
+		if !errors.Is(x.err, context.DeadlineExceeded) {
+			c.store(key, x)
+		}
+	}
+	if x.err == nil {
+		return x.app, nil
+	}
+	failure, ok := errors.AsType[*model.ExpansionError](x.err)
+	if !ok || failure.Part == "" {
+		return app.Unexpanded(), model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, x.err)
+	}
+	return app.Unexpanded(), model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, failure.Part, host.Name, failure.Err)
+}
+
+// key returns a digest of all that an expansion may depend on.
+func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.ApplicationRow, vars, facts variables) string {
+	var b []byte
+	for _, name := range slices.Sorted(maps.Keys(vars)) {
+		if c.uses.Reads(name) {
+			b = fmt.Appendf(b, "%q=%s\n", name, vars[name])
+		}
+	}
+	// Hosts differ in some fact, so only those count that the templates name, if they name all that they read.
+	named := !c.uses.Any && strings.Count(c.text, FactsVariable) == strings.Count(c.text, FactsVariable+".") && !strings.Contains(c.text, `\`)
+	for _, name := range slices.Sorted(maps.Keys(facts)) {
+		if !named || strings.Contains(c.text, FactsVariable+"."+name) || len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion") {
+			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
+		}
+	}
+	if c.uses.Reads(HostVariable) {
+		b = fmt.Appendf(b, "%s %q %q", host.ID, lookup.Path(r, host), host.Description)
+	}
+	return state.Digest(b)
+}
+
+func (c *compiled) store(key string, x expansion) {
+	size := 16
+	if x.app != nil {
+		size += len(x.app.Document.Resources())
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.resources += size; c.resources > maxCachedResources {
+		clear(c.results)
+		c.resources = size
+	}
+	c.results[key] = x
+}
+
+// expand checks the host and the values of the parameters, and expands the application.
+func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts variables) (*model.ApplicationRow, error) {
+	if err := checkCompatibility(app.Document.Compatibility, textOf(facts["os"]), textOf(facts["osVersion"])); err != nil {
+		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
+	}
+	if re.err != nil {
+		return nil, re.err
+	}
+	var checker jsonschema.Checker
+	for _, p := range app.Document.Parameters {
+		if s, value := c.schemas[p.Key], vars[p.Key]; s != nil && !strings.Contains(string(value), model.MaskText) {
+			if err := checker.Check(s, value); err != nil {
+				return nil, &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("the value does not match the schema: %w", err)}
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), freemarker.MaxTime)
+	defer cancel()
+	return app.Expand(func(text string, item json.RawMessage) (json.RawMessage, error) {
+		t, err := c.template(text)
+		if err == nil {
+			err = ctx.Err()
+		}
+		if err != nil {
+			return nil, err
+		}
+		data := re.data
+		if item != nil {
+			value, err := freemarker.DecodeJSON(item)
+			if err != nil {
+				return nil, err
+			}
+			data = data.With(itemVariable, value)
+		}
+		value, _, err := t.Evaluate(ctx, data)
+		return value, err
+	})
+}
+
+// checkCompatibility returns an error unless the list is empty or has the system. Version 9 stands for 9.4, too.
+func checkCompatibility(list []model.Compatibility, system, version string) error {
+	var names []string
+	for _, c := range list {
+		if strings.EqualFold(c.Type, system) && (c.Version == "" || strings.HasPrefix(version+".", c.Version+".")) {
+			return nil
+		}
+		names = append(names, strings.TrimSpace(c.Type+" "+c.Version))
+	}
+	switch {
+	case len(list) == 0:
+		return nil
+	case system == "":
+		return errors.New("the host has not reported its operating system yet")
+	}
+	return fmt.Errorf("the host has %.40s %.40s, but the application is made for %s: add the system to the list if it works there", system, version, strings.Join(names, ", "))
+}

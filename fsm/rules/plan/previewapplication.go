@@ -1,0 +1,107 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// maxPreviewBytes is how many bytes of contents PreviewApplication renders.
+const maxPreviewBytes = 4 << 20
+
+// PreviewApplication returns an application as a host would get it, installed or not: expanded, with the values of its parameters, and
+// with rendered contents and attributes. draft, if not nil, replaces the stored document; its files without a content have the stored one.
+// Secrets, and what see hides, are masks. Errors: NotFound, Invalid, TooLarge.
+func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft *model.Application, see See) (model.Application, error) {
+	app, err := draftRow(r, host.OrgID, name, draft)
+	if err != nil {
+		return model.Application{}, err
+	}
+	owner := lookup.OwnerOf(host)
+	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
+		owner = lookup.OwnerOf(ctx)
+	}
+	chain, expanded := listedChain(r, owner), app
+	if chain.Templated = app; app.Document.IsTemplate() {
+		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
+			return model.Application{}, err
+		}
+	}
+	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
+	re.load(host, vars)
+	doc := expanded.Document
+	doc.Files, doc.Entries, doc.Parameters = slices.Clone(doc.Files), slices.Clone(doc.Entries), slices.Clone(doc.Parameters)
+	for i := range doc.Parameters {
+		doc.Parameters[i].Value = vars[doc.Parameters[i].Key]
+	}
+	size := 0
+	for i := range doc.Files {
+		f := &doc.Files[i]
+		if err := re.inlineContent(expanded, f); err != nil {
+			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, f.Name, host.Name, err)
+		}
+		if size += len(*cmp.Or(f.Content, new(string))); size > maxPreviewBytes {
+			return doc, model.Errorf(model.TooLarge, "the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
+		}
+	}
+	for i := range doc.Entries {
+		e := &doc.Entries[i]
+		want, _ := collection.ParseObject(e.Attributes) // Validate has checked them
+		if _, _, err := re.entry(e, want); err != nil {
+			return doc, model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, e.Label(), host.Name, err)
+		}
+		e.Attributes = model.ToJSON(want)
+	}
+	return doc, nil
+}
+
+// draftRow returns the stored application with a name, or a row for a draft that no store has.
+func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*model.ApplicationRow, error) {
+	if draft == nil {
+		return lookup.ByName[model.ApplicationRow](r, orgID, name)
+	}
+	app := &model.ApplicationRow{Document: *draft, Derived: &sync.Map{}}
+	app.Object, app.Files = model.NewObject(orgID, orgID, draft.Name), map[string]model.FileState{}
+	if stored, err := lookup.ByName[model.ApplicationRow](r, orgID, cmp.Or(name, draft.Name)); err == nil {
+		app.ID = stored.ID
+		maps.Copy(app.Files, stored.Files)
+	}
+	for _, f := range draft.Files {
+		if f.Content != nil {
+			app.Files[f.Name] = model.FileState{Content: state.Digest([]byte(*f.Content))}
+		}
+	}
+	if err := app.Check(); err != nil {
+		return nil, err
+	}
+	return app, CheckApplication(r, app)
+}
+
+// inlineContent sets the content of a file to its rendering, or to nil if it is binary.
+func (re *Renderer) inlineContent(app *model.ApplicationRow, f *model.File) error {
+	if f.Content == nil {
+		content, _, err := re.file(app, f)
+		if isText(content) && app.Files[f.Name].Content != "" {
+			f.Content = new(string(content))
+		}
+		return err
+	}
+	if f.Verbatim() {
+		return nil
+	}
+	t, err := parseTemplate(f, []byte(*f.Content))
+	if err != nil {
+		return err
+	}
+	re.bound = model.BindingOf(f)
+	text, _, err := re.render(context.Background(), t)
+	f.Content = &text
+	return err
+}

@@ -1,0 +1,200 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+// Reaction is an action of a handler that follows resources.
+type Reaction struct {
+	// Handles names the notification that makes the action due. It is the same in all changes, so that a later one can make up for it.
+	Handles string
+	// Collection, Resource and Action say what the agent does after a correction, which never starts a service.
+	Collection, Resource, Action string
+	Risky                        *model.Risky
+
+	handler *model.Handler
+	do      model.Action
+}
+
+// Reactions is what the handlers of an expanded application do when its resources change on a machine.
+type Reactions struct {
+	All []Reaction // in order, each once
+
+	doc      *model.Application
+	notifies map[string][]string // by address; a handler may be left without actions
+}
+
+// ReactionsOf returns the reactions of an expanded application. Only format 2 has any.
+func ReactionsOf(doc *model.Application) Reactions {
+	out, at := Reactions{doc: doc, notifies: map[string][]string{}}, map[string]int{}
+	for i := range doc.Handlers {
+		h := &doc.Handlers[i]
+		if doc.Format != model.Format2 || !h.FollowsResources() {
+			continue
+		}
+		var keys []string
+		for _, do := range h.Do {
+			x, ok := reactionOf(doc, h, do)
+			if !ok {
+				continue
+			}
+			keys = append(keys, x.Handles)
+			if n, twice := at[x.Handles]; twice && out.All[n].Risky != nil {
+				x = out.All[n]
+			}
+			at[x.Handles], out.All = len(out.All), append(out.All, x)
+		}
+		for _, on := range h.On {
+			if model.IsAddress(on) {
+				out.notifies[on] = append(out.notifies[on], keys...)
+			}
+		}
+	}
+	all := out.All[:0]
+	for n, x := range out.All { // a repeated action takes its last position, so that it follows all that precedes it in a handler
+		if at[x.Handles] == n {
+			all = append(all, x)
+		}
+	}
+	out.All = all
+	return out
+}
+
+// reactionOf returns false for a file of a tree that was not uploaded.
+func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reaction, bool) {
+	x := Reaction{Handles: do.Action + " " + do.Resource + " of " + doc.Name, Action: "run", handler: h, do: do}
+	var target model.Resource
+	switch kind, name, _ := do.Target(); {
+	case kind == "service" && doc.Service(name) != nil: // applications share a service
+		target, x.Collection, x.Action, x.Handles = doc.Service(name), model.TypeServices, ifRunning+do.Action, do.Action+" "+do.Resource
+	case kind == "resource" && doc.Entry(name) != nil:
+		target, x.Collection = doc.Entry(name), collection.Commands
+	case kind == "file" && doc.File(name) != nil:
+		target, x.Collection = doc.File(name), collectionExecutables
+	default:
+		return x, false
+	}
+	x.Resource, x.Risky = target.Ref().Key, inheritRisky(h.Risky, RiskyOf(doc, target))
+	return x, true
+}
+
+// lookup returns the notifications of a resource, and whether a handler names it.
+func (x Reactions) lookup(ref model.ResourceRef) (keys []string, named bool) {
+	if len(x.notifies) == 0 {
+		return nil, false
+	}
+	for _, address := range x.doc.Addresses(ref) {
+		more, ok := x.notifies[address]
+		keys, named = append(keys, more...), named || ok
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys), named
+}
+
+// Notified returns the notifications that become due when a resource changes.
+func (x Reactions) Notified(ref model.ResourceRef) []string {
+	keys, _ := x.lookup(ref)
+	return keys
+}
+
+// Restarts reports whether the services of the application restart when a resource changes. A handler that names the resource decides
+// instead, unless an entry states restart.
+func (x Reactions) Restarts(r model.Resource) bool {
+	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || ok && e.Restart != nil {
+		return RestartsServices(r)
+	}
+	_, named := x.lookup(r.Ref())
+	return !named && RestartsServices(r)
+}
+
+// reacting is an application on the planner's host with its reactions.
+type reacting struct {
+	Reactions
+	ctx *model.ContextRow
+	app *model.ApplicationRow
+	// reapplied has the resources that a user asked for. Their drift may be an action that failed after a correction.
+	reapplied map[resourceKey]bool
+}
+
+// reactions returns those of the current application.
+func (p *planner) reactions() reacting {
+	if p.app == nil || p.app.Document.Format != model.Format2 { // a host may have no application
+		return reacting{}
+	}
+	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.ctx.ID == p.ctx.ID })
+	if at < 0 {
+		at, p.reacting = len(p.reacting), append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.ctx, p.app, map[resourceKey]bool{}})
+	}
+	return p.reacting[at]
+}
+
+// notify adds the notifications of a resource of the current application to its task.
+func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
+	if keys := p.reactions().Notified(ref); len(keys) > 0 {
+		t.Notifies = slices.Compact(slices.Sorted(slices.Values(append(keys, t.Notifies...))))
+	}
+}
+
+// reapply is apply for a resource that a user asks for.
+func (p *planner) reapply(r model.Resource) {
+	p.apply(r)
+	if x := p.reactions(); x.reapplied != nil {
+		x.reapplied[resourceKey{r.Ref().Type, r.Ref().Key}] = true
+	}
+}
+
+// addReactions ends a draft with the actions that its tasks may make due, or that a failed change has left due. The agent runs only those
+// that are.
+func (p *planner) addReactions() {
+	p.reactions()
+	ctx, app := p.ctx, p.app
+	for _, x := range p.reacting {
+		p.ctx, p.app = x.ctx, x.app
+		p.addReactionsOf(func(Reaction) bool { return true })
+	}
+	p.ctx, p.app = ctx, app
+}
+
+// addReactionsOf is addReactions for some reactions of the current application.
+func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
+	own := p.reactions()
+	if len(own.All) == 0 || len(p.draft.Tasks) == 0 {
+		return
+	}
+	due := p.leftDue()
+	for i := range p.draft.Tasks {
+		for _, key := range p.draft.Tasks[i].Notifies {
+			due[key] = true
+		}
+	}
+	for _, x := range own.All {
+		subject := resourceKey{x.Collection, x.Resource}
+		if x.Collection == collectionExecutables {
+			subject.collection = model.TypeFiles
+		}
+		if wanted(x) && (due[x.Handles] || own.reapplied[subject]) {
+			p.action(x.handler, x.do, func(t *model.Task) {
+				t.Handles, t.IfNotified = x.Handles, true
+				t.Description += ", if a resource of its handler has changed"
+			})
+		}
+	}
+}
+
+// leftDue returns the notifications whose actions have failed or were skipped.
+func (p *planner) leftDue() map[string]bool {
+	due := map[string]bool{}
+	if len(state.Keys[model.Change](p.r, model.FailedChangesOf(p.host.ID))) == 0 {
+		return due
+	}
+	if instance, ok := state.Get[model.InstanceRow](p.r, p.host.ID); ok {
+		for _, f := range Failures(p.r, instance) {
+			due[f.handles] = true
+		}
+	}
+	return due
+}

@@ -1,0 +1,79 @@
+package plan_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+)
+
+const reactingNginx = `{"format": 2, "name": "nginx",
+	"parameters": [{"key": "workers", "value": 1}, {"key": "sites", "value": ["a"]}],
+	"files": [{"name": "main", "path": "/main", "content": "${workers}"}, {"name": "site", "each": "${sites}", "path": "/${item}", "content": "x"}],
+	"services": [{"name": "nginx", "enabled": true}],
+	"handlers": [{"on": ["file://site"], "do": [{"action": "reload", "resource": "service://nginx"}]}]}`
+
+// expectAfter changes a setting, compares the change that follows, and finishes it.
+func (w adapting) expectAfter(key, value, want string) {
+	w.T.Helper()
+	w.Finish(w.HostID)
+	w.Set(w.At, rulestest.PlainSetting(key, value))
+	if got := w.Steps(w.HostID); got != want {
+		w.T.Errorf("%s = %s:\n got %s\nwant %s", key, value, got, want)
+	}
+}
+
+func TestAddedAndRemovedSitesReloadWithoutRestart(t *testing.T) {
+	t.Parallel()
+	const reload = "act services nginx reload if notified"
+	w := newAdapting(t, reactingNginx)
+	if got := w.Steps(w.HostID); got != "apply files /main, apply files /a, apply services nginx restart[0], "+reload {
+		t.Errorf("installation: %s", got)
+	}
+	w.expectAfter("sites", `["a", "b"]`, "apply files /b, "+reload)
+	w.expectAfter("sites", `["b", "a"]`, "")
+	w.expectAfter("sites", `["b"]`, "release files /a, "+reload)
+	w.expectAfter("workers", `2`, "apply files /main, apply services nginx restart[0]")
+}
+
+func TestChangedSettingRestartsServicesOnlyInFormat2(t *testing.T) {
+	t.Parallel()
+	for format, restart := range map[string]string{"1": "", "2": ", apply services postgresql restart[0]"} {
+		w := newAdapting(t, `{"format": `+format+`, "name": "db", "parameters": [{"name": "n", "key": "n", "value": 100}],
+			"services": [{"name": "postgresql", "enabled": true}],
+			"resources": [{"collection": "ini", "name": "n", "attributes": {"path": "/db.conf", "key": "max_connections", "value": "${n}"}}]}`)
+		w.expectAfter("n", "200", "apply ini /db.conf##max_connections"+restart)
+	}
+}
+
+func TestHandlerOfSettingAndResourceRunsOnceAndAlways(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, strings.Replace(reactingNginx, `["file://site"]`, `["file://site", "file://main", "workers"]`, 1))
+	w.expectAfter("workers", `2`, "apply files /main, act services nginx reload")
+	always := w.Open(w.HostID)[0].Tasks
+	w.expectAfter("sites", `["a", "b"]`, "apply files /b, act services nginx reload if notified")
+	if got := rulestest.TaskLine(t, plan.MergeTasks(always, w.Open(w.HostID)[0].Tasks)); got != "apply files /main, apply files /b, act services nginx reload" {
+		t.Errorf("merged: %s", got)
+	}
+}
+
+func TestPlacedAndAbsentResourcesKeepTheirOrderWhenMerged(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, `{"format": 2, "name": "a", "packages": [{"name": "p"}], "services": [{"name": "s"}],
+		"groups": [{"name": "old", "ensure": "absent"}, {"name": "new"}], "users": [{"name": "old", "ensure": "absent", "password": "x"}],
+		"directories": [{"name": "o", "path": "/o", "ensure": "absent"}, {"name": "i", "path": "/o/i", "ensure": "absent"},
+			{"name": "e", "path": "/e", "place": "before-packages"}],
+		"files": [{"name": "l", "path": "/late", "keepContent": true, "place": "after-services"}, {"name": "f", "path": "/o/i/f", "ensure": "absent"},
+			{"name": "e", "path": "/e/f", "content": "", "place": "before-packages"}],
+		"resources": [{"collection": "links", "name": "l", "place": "before-packages", "attributes": {"path": "/l", "target": "e"}}]}`)
+	const want = "groups new, users old, groups old, directories /e, files /e/f, links /l, packages p, files /o/i/f, directories /o/i, directories /o, " +
+		"services s restart[4 5 7], files /late"
+	tasks := w.Open(w.HostID)[0].Tasks
+	for _, list := range [][]model.Task{tasks, plan.MergeTasks(tasks)} {
+		if got := strings.ReplaceAll(rulestest.TaskLine(t, list), "apply ", ""); got != want {
+			t.Errorf("\n got %s\nwant %s", got, want)
+		}
+	}
+}

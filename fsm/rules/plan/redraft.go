@@ -1,0 +1,243 @@
+package plan
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// collectionApplications is the collection of the task that reports a failed expansion. The agent only returns its error.
+const collectionApplications = "applications"
+
+// failureTask returns the task that reports why the current application cannot be planned.
+func (p *planner) failureTask(err error) model.Task {
+	t := p.task(model.ResourceRef{Type: collectionApplications, Key: p.app.Name, Name: p.app.Name}, VerbApply, "Expand application "+p.app.Name)
+	t.Fail = err.Error()
+	return t
+}
+
+// failure returns a draft that only fails, so that nothing of the application is changed or released.
+func (p *planner) failure(description string, err error) Draft {
+	return Draft{Description: description, Tasks: []model.Task{p.failureTask(err)}}
+}
+
+// edit is the cause of a difference between two states of an application on a host.
+type edit struct {
+	was, is     *planner
+	description string
+	keys        []string // variables whose values may differ
+	force       bool     // apply all that reads them
+	all         bool     // apply everything
+	byMachine   bool     // no person wrote it: nothing owed is added, and it tells nobody about secrets
+}
+
+// draft plans the differences, then the handlers of the changed keys.
+func (e edit) draft() Draft {
+	p := e.is
+	if p.failed != nil {
+		return p.failure(e.description, p.failed)
+	}
+	p.lost = e.was.failed != nil
+	o := &owed{}
+	if !e.byMachine || p.lost {
+		o = p.listOwed(&e.was.app.Document, false)
+	}
+	keys := withDependents(p.r, p.described, e.keys)
+	var before Draft
+	var same map[model.ResourceRef]bool
+	if !p.lost && !e.all { // after a failed expansion the machine may have anything
+		same = e.unchangedFiles(keys, o)
+		before = e.was.applyExcept(same)
+	}
+	is := p.applyExcept(same)
+	e.markForced(&before, &is, keys)
+	is.Description = e.description
+	p.difference(&e.was.app.Document, o, before, is)
+	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) || !e.changes(key) })
+	if e.was.failed != nil && !p.reachedMachine() {
+		handled = []string{"_install"}
+	}
+	p.handlers(handled...)
+	p.addReactions()
+	return p.draft
+}
+
+// changes reports whether the value of a key that may differ does. One that is computed from a secret counts as changed.
+func (e edit) changes(key string) bool {
+	if slices.Contains(e.keys, key) || e.was.failed != nil {
+		return true
+	}
+	was, is := e.was.renderer(), e.is.renderer()
+	return !bytes.Equal(was.defaults[key], is.defaults[key]) || !e.byMachine && len(SecretOwners(is.derived[key])) > 0
+}
+
+// unchangedFiles returns the files that have the same description and template as before, and read none of the keys. They are not rendered,
+// so that the upload of one file does not render thousands.
+func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool {
+	was, is := e.was.app, e.is.app
+	if was.Document.Format != is.Document.Format {
+		return nil
+	}
+	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
+	for _, f := range was.Document.AllFiles() {
+		old[f.Name] = f
+	}
+	for _, f := range is.Document.AllFiles() {
+		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && !o.mayInclude(f.Ref()) &&
+			(len(keys) == 0 || !slices.ContainsFunc(keys, e.is.uses(f).Reads)) && reflect.DeepEqual(old[f.Name], f)
+	}
+	return same
+}
+
+// markForced makes the earlier tasks of resources differ that must be applied whatever they render as. These include the ones that read
+// secrets and a changed key or list: whether they differ would tell the writer something about the secrets.
+func (e edit) markForced(before, is *Draft, keys []string) {
+	if e.byMachine || !e.force && len(before.Secrets)+len(is.Secrets) == 0 {
+		return
+	}
+	secret, each := map[resourceKey]bool{}, map[model.ResourceRef]string{}
+	for _, t := range slices.Concat(before.Tasks, is.Tasks) {
+		secret[keyOfTask(&t)] = secret[keyOfTask(&t)] || t.Secret
+	}
+	for _, res := range e.was.app.Document.Resources() {
+		each[res.Ref()] = model.BindingOf(res).Each
+	}
+	forced := map[resourceKey]bool{}
+	for _, res := range e.is.app.Document.Resources() {
+		if key := (resourceKey{res.Ref().Type, res.Ref().Key}); e.force || secret[key] {
+			forced[key] = each[res.Ref()] != model.BindingOf(res).Each || len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads)
+		}
+	}
+	for i := range before.Tasks {
+		if t := &before.Tasks[i]; t.Verb == VerbApply && forced[keyOfTask(t)] {
+			t.Fail = "forced"
+		}
+	}
+}
+
+// reachedMachine reports whether a resource of the current application was applied, or is about to be.
+func (p *planner) reachedMachine() bool {
+	for _, t := range appliedTo(p.r, p.host.ID) {
+		if p.owns(t) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), func(c *model.Change) bool {
+		return len(p.ownTasks(lookup.WithTasks(p.r, c))) > 0
+	})
+}
+
+// changedDefaults returns the keys of parameters whose effective values differ between two planners.
+func changedDefaults(was, is *planner) (keys []string) {
+	old, current := was.app.Document.Parameters, is.app.Document.Parameters
+	if reflect.DeepEqual(old, current) {
+		return nil
+	}
+	from, to := listedChain(was.r, lookup.OwnerOf(was.ctx)), listedChain(is.r, lookup.OwnerOf(is.ctx))
+	for _, p := range slices.Concat(old, current) {
+		if !slices.Contains(keys, p.Key) && valueAt(was.r, from, p.Key) != valueAt(is.r, to, p.Key) {
+			keys = append(keys, p.Key)
+		}
+	}
+	return keys
+}
+
+// templateDraft is settingsDraft for an application of format 2, whose settings may also add and release resources.
+func (s *Scope) templateDraft(was, is *planner, keys []string) Draft {
+	description := "Update resources of application " + is.app.Name + ": " + strings.Join(keys, ", ") + " changed"
+	d := edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
+	// The state before a deferred plan includes later writes, so the machine may have yet another state.
+	d.Compare = s.Write.Sequence > 0 && len(d.Tasks) == 0 || is.holdsFacts()
+	return d
+}
+
+// holdsFacts reports whether the current application keeps earlier facts. An edit may have removed the reason.
+func (p *planner) holdsFacts() bool { return heldFacts(p.r, p.ctx) != "" }
+
+// heldFacts returns why a context keeps earlier facts, or "".
+func heldFacts(r state.Reader, ctx *model.ContextRow) string {
+	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
+		return row.Held[ctx.ID].Why
+	}
+	return ""
+}
+
+// FactsDraft plans what changed facts mean for a context. If they would release a resource, or make the expansion fail, it returns the
+// reason instead: a machine must not uninstall anything by what it reports.
+func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
+	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
+	if was == nil || is == nil || is.app.Document.Format != model.Format2 || was.failed != nil && is.failed != nil {
+		return Draft{}, ""
+	}
+	names := strings.Join(changed[:min(len(changed), maxNamed)], ", ")
+	if len(changed) > maxNamed {
+		names += " and more"
+	}
+	if is.failed != nil {
+		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones fail: %v", names, is.failed)
+	}
+	description := "Update resources of application " + is.app.Name + ": facts changed (" + names + ")"
+	d = edit{was: was, is: is, description: description, keys: []string{FactsVariable}, byMachine: true}.draft()
+	if released := firstRelease(&d); released != "" {
+		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host application configure --force", names, released)
+	}
+	return d, ""
+}
+
+// Reapply plans to apply all resources of an application, and to release those that it had only before.
+func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
+	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
+	if was == nil || is == nil {
+		return Draft{}
+	}
+	return edit{was: was, is: is, description: "Apply application " + is.app.Name, keys: []string{FactsVariable}, all: true}.draft()
+}
+
+// firstRelease names a resource that a draft releases, a package if there is one, or returns "".
+func firstRelease(d *Draft) (name string) {
+	for _, t := range d.Tasks {
+		if t.Verb == VerbRelease && (name == "" || t.Collection == model.TypePackages) {
+			name = noun(model.ResourceRef{Type: t.Collection, Key: t.Resource})
+		}
+	}
+	return name
+}
+
+// keptByFailed returns the resources that a machine has got from those other applications of its host that cannot be expanded now.
+func (p *planner) keptByFailed() map[resourceKey]bool {
+	failed := map[string]bool{}
+	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
+		if ctx.ID == p.ctx.ID {
+			continue
+		}
+		if _, err := Expansion(p.r, ctx); err != nil {
+			failed[ctx.AppID] = true
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	kept := map[resourceKey]bool{}
+	if a, ok := state.Get[model.AppliedRow](p.r, p.host.ID); ok {
+		for _, t := range lookup.WithTasks(p.r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks {
+			if failed[t.AppID] && t.Monitor != nil {
+				kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor
+			}
+		}
+	}
+	return kept
+}
+
+// expansionError returns why an application of a host cannot be expanded; nil if it can, or is not installed.
+func expansionError(r state.Reader, hostID, appID string) (err error) {
+	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID)); ok {
+		_, err = Expansion(r, ctx)
+	}
+	return err
+}

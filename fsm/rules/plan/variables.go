@@ -1,0 +1,217 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/freemarker"
+)
+
+// The variables that only format 2 has.
+const (
+	FactsVariable = "_facts"
+	itemVariable  = "item"
+)
+
+// templateOf returns the application of a chain if it has format 2, or nil.
+func (c Chain) templateOf() *model.ApplicationRow {
+	if app, ok := c.Templated.(*model.ApplicationRow); ok && app.Document.IsTemplate() {
+		return app
+	}
+	return nil
+}
+
+// isComputed reports whether the value of a key is a default that is a template.
+func (c Chain) isComputed(r state.Reader, key string) bool {
+	app := c.templateOf()
+	if app == nil {
+		return false
+	}
+	_, ok := compile(r, app).defaults[key]
+	return ok && ActiveSetting(r, c, key) == nil
+}
+
+// FactsDigest returns the digest of the facts with which the application of a context is expanded; with another id, that of the host.
+func FactsDigest(r state.Reader, hostID, contextID string) string {
+	if row, ok := state.Get[model.FactsRow](r, hostID); ok {
+		if held, ok := row.Held[contextID]; ok {
+			return held.Digest
+		}
+		return row.Digest
+	}
+	if d, ok := state.Get[model.DocumentRow](r, model.DocumentKey(hostID, model.DocumentFacts)); ok {
+		return d.Latest.Digest
+	}
+	return ""
+}
+
+// DecodeFacts returns the facts in a content, without those that change with each boot.
+func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessage {
+	facts := variables{}
+	if digest != "" {
+		content, _ := state.Content(r, orgID, digest)
+		_ = json.Unmarshal(content, &facts) // the inventory has validated it
+	}
+	delete(facts, "bootTime")
+	delete(facts, "uptime")
+	if facts == nil {
+		return variables{}
+	}
+	return facts
+}
+
+func (re *Renderer) facts(host *model.HostRow) variables {
+	contextID := ""
+	if len(re.chain.Owners) > 0 {
+		contextID = re.chain.Owners[0].ID
+	}
+	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
+}
+
+// load sets the data of the renderings. For format 2 it adds the facts and the computed defaults, also to vars.
+func (re *Renderer) load(host *model.HostRow, vars variables) {
+	app := re.chain.templateOf()
+	if app != nil {
+		vars[FactsVariable] = model.ToJSON(re.facts(host))
+		re.compiled, re.derived = compile(re.r, app), map[string][]model.Source{}
+	}
+	if re.data, re.err = dataOf(re.r, host, vars); app == nil {
+		return
+	}
+	for _, p := range app.Document.Parameters {
+		template, ok := re.defaults[p.Key]
+		if !ok || re.err != nil {
+			continue
+		}
+		value, read, err := re.evaluateJSON(template)
+		if err != nil && re.see != nil && !re.see.All(read) { // it cannot compute with masks
+			value, err = json.RawMessage(lookup.Mask), nil
+		}
+		var decoded *freemarker.Value
+		if value = asTyped(value, p.Schema); err == nil {
+			decoded, err = freemarker.DecodeJSON(value)
+		}
+		if err != nil {
+			re.err = &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("value: %w", err)}
+		}
+		if re.defaults[p.Key], re.derived[p.Key], re.data = value, read, re.data.With(p.Key, decoded); decoded != nil {
+			vars[p.Key] = value
+		}
+	}
+}
+
+// evaluator returns a function that evaluates templates of fields, and adds their sources to read.
+func (re *Renderer) evaluator(read *[]model.Source) func(string) (json.RawMessage, error) {
+	return func(text string) (json.RawMessage, error) {
+		t, err := re.compiled.template(text)
+		if err != nil {
+			return nil, err
+		}
+		value, sources, err := re.evaluate(t)
+		*read = append(*read, slices.DeleteFunc(sources, func(s model.Source) bool { return slices.Contains(*read, s) })...)
+		return value, err
+	}
+}
+
+func (re *Renderer) evaluateJSON(value json.RawMessage) (_ json.RawMessage, read []model.Source, err error) {
+	value, err = model.EvaluateJSON(value, re.evaluator(&read))
+	return value, read, err
+}
+
+// evaluate is render for a template that gives a value.
+func (re *Renderer) evaluate(t *freemarker.Template) (json.RawMessage, []model.Source, error) {
+	data, read, err := re.scope()
+	if err != nil {
+		return nil, read, err
+	}
+	value, uses, err := t.Evaluate(context.Background(), data)
+	return value, re.sourcesOf(uses), err
+}
+
+// itemList is what an each gives with the data of a Renderer.
+type itemList struct {
+	items []model.Item
+	read  []model.Source
+	err   error
+}
+
+// scope returns the data for the resource that is being rendered: with its item, if it has one. After an error it returns the sources that
+// the error may depend on.
+func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
+	b := re.bound
+	if re.err != nil { // that depends on all settings
+		return nil, re.sourcesOf(freemarker.Uses{Any: true}), re.err
+	}
+	if delete(re.derived, itemVariable); b.Each == "" || re.compiled == nil {
+		return re.data, nil, nil
+	}
+	list, ok := re.items[b.Each]
+	if !ok { // Expand has seen masks in the items
+		re.bound = model.Binding{}
+		list.items, list.err = model.Items(json.RawMessage(b.Each), re.evaluator(&list.read))
+		re.bound, re.items[b.Each] = b, list
+	}
+	if list.err != nil || b.Index >= len(list.items) || len(list.items) != b.Count {
+		return nil, list.read, fmt.Errorf("each: %w", cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
+	}
+	item, err := freemarker.DecodeJSON(list.items[b.Index].Value)
+	re.derived[itemVariable] = list.read
+	return re.data.With(itemVariable, item), list.read, err
+}
+
+// renderer returns the Renderer of the current application.
+func (p *planner) renderer() *Renderer {
+	if p.data == nil {
+		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
+	}
+	return p.data
+}
+
+// withSecrets returns a user with its password, or a repository with its location, evaluated with the values of secrets. It also returns the
+// owners of those that it read.
+func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, error) {
+	b := model.BindingOf(r)
+	if b.Secret == "" {
+		return r, nil, nil
+	}
+	re, read := p.renderer(), []model.Source{}
+	re.bound = b
+	value, err := re.evaluator(&read)(b.Secret)
+	text := textOf(asTyped(value, json.RawMessage(`{"type":"string"}`)))
+	switch r := r.(type) {
+	case *model.UserResource:
+		u := *r
+		u.Password = text
+		return &u, SecretOwners(read), err
+	case *model.Repository:
+		repository := *r
+		repository.Location = text
+		if _, invalid := repository.Source(); err == nil && invalid != nil {
+			return r, SecretOwners(read), errors.New("with its secrets, the location is invalid")
+		}
+		return &repository, SecretOwners(read), err
+	}
+	return r, nil, nil
+}
+
+// Computed returns the settings of a context with the values of those defaults that are templates. These may contain secrets.
+func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
+	p := newPlanner(r, ctx)
+	if p == nil || p.app.Document.Format != model.Format2 {
+		return settings
+	}
+	settings = slices.Clone(settings)
+	for i, s := range settings {
+		if value, ok := p.renderer().defaults[s.Key]; ok {
+			settings[i].Value = value
+		}
+	}
+	return settings
+}

@@ -1,0 +1,38 @@
+//go:build lab
+
+package web
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
+	t.Parallel()
+	m := startMachines(lab.Organization(t, "Roles"))
+	p := m.Open("{O}/roles")
+	p.Click("Add role")
+	p.Fill("Name", "front")
+	p.Fill("Selector", "label.role:web")
+	p.Fill("Applications", "web")
+	submit(p)
+	m.WaitFor("{O}/roles/front", `"applications":["web"]`)
+	m.Do("POST", "{O}/roles/front/settings/", `{"key": "port", "value": 8080}`)
+	p.See("1 setting")
+	inspect(p, "roles")
+
+	m.enrolWith(`{"labels": {"role": "web"}}`, "Production", "web5")
+	if text := m.read("web5"); !strings.Contains(text, "listen 8080;") {
+		t.Errorf("the file is %s", text)
+	}
+	p.Visit("{O}/hosts/Production/web5/settings?of=applications:web&key=port")
+	p.See("Role front")
+	waitText(p, ".levels .effective", "8080")
+
+	m.Do("PUT", "{O}/environments/Production/hosts/web5", `{"labels": {}}`)
+	poll.Until(t, "the removal of the file", func() bool { _, err := os.Stat(m.file("web5")); return os.IsNotExist(err) })
+	m.waitHosts("state:in-sync -app:web", 1)
+}
