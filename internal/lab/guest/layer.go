@@ -16,7 +16,13 @@ import (
 // withLayer returns the lower directories of an overlay that is the base root after a script, which gets name as $1. The script
 // runs once for each base root; other processes wait for it.
 func withLayer(base, name, script string) (string, error) {
-	dir := fmt.Sprintf("%s-%s-%08x", base, name, crc32.ChecksumIEEE([]byte(script)))
+	layer, err := buildOnce(base, name, script, func(layer string) error { return createLayer(layer, base, name, script) })
+	return layer + ":" + base, err
+}
+
+// buildOnce returns a directory beside the base root, which build creates once for each name and input. Other processes wait for it.
+func buildOnce(base, name, input string, build func(target string) error) (string, error) {
+	dir := fmt.Sprintf("%s-%s-%08x", base, name, crc32.ChecksumIEEE([]byte(input)))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
@@ -30,9 +36,9 @@ func withLayer(base, name, script string) (string, error) {
 	}
 	layer := filepath.Join(dir, "layer")
 	if _, err = os.Stat(layer); err != nil {
-		err = createLayer(layer, base, name, script)
+		err = build(layer)
 	}
-	return layer + ":" + base, err
+	return layer, err
 }
 
 func createLayer(layer, base, name, script string) error {

@@ -130,15 +130,45 @@ func (r *Repo) index() error {
 }
 
 // Fetch adds packages of Debian with all dependencies that the guests' root lacks. It downloads them from the
-// host's package sources.
+// host's package sources, once for each root.
 func (r *Repo) Fetch(t testing.TB, names ...string) {
 	t.Helper()
-	if err := Download(r.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`, names...); err != nil {
+	dir, err := fetched(names)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.index(); err != nil {
+	others, _ := filepath.Glob(r.Dir + "/*.deb") // the patterns are valid
+	files, _ := filepath.Glob(dir + "/*")
+	for _, f := range files {
+		err = cmp.Or(err, copyFile(f, filepath.Join(r.Dir, filepath.Base(f)), 0o644))
+	}
+	if err == nil && len(others) > 0 {
+		err = r.index()
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// fetched returns the directory of a repository with packages and their dependencies.
+func fetched(names []string) (string, error) {
+	base, err := BaseRoot()
+	if err != nil {
+		return "", err
+	}
+	return buildOnce(base, "packages", strings.Join(names, " "), func(target string) error {
+		fresh := &Repo{Dir: target + ".new"}
+		if err := cmp.Or(os.RemoveAll(fresh.Dir), os.Mkdir(fresh.Dir, 0o755)); err != nil {
+			return err
+		}
+		if err := Download(fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`, names...); err != nil {
+			return err
+		}
+		if err := fresh.index(); err != nil {
+			return err
+		}
+		return os.Rename(fresh.Dir, target)
+	})
 }
 
 // Use copies the repository into the guest and makes it the only package source there. Call it again after a

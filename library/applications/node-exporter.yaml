@@ -1,0 +1,99 @@
+# ```yaml
+# settings:
+#   node_exporter_address: 10.0.0.5
+#   node_exporter_collectors: [processes]
+#   node_exporter_flags: {collector.filesystem.mount-points-exclude: "^/(dev|proc|run|sys)($|/)"}
+# ```
+#
+# Without settings, everybody who reaches port 9100 can read the metrics. Limit that with an address, a firewall, or TLS and users.
+# A change restarts the exporter.
+format: 2
+name: node-exporter
+description: Serves the metrics of the machine to Prometheus
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: node_exporter_address
+    description: address to listen on; empty for all
+    value: ""
+    schema: {type: string, pattern: '^[0-9a-fA-F:.]*$'}
+  - key: node_exporter_port
+    description: port to listen on
+    value: 9100
+    schema: {type: integer, minimum: 1024, maximum: 65535}
+  - key: node_exporter_collectors
+    description: collectors to enable besides the default ones
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^[a-z0-9_]+$'}}
+  - key: node_exporter_disabled_collectors
+    description: default collectors to disable
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^[a-z0-9_]+$'}}
+  - key: node_exporter_textfile_directory
+    description: directory whose `*.prom` files are served, too
+    value: /var/lib/prometheus/node-exporter
+    schema: {type: string, pattern: '^/[\w./-]+$'}
+  - key: node_exporter_flags
+    description: further flags without their dashes, and their values
+    value: {}
+    schema:
+      type: object
+      propertyNames: {pattern: '^[a-z][\w.-]*$'}
+      additionalProperties: {type: [string, number, boolean], pattern: '^[^\x00-\x1f]*$'}
+  - key: node_exporter_certificate
+    description: certificate with its chain, as PEM; with it only HTTPS is served
+    value: ""
+    schema: {type: string}
+  - key: node_exporter_key
+    description: private key of the certificate, as PEM
+    value: ""
+    schema: {type: string, secret: true}
+  - key: node_exporter_users
+    description: users who may read the metrics, with the bcrypt hashes of their passwords; everybody may if it is empty
+    value: {}
+    schema: {type: object, secret: true, additionalProperties: {type: string, pattern: '^\$2[aby]\$'}}
+packages: [{name: prometheus-node-exporter}]
+directories:
+  - {name: textfiles, path: "${node_exporter_textfile_directory}"}
+files:
+  - name: certificate
+    when: "${node_exporter_certificate != ''}"
+    path: /etc/prometheus/node-exporter.pem
+    group: prometheus
+    mode: "640"
+    validate: [grep, -q, PRIVATE KEY, "%s"]
+    content: |
+      ${node_exporter_certificate}
+      ${node_exporter_key}
+  - name: web
+    path: /etc/prometheus/node-exporter.yml
+    group: prometheus
+    mode: "640"
+    content: |
+      # Managed by Muster.
+      <#if node_exporter_certificate != ''>
+      tls_server_config: {cert_file: node-exporter.pem, key_file: node-exporter.pem}
+      </#if>
+      basic_auth_users: {<#list node_exporter_users as name, hash>"${name?json_string}": "${hash?json_string}"<#sep>, </#list>}
+  - name: flags
+    path: /etc/prometheus/node-exporter.flags
+    # The exporter reads an argument from each line, so no shell and no systemd sees the values. It ends at --version if it knows them all.
+    validate: [sh, -c, 'exec prometheus-node-exporter "@$1" --version', sh, "%s"]
+    content: |
+      --web.listen-address=${node_exporter_address?contains(':')?then('[' + node_exporter_address + ']', node_exporter_address)}:${node_exporter_port}
+      --web.config.file=/etc/prometheus/node-exporter.yml
+      --collector.textfile.directory=${node_exporter_textfile_directory}
+      <#list node_exporter_collectors as name>
+      --collector.${name}
+      </#list>
+      <#list node_exporter_disabled_collectors as name>
+      --no-collector.${name}
+      </#list>
+      <#list node_exporter_flags as name, value>
+      <#if value?is_boolean>--${value?then('', 'no-')}${name}<#else>--${name}=${value}</#if>
+      </#list>
+  - name: defaults
+    path: /etc/default/prometheus-node-exporter
+    content: |
+      # Managed by Muster.
+      ARGS=@/etc/prometheus/node-exporter.flags
+services: [{name: prometheus-node-exporter, enabled: true}]

@@ -1,0 +1,140 @@
+package library_test
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/library"
+)
+
+//go:generate go test -count=1 -run TestPagesAreInSync . -args write
+
+const (
+	pages     = "../docs/reference/library"
+	generated = "<!-- Generated from library/applications: go generate ./library -->\n\n"
+)
+
+func cell(text string) string {
+	return strings.NewReplacer("|", `\|`, "\n", " ").Replace(strings.TrimSpace(text))
+}
+
+// typeOf describes the values of a schema in a few words.
+func typeOf(schema *ordered.Object) string {
+	if values, ok := schema.Get("enum").([]any); ok {
+		var words []string
+		for _, v := range values {
+			words = append(words, fmt.Sprintf("`%v`", cmp.Or[any](map[any]any{"": `""`}[v], v)))
+		}
+		return strings.Join(words, ", ")
+	}
+	types, ok := schema.Get("type").([]any)
+	if !ok {
+		types = []any{schema.Get("type")}
+	}
+	var words []string
+	for _, t := range types {
+		word := cmp.Or(map[any]string{nil: "any", "array": "list", "boolean": "true or false", "integer": "number"}[t], fmt.Sprint(t))
+		if items, ok := schema.Get("items").(*ordered.Object); ok && t == "array" {
+			word += " of " + typeOf(items)
+		}
+		words = append(words, word)
+	}
+	if schema.Get("secret") == true {
+		return "secret " + strings.Join(words, " or ")
+	}
+	return strings.Join(words, " or ")
+}
+
+// fieldTables returns a table for the fields of the objects in a schema, and for those inside them.
+func fieldTables(path string, schema *ordered.Object) string {
+	for _, word := range []string{"items", "additionalProperties"} {
+		if inner, ok := schema.Get(word).(*ordered.Object); ok && !schema.Has("properties") {
+			return fieldTables(path, inner)
+		}
+	}
+	fields, ok := schema.Get("properties").(*ordered.Object)
+	if !ok {
+		return ""
+	}
+	required, _ := schema.Get("required").([]any)
+	table, below := "\n### `"+path+"`\n\n| field | type | default | meaning |\n|---|---|---|---|\n", ""
+	for _, name := range fields.Keys() {
+		field, value := fields.Get(name).(*ordered.Object), ""
+		if field.Has("default") {
+			value = code(model.ToJSON(field.Get("default")))
+		} else if slices.Contains(required, any(name)) {
+			value = "required"
+		}
+		meaning, _ := field.Get("description").(string)
+		table += fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, typeOf(field), value, cell(meaning))
+		below += fieldTables(path+"."+name, field)
+	}
+	return table + below
+}
+
+func code(value json.RawMessage) string {
+	return "`" + cell(strings.NewReplacer(`\u003c`, "<", `\u003e`, ">", `\u0026`, "&").Replace(string(value))) + "`"
+}
+
+func page(t *testing.T, name string) string {
+	app, doc := get(t, name)
+	var systems []string
+	for _, c := range doc.Compatibility {
+		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
+	}
+	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster library add %[2]s`, and give its hosts settings like these:\n\n%[4]s\n"+
+		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
+		"## Parameters\n\n| key | type | default | meaning |\n|---|---|---|---|\n",
+		generated, name, strings.TrimSuffix(doc.Description, "."), app.Guide(), strings.Join(systems, ", "))
+	var tables string
+	for _, p := range doc.Parameters {
+		schema, err := ordered.DecodeObject(p.Schema)
+		if err != nil {
+			t.Fatalf("%s: the schema of %s: %v", name, p.Key, err)
+		}
+		value := ""
+		if strings.Contains(string(model.ToJSON(p)), `"generate":`) {
+			value = "generated"
+		} else if len(p.Value) > 0 {
+			value = code(p.Value)
+		}
+		text += fmt.Sprintf("| `%s` | %s | %s | %s |\n", p.Key, typeOf(schema), value, cell(p.Description))
+		tables += fieldTables(p.Key, schema)
+	}
+	return text + tables
+}
+
+// With the argument "write" the test writes the pages.
+func TestPagesAreInSync(t *testing.T) {
+	want := map[string]string{"README.md": generated + "# The library\n\nThese applications come with Muster. " +
+		"[Use the library](../../how-to/library.md) shows how to install, change and update them.\n\n| application | what it does |\n|---|---|\n"}
+	for _, name := range library.Names() {
+		_, doc := get(t, name)
+		want[name+".md"] = page(t, name)
+		want["README.md"] += fmt.Sprintf("| [%s](%[1]s.md) | %s |\n", name, cell(doc.Description))
+	}
+	if slices.Contains(flag.Args(), "write") {
+		err := cmp.Or(os.RemoveAll(pages), os.MkdirAll(pages, 0o755))
+		for name, text := range want {
+			err = cmp.Or(err, os.WriteFile(filepath.Join(pages, name), []byte(text), 0o644))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	have, _ := os.ReadDir(pages) // a missing directory is a difference
+	for name, text := range want {
+		if got, _ := os.ReadFile(filepath.Join(pages, name)); string(got) != text || len(have) != len(want) {
+			t.Fatalf("docs/reference/library does not match the applications, as of %s: run go generate ./library", name)
+		}
+	}
+}
