@@ -169,6 +169,7 @@ type Parameter struct {
 	Key         string          `json:"key"`         // key of the setting; required
 	Value       json.RawMessage `json:"value"`       // value without a setting; default none
 	Schema      json.RawMessage `json:"schema"`      // JSON schema of valid values; with `secret: true` the value is hidden from those who may not see secrets
+	Generate    int             `json:"generate"`    // format 2: a host without a setting gets a secret of so many random letters and digits
 
 	preserved
 }

@@ -15,6 +15,12 @@ type Setting struct {
 	Link     string          `json:"link,omitempty"`     // the setting from which it takes its value
 	Property string          `json:"property,omitempty"` // the property from which it takes its value
 	Schema   json.RawMessage `json:"schema,omitempty"`   // as given; else that of the parameter with the key
+
+	Hosts     string `json:"hosts,omitempty"`                     // a selector: Muster keeps the value a list of the hosts that it matches
+	Sealed    string `json:"sealed,omitempty"`                    // the secret value as muster setting seal encrypts it; a value replaces it
+	Generate  int    `json:"generate,omitempty"`                  // in place of a value: store so many random letters and digits as a secret; never returned
+	Generated bool   `json:"generated,omitempty" readonly:"true"` // Muster made the value for a parameter with generate
+	Problem   string `json:"problem,omitempty" readonly:"true"`   // why the list of hosts is out of date
 }
 
 // SettingBulk is the body of a bulk change. An empty list deletes all settings, a missing one is an error.
