@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -68,8 +69,12 @@ func changePolicies(t *testing.T, hosts int) {
 	if len(due) != hosts-1 {
 		t.Fatalf("%d policies changed", len(due))
 	}
-	if got := fmt.Sprint(due["h1"].message.Rules.Applications); got != "[[{{2 5s} packages [a b] false <nil>} {{0 0s} packages [c] false <nil>}]]" {
-		t.Errorf("rules: %s", got)
+	want := [][]wire.RuleGroup{{
+		{Rule: wire.Rule{Attempts: 2, Wait: 5 * time.Second}, Collection: "packages", Resources: []string{"a", "b"}},
+		{Collection: "packages", Resources: []string{"c"}},
+	}}
+	if got := due["h1"].message.Rules.Applications; !reflect.DeepEqual(got, want) {
+		t.Errorf("rules: %v", got)
 	}
 	repeated := 0
 	for range 100 {

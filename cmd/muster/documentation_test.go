@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/client/folder"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/poll"
@@ -45,8 +46,8 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if b.File == serverFile { // TestPrintedSettingsStart
 				continue
 			}
-			if err := validateApplication(b.Text); err != nil {
-				t.Errorf("%s is neither marked as %s nor a valid application: %v", b, serverFile, err)
+			if err := validateDocument(t.TempDir(), b.Text); err != nil {
+				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
 		case "ini", "haproxy": // internal/lab/e2e TestPrintedConfigurationsStart, which needs to know each file
 			if b.File == "" {
@@ -63,11 +64,25 @@ func TestDocumentationIsChecked(t *testing.T) {
 
 const serverFile = "/etc/muster/server.yaml"
 
-// validateApplication validates an application in YAML or JSON.
-func validateApplication(text string) error {
-	var document map[string]any
+// validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is an excerpt,
+// which for an application is in format 2.
+func validateDocument(dir, text string) error {
+	if regexp.MustCompile(`(?m)^(site|library|settings|environments|roles|hosts):`).MatchString(text) {
+		if !regexp.MustCompile(`(?m)^site:`).MatchString(text) {
+			text += "site: example\n"
+		}
+		if err := os.WriteFile(filepath.Join(dir, folder.SiteFile), []byte(text), 0o600); err != nil {
+			return err
+		}
+		_, err := folder.ReadSite(dir, folder.SiteOptions{})
+		return err
+	}
+	document := map[string]any{}
 	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
 		return err
+	}
+	if document["name"] == nil {
+		document["name"], document["format"] = "example", model.Format2
 	}
 	var app model.Application
 	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {
