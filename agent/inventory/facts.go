@@ -32,6 +32,7 @@ func (l Linux) Facts() map[string]any {
 		"os":             release["ID"],
 		"osVersion":      release["VERSION_ID"],
 		"osName":         release["PRETTY_NAME"],
+		"osCodename":     release["VERSION_CODENAME"],
 		"osFamily":       osFamily(release),
 		"kernel":         readText("/proc/sys/kernel/osrelease"),
 		"kernelName":     runtime.GOOS,

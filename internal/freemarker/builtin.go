@@ -28,7 +28,7 @@ func findBuiltin(name string) (builtin, bool) {
 	name = snake(name)
 	for _, find := range []func(string) (builtin, bool){
 		missingBuiltin, loopBuiltin, kindBuiltin, textBuiltin, partBuiltin, escapeBuiltin, regexBuiltin, numberBuiltin, listBuiltin, lambdaBuiltin,
-		dateBuiltin, evalBuiltin, refusedBuiltin,
+		dateBuiltin, evalBuiltin, dataBuiltin, refusedBuiltin,
 	} {
 		if b, ok := find(name); ok {
 			return b, true

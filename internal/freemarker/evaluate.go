@@ -27,7 +27,7 @@ func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, rea
 	r := newRenderer(ctx, t, data)
 	defer func() { read = r.read }()
 	defer catch(&err)
-	r.writeJSON(only, r.need(only.of), 0)
+	r.writeJSON(only.start, only.of, r.need(only.of), 0)
 	return []byte(r.out.String()), r.read, nil
 }
 
@@ -36,41 +36,41 @@ func quote(text string) []byte {
 	return quoted
 }
 
-// writeJSON writes the value of an interpolation, or a part of it at a depth.
-func (r *renderer) writeJSON(n *interpNode, v *Value, depth int) {
-	r.step(n.start)
+// writeJSON writes the value of an expression, or a part of it at a depth.
+func (r *renderer) writeJSON(at int, of expr, v *Value, depth int) {
+	r.step(at)
 	switch {
 	case depth > MaxDataDepth:
-		r.fail(n.of, Limit, "lists and objects nest deeper than %d", MaxDataDepth)
+		r.fail(of, Limit, "lists and objects nest deeper than %d", MaxDataDepth)
 	case v == nil || v.kind == kindEmpty:
-		r.write(n.start, "null")
+		r.write(at, "null")
 	case v.isBool() && v.flag:
-		r.write(n.start, "true")
+		r.write(at, "true")
 	case v.isBool():
-		r.write(n.start, "false")
+		r.write(at, "false")
 	case v.kind == kindNumber:
-		r.write(n.start, v.num.String())
+		r.write(at, v.num.String())
 	case v.kind == kindList:
-		r.write(n.start, "[")
+		r.write(at, "[")
 		for i := range v.size() {
 			if i > 0 {
-				r.write(n.start, ",")
+				r.write(at, ",")
 			}
-			r.writeJSON(n, v.at(i), depth+1)
+			r.writeJSON(at, of, v.at(i), depth+1)
 		}
-		r.write(n.start, "]")
+		r.write(at, "]")
 	case v.kind == kindObject:
-		r.write(n.start, "{")
+		r.write(at, "{")
 		for i, key := range v.obj.keys {
 			if i > 0 {
-				r.write(n.start, ",")
+				r.write(at, ",")
 			}
-			r.write(n.start, string(quote(key))+":")
-			r.writeJSON(n, v.obj.get(key), depth+1)
+			r.write(at, string(quote(key))+":")
+			r.writeJSON(at, of, v.obj.get(key), depth+1)
 		}
-		r.write(n.start, "}")
+		r.write(at, "}")
 	default:
-		r.write(n.start, string(quote(r.text(n.of, v))))
+		r.write(at, string(quote(r.text(of, v))))
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 // FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes them.
 func FactNames() []string {
 	return []string{
-		"hostname", "os", "osVersion", "osName", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel", "memoryBytes",
-		"swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac",
+		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel",
+		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac",
 	}
 }
 

@@ -1,0 +1,202 @@
+package freemarker
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// dataBuiltin finds the built-ins for configuration files that FreeMarker does not have.
+func dataBuiltin(name string) (builtin, bool) {
+	switch name {
+	case "to_json":
+		return builtin{fn: func(c *call) *Value { return Text(c.json(c.v)) }}, true
+	case "to_yaml":
+		return builtin{fn: func(c *call) *Value { return Text(c.r.captured(func() { c.writeYAML(c.v, 0) })) }}, true
+	case "base64":
+		return onText(func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }), true
+	case "sha256":
+		return builtin{fn: func(c *call) *Value {
+			s := c.text()
+			c.r.charge(c.x.start, len(s))
+			return Text(fmt.Sprintf("%x", sha256.Sum256([]byte(s))))
+		}}, true
+	case "shell_quote":
+		return onText(func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }), true
+	case "entries":
+		return builtin{fn: (*call).entries}, true
+	case "to_object":
+		return builtin{fn: (*call).toObject}, true
+	case "merge":
+		return builtin{min: 1, max: 1, fn: func(c *call) *Value {
+			other := c.arg(0)
+			if c.object(); !other.isObject() {
+				c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
+			}
+			return c.merge(c.v, other, 0)
+		}}, true
+	case "unique":
+		return builtin{fn: (*call).unique}, true
+	case "flatten":
+		return builtin{fn: func(c *call) *Value { return List(c.flatten(nil, c.list(), 0)...) }}, true
+	}
+	return builtin{}, false
+}
+
+// captured returns what write writes.
+func (r *renderer) captured(write func()) string {
+	defer func(before *strings.Builder) { r.out = before }(r.out)
+	r.out = &strings.Builder{}
+	write()
+	return r.out.String()
+}
+
+func (c *call) json(v *Value) string {
+	return c.r.captured(func() { c.r.writeJSON(c.x.start, c.x.of, v, 0) })
+}
+
+// enter counts a step into a value at a depth.
+func (c *call) enter(depth int) {
+	if c.r.step(c.x.start); depth > MaxDataDepth {
+		c.fail(Limit, "lists and objects nest deeper than %d", MaxDataDepth)
+	}
+}
+
+// object returns the keys of the value, which must be an object.
+func (c *call) object() []string {
+	if !c.v.isObject() {
+		c.wrong("objects")
+	}
+	return c.v.keys()
+}
+
+// keys returns the keys of an object, and none for other values.
+func (v *Value) keys() []string {
+	if v == nil || v.kind != kindObject {
+		return nil
+	}
+	return v.obj.keys
+}
+
+// Strings that every version of YAML reads as strings without quotes match plainYAML, but not wordsOfYAML.
+var (
+	plainYAML   = regexp.MustCompile(`^[A-Za-z/][\w./-]*$`)
+	wordsOfYAML = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|true|false|null)$`)
+)
+
+// scalarYAML returns a value as YAML on one line.
+func (c *call) scalarYAML(v *Value) string {
+	if v != nil && v.kind == kindText && plainYAML.MatchString(v.text) && !wordsOfYAML.MatchString(v.text) {
+		return v.text
+	}
+	var b strings.Builder
+	for _, r := range c.json(v) {
+		if r >= 0x7f && r <= 0x9f || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff { // JSON allows them, YAML does not
+			fmt.Fprintf(&b, `\u%04x`, r)
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return b.String()
+}
+
+// isBlock reports whether a value takes lines of its own in YAML.
+func isBlock(v *Value) bool {
+	return v != nil && (v.kind == kindList || v.kind == kindObject) && v.size() > 0
+}
+
+// writeYAML writes a value in block style. Its first line is indented already, and its last one has no line break.
+func (c *call) writeYAML(v *Value, depth int) {
+	if c.enter(depth); !isBlock(v) {
+		c.r.write(c.x.start, c.scalarYAML(v))
+		return
+	}
+	newLine := "\n" + strings.Repeat("  ", depth)
+	for i := range v.size() {
+		if i > 0 {
+			c.r.write(c.x.start, newLine)
+		}
+		head, item := "- ", v.at(i)
+		if v.kind == kindObject {
+			head, item = c.scalarYAML(Text(v.obj.keys[i]))+": ", v.obj.get(v.obj.keys[i])
+			if isBlock(item) {
+				head = strings.TrimSuffix(head, " ") + newLine + "  "
+			}
+		}
+		c.r.write(c.x.start, head)
+		c.writeYAML(item, depth+1)
+	}
+}
+
+func (c *call) entries() *Value {
+	keys := c.object()
+	c.r.made(c.x.start, int64(len(keys)))
+	c.r.charge(c.x.start, 2*valueBytes*len(keys))
+	items := make([]*Value, len(keys))
+	for i, key := range keys {
+		o := NewObject()
+		o.Set("key", Text(key))
+		o.Set("value", c.v.obj.get(key))
+		items[i] = o.Value()
+	}
+	return List(items...)
+}
+
+func (c *call) toObject() *Value {
+	items, o := c.items(), NewObject()
+	c.r.made(c.x.start, int64(len(items)))
+	for i, item := range items {
+		if item == nil || item.kind != kindObject || item.obj.get("key") == nil || !item.obj.get("key").isText() {
+			c.fail(Type, "?to_object needs objects with a string as key, and item %d is none", i)
+		}
+		o.Set(item.obj.get("key").text, item.obj.get("value"))
+	}
+	return o.Value()
+}
+
+// merge returns the keys of two objects. The values of over replace those of base, unless both are objects.
+func (c *call) merge(base, over *Value, depth int) *Value {
+	c.enter(depth)
+	c.r.made(c.x.start, int64(1+len(base.keys())+len(over.keys())))
+	o := NewObject()
+	for _, key := range base.keys() {
+		o.Set(key, base.obj.get(key))
+	}
+	for _, key := range over.keys() {
+		old, value := o.get(key), over.obj.get(key)
+		if old != nil && value != nil && old.kind == kindObject && value.kind == kindObject {
+			value = c.merge(old, value, depth+1)
+		}
+		o.Set(key, value)
+	}
+	return o.Value()
+}
+
+func (c *call) unique() *Value {
+	var items []*Value
+	seen := map[string]bool{}
+	for _, item := range c.items() {
+		if text := c.json(item); !seen[text] {
+			c.r.made(c.x.start, 1)
+			seen[text], items = true, append(items, item)
+		}
+	}
+	return List(items...)
+}
+
+// flatten appends the items of a list, and those of the lists in it.
+func (c *call) flatten(to []*Value, list *Value, depth int) []*Value {
+	for i := range list.size() {
+		c.enter(depth)
+		if item := list.at(i); item != nil && item.isList() {
+			to = c.flatten(to, item, depth+1)
+		} else {
+			c.r.made(c.x.start, 1)
+			to = append(to, item)
+		}
+	}
+	c.r.tooMany(c.x.start, int64(len(to)))
+	return to
+}
