@@ -42,6 +42,7 @@ type DeferredPlan struct {
 	Site     string      `json:"site,omitempty"`     // name of the site
 	Settings []OwnerKeys `json:"settings,omitempty"` // that the site wrote
 	AppIDs   []string    `json:"appIds,omitempty"`   // of the applications that the site edited
+	Unused   []string    `json:"unused,omitempty"`   // ids of the applications to delete at the end, when earlier plans have uninstalled them
 }
 
 // OwnerKeys names settings of one owner.

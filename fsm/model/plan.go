@@ -12,6 +12,8 @@ type Plan struct {
 	Hosts []PlanHost `json:"hosts"` // that would get changes
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
+	// Unchecked is, for a site, how many of LeftOut were not checked for steps that are known to fail. Refused has those that failed.
+	Unchecked int `json:"unchecked,omitempty"`
 	// NoAccessToAllResources is whether further hosts are hidden from the caller.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
 	// Groups has the same hosts as Hosts. Those with equal steps and differences are in one group.

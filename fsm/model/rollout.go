@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -72,6 +73,9 @@ type RolloutRow struct {
 
 // InWaves reports whether hosts wait for their turn.
 func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
+
+// WavesIn returns the waves for the hosts of an environment.
+func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }
 
 // HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been cancelled or reverted after the
 // snapshot.

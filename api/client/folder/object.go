@@ -194,6 +194,16 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 	})
 }
 
+// GivingRoles returns the names of the roles that give applications or settings.
+func (t *Tree) GivingRoles() (names []string) {
+	for _, o := range t.Objects {
+		if o.Type.Name == "role" && (!isEmpty(o.Doc.Get("applications")) || !isEmpty(o.Doc.Get("settings"))) {
+			names = append(names, o.name)
+		}
+	}
+	return names
+}
+
 // Masked returns the paths of the masked secrets, like "environments/Dev settings/password".
 func (t *Tree) Masked() []string {
 	var out []string

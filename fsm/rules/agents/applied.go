@@ -144,6 +144,9 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 			return nil
 		}
 		w := model.Withdrawn{Rollout: ro.ID, Keys: c.Keys, Waves: ro.Waves}
+		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
+			w.Waves = ro.WavesIn(h.EnvID())
+		}
 		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID, lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
 			w.AppID = app.ID
 		}

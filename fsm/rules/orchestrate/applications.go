@@ -125,15 +125,21 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that is installed on no host. Errors: NotFound, Conflict (in use, locked).
+// DeleteApplication deletes an application that is installed on no host. A site may also delete one that its roles are about to uninstall:
+// its deferred plan does that last. Errors: NotFound, Conflict (in use, locked).
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return err
 	}
 	var hosts []string
+	site, later := collectedBy(tx), false
 	for _, c := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
-		hosts = append(hosts, c.HostID)
+		if site.active && c.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
+			later = true // no role gives it, or checkNoRoleGives refuses
+		} else {
+			hosts = append(hosts, c.HostID)
+		}
 	}
 	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first", a.Name, len(hosts)); err != nil {
 		return err
@@ -143,6 +149,10 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	}
 	if err := checkNotOrchestrated(tx, appID, "application", a.Name); err != nil {
 		return err
+	}
+	if later {
+		site.plan.Unused = append(site.plan.Unused, appID)
+		return nil
 	}
 	deleteRow(tx, a)
 	return nil

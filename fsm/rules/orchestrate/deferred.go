@@ -21,13 +21,16 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 		counter = &model.DeferredCounter{OrgID: p.OrgID}
 	}
 	counter.Last++
-	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table()) // large, and no effective value depends on them
+	var undo []byte
+	if p.Kind != model.DeferredRole { // that compares no states
+		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table()) // large, and no effective value depends on them
+	}
 	if err := state.Put(tx, counter); err != nil {
 		return err
 	}
 	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
 	// As a list, the undo keeps the contents that the previous row of an application needs.
-	if p.Undo = undo; len(undo) > maxUndo || len(state.Changed[model.ApplicationRow](tx)) > 0 {
+	if p.Undo = undo; len(undo) > maxUndo || undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0 {
 		digest, err := state.PutList(tx, p.OrgID, undo)
 		if err != nil {
 			return err

@@ -3,9 +3,11 @@ package orchestrate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -16,8 +18,9 @@ import (
 
 // Limits of a dry run.
 const (
-	maxDryRunHosts = 100     // hosts shown with their steps
-	maxDryRunDiffs = 4 << 20 // total size of all diffs, in bytes
+	maxDryRunHosts = 100              // hosts shown with their steps
+	maxDryRunDiffs = 4 << 20          // total size of all diffs, in bytes
+	maxDryRunCheck = 10 * time.Second // for the hosts of a site that are not shown
 )
 
 // DryRun describes the effect of a transaction that will not be committed: its changes on the hosts for which may returns true,
@@ -61,7 +64,75 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 		}
 	}
 	out.Count, out.LeftOut = len(places), len(places)-len(shown)
-	return out, describeHosts(ctx, tx, &out, shown, see)
+	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
+		return out, err
+	}
+	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx), func(ro *model.RolloutRow) bool { return ro.Site != "" }) {
+		return out, nil
+	}
+	return out, checkLeftOut(ctx, tx, &out, places[len(shown):], see)
+}
+
+// errDiscard ends a part of a dry run whose writes are not needed.
+var errDiscard = errors.New("discarded")
+
+// checkLeftOut plans the hosts that a plan does not show, until one has a step that is known to fail or maxDryRunCheck has passed.
+func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	const batch = 20
+	began := time.Now()
+	out.Unchecked = len(places)
+	for some := range slices.Chunk(unlikeFirst(tx.Untracked(), places), batch) {
+		if out.Refused != nil || time.Since(began) > maxDryRunCheck {
+			break
+		}
+		err := tx.Atomic(func() error {
+			for _, p := range some {
+				if err := cmp.Or(ctx.Err(), CatchUp(tx, p.host.ID)); err != nil {
+					return err
+				}
+				if failure := knownFailure(tx, p.host.ID, see); failure != "" {
+					out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
+				}
+			}
+			return errDiscard
+		})
+		if !errors.Is(err, errDiscard) {
+			return err
+		}
+		out.Unchecked -= len(some)
+	}
+	return nil
+}
+
+// unlikeFirst sorts hosts so that those with settings of their own come first, with one of each environment and set of labels.
+func unlikeFirst(r state.Reader, places []hostPlace) []hostPlace {
+	var first, rest []hostPlace
+	seen := map[string]bool{}
+	for _, p := range places {
+		kind := string(model.ToJSON([]any{p.env, p.host.Labels}))
+		if !seen[kind] || len(state.Keys[model.SettingRow](r, model.SettingsOf(p.host.ID))) > 0 {
+			first = append(first, p)
+		} else {
+			rest = append(rest, p)
+		}
+		seen[kind] = true
+	}
+	return append(first, rest...)
+}
+
+// knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns "".
+func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
+	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
+		if _, older := state.Get[model.Change](tx.Before(), c.ID); older {
+			continue
+		}
+		for _, t := range lookup.WithTasks(tx, c).Tasks {
+			if t.Fail != "" && (!t.Secret || see.Secrets(c.Secrets)) {
+				return t.Description + ": " + t.Fail
+			}
+		}
+	}
+	return ""
 }
 
 // isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and bookkeeping not at all.

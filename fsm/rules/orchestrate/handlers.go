@@ -67,7 +67,7 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {
+	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {
 		return deferPlan(tx, p)
 	}
 	contexts, size := scope.Contexts(), 0

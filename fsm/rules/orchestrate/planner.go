@@ -169,6 +169,11 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	if role, ok := state.Get[model.RoleRow](tx, p.Owner.ID); ok && role.Deleting && len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
 		deleteRow(tx, role)
 	}
+	for _, id := range p.Unused {
+		if err := DeleteApplication(tx, p.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
+			line += "; an application was not pruned: " + err.Error()
+		}
+	}
 	return done, notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 

@@ -13,7 +13,7 @@ import (
 // Limits of roles.
 const (
 	maxRoles       = 200  // of an organization
-	maxListedHosts = 1000 // in the deferred plan of a role
+	maxListedHosts = 1000 // in the deferred plans of the roles of one transaction
 )
 
 // CreateRole creates a role with its settings, and gives the hosts that match its applications and settings. Errors: NotFound (the
@@ -157,7 +157,11 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 			p.Hosts++
 		}
 	}
-	if p.ManyHosts = len(hosts) > maxListedHosts; !p.ManyHosts {
+	listed := len(hosts)
+	for _, earlier := range state.Created[model.DeferredPlan](tx) {
+		listed += len(earlier.HostIDs)
+	}
+	if p.ManyHosts = listed > maxListedHosts; !p.ManyHosts {
 		p.HostIDs = hosts
 	}
 	return deferPlan(tx, p)

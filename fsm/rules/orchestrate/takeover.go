@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -260,22 +261,23 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 		case other.ID == ro.Replaces && (ro.Reverts || other.Halt == model.RolloutStopped && len(other.Carries) == 0): // SetWaves has its waves
 		case all && (asked || hosts == 1):
 		case all, ofSameSite(ro, other) && other.Halt == model.RolloutStopped:
-			slowDown(ro, other.Waves, hosts)
+			slowDown(r, ro, other, hosts)
 		case held && !some && other.ID != ro.Replaces && (halt == model.RolloutPaused || halt == model.RolloutStopped):
 			return model.Errorf(model.Conflict, "this write would take rollout %s, which is %s, to hosts that it has not reached: resume, cancel or revert it first", other.ID, halt)
 		default:
-			slowDown(ro, other.Waves, hosts, append(slices.Clip(other.Carries), other.ID)...)
+			slowDown(r, ro, other, hosts, append(slices.Clip(other.Carries), other.ID)...)
 		}
 	}
 	for _, w := range withdrawnIn(r, c) {
 		_, replaced := corrects(c, w.Keys)
+		cancelled := &model.RolloutRow{Waves: w.Waves}
 		switch {
 		case hosts == 1:
 		case replaced && (asked || ro.Reverts):
 		case replaced:
-			slowDown(ro, w.Waves, hosts)
+			slowDown(r, ro, cancelled, hosts)
 		default:
-			slowDown(ro, w.Waves, hosts, w.Rollout)
+			slowDown(r, ro, cancelled, hosts, w.Rollout)
 		}
 	}
 	return nil
@@ -299,13 +301,15 @@ func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 	})
 }
 
-// slowDown makes a rollout keep the limits of other waves, and records the rollouts whose edits it carries.
-func slowDown(ro *model.RolloutRow, w model.Waves, hosts int, carried ...string) {
-	if w != (model.Waves{}) {
-		ro.Waves, ro.Active = ro.Waves.Stricter(w, hosts), true
-		for id, own := range ro.Environments {
-			ro.Environments[id] = own.Stricter(w, hosts)
+// slowDown makes a rollout keep the limits of another in each environment, and records the rollouts whose edits it carries.
+func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ...string) {
+	if other.InWaves() {
+		own := map[string]model.Waves{}
+		for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(ro.Environments)), maps.Keys(other.Environments)) {
+			there := min(hosts, len(state.Keys[model.HostRow](r, model.ObjectsOf(id))))
+			own[id] = ro.WavesIn(id).Stricter(other.WavesIn(id), there)
 		}
+		ro.Waves, ro.Environments, ro.Active = ro.Waves.Stricter(other.Waves, hosts), own, true
 	}
 	ro.Carries = union(ro.Carries, carried)
 }

@@ -39,6 +39,9 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 // DeferredScope returns the Scope of a deferred plan. Its undo restores the state before the write from base. after is base, or
 // the transaction that created the plan.
 func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) (*Scope, error) {
+	if p.Kind == model.DeferredRole { // it has no undo
+		return NewScope(base, after, p), nil
+	}
 	undo := p.Undo
 	if p.Content != "" {
 		undo, _ = state.Content(after, p.OrgID, p.Content)

@@ -85,6 +85,26 @@ func TestCorrectionDoesNotTakeAPausedEditAlong(t *testing.T) {
 	s.ExpectFiles("h01", "GOOD 2")
 }
 
+func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
+	t.Parallel()
+	for _, cancelled := range []bool{false, true} {
+		s := newSiteWithTwoSettings(t, 3)
+		s.Do(func(tx *state.Tx) error {
+			env, _ := state.Edit[model.EnvironmentRow](tx, s.Env)
+			env.Waves = waves{Batch: "1"}
+			return state.Put(tx, env)
+		})
+		s.Begin(waves{}, s.SetPort("BAD"))
+		if between := s.Begin(waves{}, setSize(s, "2")); cancelled {
+			control(s, between, rollout.VerbCancel)
+			s.Settle()
+			s.TakeWaves()
+		}
+		s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 3})
+		s.ExpectWaves(1, 1, 1)
+	}
+}
+
 func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 4)

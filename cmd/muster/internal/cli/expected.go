@@ -20,7 +20,8 @@ type expectation struct {
 	org       string
 	selector  string // "" for all hosts
 	concerns  func(h model.HostSummary) bool
-	withDrift bool // a drifted host does not have its description
+	roles     []string // their hosts are concerned, too
+	withDrift bool     // a drifted host does not have its description
 }
 
 // expectDescription makes --wait check the hosts below the object of a write.
@@ -61,8 +62,9 @@ func (s *session) waitForExpected() error {
 		return nil
 	}
 	return s.wait(func(ctx context.Context) error {
+		inRoles := map[string]bool{}
 		for {
-			done, err := s.checkExpected(ctx)
+			done, err := s.checkExpected(ctx, inRoles)
 			if done || err != nil && ctx.Err() == nil && !isPassing(err) {
 				return err
 			}
@@ -75,9 +77,9 @@ func (s *session) waitForExpected() error {
 	})
 }
 
-// expectedHosts returns the hosts of the expectation's selector.
-func (s *session) expectedHosts(ctx context.Context) (hosts []model.HostSummary, err error) {
-	op := client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"q": {s.expected.selector}, "limit": {fleetPage}, "sort": {"name"}}}
+// expectedHosts returns the hosts of a selector.
+func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []model.HostSummary, err error) {
+	op := client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"q": {selector}, "limit": {fleetPage}, "sort": {"name"}}}
 	for {
 		var page spec.HostList
 		if err := s.cl.Call(ctx, op, &page); err != nil {
@@ -90,9 +92,19 @@ func (s *session) expectedHosts(ctx context.Context) (hosts []model.HostSummary,
 	}
 }
 
-func (s *session) checkExpected(ctx context.Context) (done bool, err error) {
+// checkExpected checks the hosts once. It moves the roles of the expectation to inRoles, as the ids of their hosts.
+func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (done bool, err error) {
 	e := s.expected
-	hosts, err := s.expectedHosts(ctx)
+	for ; len(e.roles) > 0; e.roles = e.roles[1:] {
+		hosts, err := s.expectedHosts(ctx, model.Term("role", e.roles[0]))
+		if err != nil {
+			return false, err
+		}
+		for _, h := range hosts {
+			inRoles[h.UUID] = true
+		}
+	}
+	hosts, err := s.expectedHosts(ctx, e.selector)
 	if err != nil {
 		return false, err
 	}
@@ -101,7 +113,7 @@ func (s *session) checkExpected(ctx context.Context) (done bool, err error) {
 	for _, h := range hosts {
 		name := h.Environment + "/" + h.Name
 		switch {
-		case !e.concerns(h):
+		case !e.concerns(h) && !inRoles[h.UUID]:
 		case h.Status == model.StatusUpdating || h.Sync == model.SyncPending:
 			updating[h.UUID] = true
 		case h.Status == model.StatusFailed, h.Sync == model.SyncNotApplied, h.Status == model.StatusDrifted && e.withDrift:

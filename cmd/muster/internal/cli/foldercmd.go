@@ -312,7 +312,7 @@ func applyFolder(s *session) error {
 		return model.Errorf(model.Conflict, "the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
 			"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
-	s.expected = &expectation{org: c.local.Organization, concerns: c.local.Concerns, withDrift: true}
+	s.expected = &expectation{org: c.local.Organization, concerns: c.local.Concerns, roles: c.local.GivingRoles(), withDrift: true}
 	apply := s.applyObjects
 	if c.site != nil {
 		apply = s.applySite

@@ -260,6 +260,9 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
 		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same", failure)
 	}
+	if p.Unchecked > 0 {
+		s.note("warning: %d of %d hosts were not checked for steps that would fail: give --canary, or waves to their environments", p.Unchecked, p.Count)
+	}
 	if len(secrets) == 0 {
 		return nil
 	}
@@ -281,6 +284,9 @@ func firstFailure(p *model.Plan) string {
 				}
 			}
 		}
+	}
+	if len(p.Refused) > 0 {
+		return fmt.Sprintf("a step would fail on %s: %s", someHosts(p.Refused[0].Hosts), p.Refused[0].Reason)
 	}
 	return ""
 }

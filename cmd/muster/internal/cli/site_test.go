@@ -272,6 +272,16 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 	}
 }
 
+func TestWaitFailsForAHostThatOnlyARoleOfTheSiteConcerns(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 1)
+	e.writeSite("muster.yaml", "site: other\norganization: acme\nroles: {all: {hosts: '*', settings: {greeting: broken}}}")
+	e.remove("applications/web.yaml")
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	e.expect("apply --wait -f "+e.folder, exitTasksFailed, "Dev/h00 is failed")
+}
+
 func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()

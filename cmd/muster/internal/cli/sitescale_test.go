@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// largeSite returns the files of a site with 20 roles, 10 applications and 50 hosts that have settings.
+func largeSite(version int) []string {
+	var files []string
+	var roles, hosts strings.Builder
+	for i := range 20 {
+		fmt.Fprintf(&roles, "r%d: {hosts: 'name:h%02d', applications: [own%d], settings: {a%[1]d: %[4]d, b%[1]d: [x, y], c%[1]d: text}}\n", i, i, i%10, version)
+	}
+	for i := range 10 {
+		app := "format: 2\nfiles:\n"
+		for j := range 10 {
+			app += fmt.Sprintf("  - {name: f%d, path: /etc/own%d/%[1]d, mode: '644', content: '%[1]d %[2]d %d %s'}\n", j, i, version, strings.Repeat("text ", 200))
+		}
+		files = append(files, fmt.Sprintf("applications/own%d.yaml", i), app)
+	}
+	for i := range 50 {
+		fmt.Fprintf(&hosts, "Dev/new%d: {settings: {port: %d}}\n", i, version)
+	}
+	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "muster.yaml", strings.Split(shopFile, "hosts:")[0])
+}
+
+func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 20) // with its own hosts, the roles of the site reach them later
+	for version := range 2 {
+		e.writeSite(largeSite(version)...)
+		e.ok("apply -f " + e.folder)
+		site.Settle()
+		site.ExpectWaves(20)
+	}
+	e.unchanged()
+	e.remove("roles.yaml")
+	for i := range 10 {
+		e.remove(fmt.Sprintf("applications/own%d.yaml", i))
+	}
+	e.ok("apply --prune -f " + e.folder)
+	site.Settle()
+	site.ExpectWaves(20)
+	e.ok("apply --wait -f " + e.folder)
+	e.unchanged()
+}
+
+func TestStepThatFailsOnAHostBeyondThePlanRefusesTheSite(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 0)
+	world := &rulestest.World{T: t, DB: e.db}
+	world.Org, world.Env = e.ids()
+	for i := range 103 {
+		world.Enrol(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))
+	}
+	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0], "roles.yaml", "all: {hosts: '*', applications: [web]}")
+	e.edit("applications/web.yaml", "v1", "<#if _host.name == 'h102'>${missing}</#if>")
+	e.refuses("", exitFailed, "would fail on Dev/h102")
+	if len(state.Keys[model.RoleRow](e.db.Local(), model.ObjectsOf(world.Org))) > 0 {
+		t.Error("the role was written")
+	}
+}
