@@ -142,6 +142,9 @@ func ParseGroup(text []byte) []Group {
 // LookupUser finds a user by name, or else by number. It asks getent(1) for accounts that are not in the file,
 // such as those of a directory service.
 func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, error) {
+	if m.anyAccount {
+		return User{Name: name, UID: -1, GID: -1}, true, nil
+	}
 	users, err := m.Users()
 	if err != nil {
 		return User{}, false, err
@@ -164,6 +167,9 @@ func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, erro
 
 // LookupGroup finds a group by name, or else by number, as LookupUser does.
 func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, error) {
+	if m.anyAccount {
+		return Group{Name: name, GID: -1}, true, nil
+	}
 	groups, err := m.Groups()
 	if err != nil {
 		return Group{}, false, err

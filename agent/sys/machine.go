@@ -36,6 +36,8 @@ type Options struct {
 	Root string
 	// Unprivileged says that owners cannot be set, because the agent is confined and does not run as root.
 	Unprivileged bool
+	// AnyAccount says that each user and group exists, as on a simulated machine whose packages create none.
+	AnyAccount bool
 	// Before is called before each operation with its name (argv[0] for OpExec). If it returns an error, the
 	// operation fails with it. It must be safe for concurrent use. For tests.
 	Before func(op Op, name string) error
@@ -46,6 +48,7 @@ type Machine struct {
 	root         string
 	confined     *os.Root // nil: the whole machine
 	unprivileged bool
+	anyAccount   bool
 	before       func(op Op, name string) error
 	accounts     chan struct{}
 	users        accountCache[User]
@@ -54,7 +57,7 @@ type Machine struct {
 
 // New opens the machine. It fails if Root is not a directory that can be opened.
 func New(o Options) (*Machine, error) {
-	m := &Machine{root: "/", unprivileged: o.Unprivileged, before: o.Before, accounts: make(chan struct{}, 1)}
+	m := &Machine{root: "/", unprivileged: o.Unprivileged, anyAccount: o.AnyAccount, before: o.Before, accounts: make(chan struct{}, 1)}
 	if o.Root == "" || o.Root == "/" {
 		return m, nil
 	}

@@ -21,6 +21,8 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -38,6 +40,7 @@ const trialRun = time.Second
 const causeTimeout = time.Second
 
 type runFlags struct {
+	simulate  bool
 	manager   managerFlags
 	urls      list
 	proxy     string
@@ -91,6 +94,7 @@ func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineConnection(fs)
 	f.definePluginDir(fs)
 	f.manager.define(fs)
+	fs.BoolVar(&f.simulate, "simulate", false, "with --root: write only files and directories, record all other resources, and run no program of an application")
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
@@ -151,6 +155,9 @@ func (f *runFlags) check() error {
 	if f.interval < time.Second || f.step < time.Second {
 		return usageError("--check-interval and --step-timeout are at least 1s")
 	}
+	if f.root == "" && f.simulate {
+		return usageError("--simulate needs --root: name the directory for the files")
+	}
 	if f.root == "" {
 		return nil
 	}
@@ -161,8 +168,18 @@ func (f *runFlags) check() error {
 	if err := os.MkdirAll(abs, 0o755); err != nil {
 		return fmt.Errorf("--root %s is not a directory and cannot be created: %w", f.root, err)
 	}
-	f.root = abs
-	return nil
+	if f.root = abs; !f.simulate {
+		return nil
+	}
+	return simulated.CreateRoot(abs)
+}
+
+// collections returns the collections of the agent that runs with a state directory.
+func (f *runFlags) collections(state string) (all []resource.Collection, closeAll func(), err error) {
+	if f.simulate {
+		return simulated.Open(f.root, state, agent.ReadContent(state))
+	}
+	return collections(f.root, state, f.manager, agent.ReadContent(state))
 }
 
 // newLog writes text to a terminal and JSON to anything else.
@@ -185,7 +202,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	if err := enrol(ctx, f, state, log); err != nil {
 		return err
 	}
-	collections, closeCollections, err := collections(f.root, state.Dir, f.manager, agent.ReadContent(state.Dir))
+	collections, closeCollections, err := f.collections(state.Dir)
 	if err != nil {
 		return err
 	}
@@ -202,6 +219,9 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	guard, err := newGuard(f.root, f.manager, false)
 	if err != nil {
 		return err
+	}
+	if f.simulate {
+		guard = nil // it would undo with the real collections
 	}
 	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), collections}, log)
 	if err != nil {

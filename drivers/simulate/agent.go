@@ -3,7 +3,6 @@ package simulate
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -11,12 +10,8 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent"
-	"github.com/muster-hq/muster/agent/resource"
-	"github.com/muster-hq/muster/agent/resource/directories"
-	"github.com/muster-hq/muster/agent/resource/files"
-	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/internal/collection"
 )
 
 // restartDelay is the pause before a failed agent is restarted, as an init system would do.
@@ -68,7 +63,7 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		return err
 	}
 	defer state.Close()
-	all, closeAll, err := collections(dir, state.Dir)
+	all, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}
@@ -125,30 +120,4 @@ func serve(ctx context.Context, a *agent.Agent, dir string, urls []string) error
 	disconnect()
 	wg.Wait()
 	return errors.Join(err, connectErr)
-}
-
-// collections returns the collections of a simulated machine. Files and directories are real, below dir; all others are only
-// recorded. state is the agent's state directory.
-func collections(dir, state string) (all []resource.Collection, closeAll func(), err error) {
-	root := filepath.Join(dir, "root")
-	m, err := sys.New(sys.Options{Root: root, Unprivileged: true})
-	if err != nil {
-		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
-	}
-	all = []resource.Collection{
-		files.New(m, files.Options{Contents: agent.ReadContent(state)}), directories.New(m, directories.Options{}), &executables{m},
-	}
-	all = append(all, &fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}})
-	names := []string{"repos", "packages", "services", "users", "groups"}
-	for _, d := range collection.List() {
-		names = append(names, d.Name)
-	}
-	for _, name := range names {
-		s, err := openFake(name, filepath.Join(dir, name+".json"))
-		if err != nil {
-			return nil, nil, errors.Join(err, m.Close())
-		}
-		all = append(all, s)
-	}
-	return all, func() { _ = m.Close() }, nil
 }

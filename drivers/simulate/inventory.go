@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/agent/sys"
 )
 
@@ -20,20 +21,14 @@ var plugins embed.FS
 
 // inventoryMachine makes up the inventory of a simulated machine. Its hardware and versions depend on its name, so machines differ.
 type inventoryMachine struct {
-	properties map[string]string
-	seed       [sha256.Size]byte
-	booted     time.Time
-	fakes      map[string]*fakeCollection
+	properties  map[string]string
+	seed        [sha256.Size]byte
+	booted      time.Time
+	collections []resource.Collection
 }
 
 func newInventoryMachine(properties map[string]string, collections []resource.Collection) *inventoryMachine {
-	m := &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), fakes: map[string]*fakeCollection{}}
-	for _, c := range collections {
-		if s, ok := c.(*fakeCollection); ok {
-			m.fakes[s.name] = s
-		}
-	}
-	return m
+	return &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), collections: collections}
 }
 
 // pick returns this machine's choice for the n-th property.
@@ -43,10 +38,7 @@ func (m *inventoryMachine) pick(n int, choices ...string) string {
 
 // items returns what was applied to a collection.
 func (m *inventoryMachine) items(collection string) map[string]resource.State {
-	s := m.fakes[collection]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return maps.Clone(s.items)
+	return simulated.Recorded(m.collections, collection)
 }
 
 // Facts implements inventory.Machine. The machine's properties win over what is made up.
@@ -54,7 +46,7 @@ func (m *inventoryMachine) Facts() map[string]any {
 	p := m.properties
 	mac := fmt.Sprintf("52:54:00:%02x:%02x:%02x", m.seed[0], m.seed[1], m.seed[2])
 	facts := map[string]any{
-		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"], "kernel": m.pick(3, "6.12.38+deb13-amd64", "6.12.48+deb13-amd64"),
+		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"], "kernel": m.pick(3, "6.12.38+deb12-amd64", "6.12.48+deb12-amd64"),
 		"cpus": 2 << (m.seed[4] % 3), "cpuModel": "Simulated CPU", "memoryBytes": int64(2<<30) << (m.seed[5] % 4), "swapBytes": 0,
 		"virtualization": "simulated", "timezone": "Etc/UTC", "bootTime": m.booted.UTC().Format(time.RFC3339),
 		"address": p["ip.eth0"], "mac": mac, "mac.eth0": mac,

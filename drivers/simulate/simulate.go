@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource/simulated"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/atomicfile"
@@ -214,7 +215,7 @@ func facts(key, host string, given map[string]string) map[string]string {
 	sum := sha256.Sum256([]byte(key))
 	out := map[string]string{
 		"hostname": host, "ip.eth0": fmt.Sprintf("10.%d.%d.%d", sum[0], sum[1], 1+sum[2]%254), "architecture": "amd64", "kernelName": "linux",
-		"os": "debian", "osVersion": "13", "simulated": "true",
+		"os": simulated.OS, "osVersion": simulated.OSVersion, "simulated": "true",
 	}
 	maps.Copy(out, given)
 	return out

@@ -88,7 +88,7 @@ func scratchLine(dir string, bus []string, token string) string {
 	for _, address := range bus {
 		line += " --bus " + quoted(address)
 	}
-	return line + ` --token-file "$d/token" --state "$d/state" --root "$d/root" --name "${d##*/}")`
+	return line + ` --token-file "$d/token" --state "$d/state" --root "$d/root" --simulate --name "${d##*/}")`
 }
 
 // addresses returns the URLs of node and bus for machines that drivers create.

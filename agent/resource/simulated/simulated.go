@@ -1,4 +1,6 @@
-package simulate
+// Package simulated has the collections of a simulated machine. Files and directories are real, below a root directory. All other
+// resources are only recorded, and no program is run.
+package simulated
 
 import (
 	"context"
@@ -6,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -14,10 +17,67 @@ import (
 	"sync"
 
 	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/directories"
+	"github.com/muster-hq/muster/agent/resource/files"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/collection"
 )
+
+// The operating system that a simulated machine reports: one on which the applications of the library are tested.
+const (
+	OS        = "debian"
+	OSVersion = "12"
+)
+
+// CreateRoot makes a directory name the simulated operating system, unless it names one already.
+func CreateRoot(root string) error {
+	file := filepath.Join(root, "etc", "os-release")
+	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+	return atomicfile.Write(file, fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
+}
+
+// Open returns the collections of a machine whose files are below root, and whose records are in dir. contents returns the content of a
+// digest.
+func Open(root, dir string, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
+	m, err := sys.New(sys.Options{Root: root, Unprivileged: true, AnyAccount: true})
+	if err != nil {
+		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
+	}
+	all = []resource.Collection{
+		files.New(m, files.Options{Contents: contents}), directories.New(m, directories.Options{}), &executables{m},
+		&fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}},
+	}
+	names := []string{"repos", "packages", "services", "users", "groups"}
+	for _, d := range collection.List() {
+		names = append(names, d.Name)
+	}
+	for _, name := range names {
+		s, err := openFake(name, filepath.Join(dir, name+".json"))
+		if err != nil {
+			return nil, nil, errors.Join(err, m.Close())
+		}
+		all = append(all, s)
+	}
+	return all, func() { _ = m.Close() }, nil
+}
+
+// Recorded returns what was applied to the collection with a name, among those of Open.
+func Recorded(all []resource.Collection, name string) map[string]resource.State {
+	for _, c := range all {
+		if s, ok := c.(*fakeCollection); ok && s.name == name {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return maps.Clone(s.items)
+		}
+	}
+	return nil
+}
 
 // missingPrefix marks packages that cannot be installed, so that users can try out failures.
 const missingPrefix = "no-such-"
@@ -247,8 +307,11 @@ func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.
 	return resource.Diff{}, nil
 }
 
-// Act implements resource.Actor. It fails if the program does not exist.
-func (e *executables) Act(ctx context.Context, id string, _ resource.Action) (resource.Output, error) {
+// Act implements resource.Actor. It fails if a handler's program does not exist. Those of risky changes, with the verb run, come from packages.
+func (e *executables) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
+	if a.Verb == "run" {
+		return resource.Output{}, nil
+	}
 	st, err := e.Read(ctx, id)
 	if err != nil {
 		return resource.Output{}, err
