@@ -77,7 +77,7 @@ func findDocument(path string) (string, error) {
 	if len(apps) > 1 {
 		return "", fmt.Errorf("%s has %d applications: name one, such as %s", path, len(apps), filepath.Join(path, filepath.Dir(apps[0])))
 	}
-	for _, name := range append(apps, archive.Definition, "definition.yaml", "definition.yml") {
+	for _, name := range append(apps, archive.Definition, "application.yaml", "definition.yaml", "definition.yml") {
 		if _, err := os.Stat(filepath.Join(path, name)); !errors.Is(err, fs.ErrNotExist) {
 			return filepath.Join(path, name), nil
 		}

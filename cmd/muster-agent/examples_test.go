@@ -8,20 +8,20 @@ import (
 
 // example returns a trial of an application in examples.
 func example(t *testing.T, name string) trial {
-	return trial{t, filepath.Join("..", "..", "examples", "applications", name), t.TempDir()}
+	return trial{t, filepath.Join("..", "..", "examples", "applications", name+".yaml"), t.TempDir()}
 }
 
-func TestExampleNginxRendersItsSettings(t *testing.T) {
+func TestExampleProxyRendersItsSettings(t *testing.T) {
 	t.Parallel()
-	r := example(t, "nginx")
+	r := example(t, "proxy")
 	r.run("apply", 2)
 	r.run("check", 0)
 	r.run("check --diff --set maintenance=true --set port=81", 2, "+        return 503;", "-        proxy_pass http://backends;", "+    listen 81;")
 }
 
-func TestExampleBaseKeepsOtherKeysOfTheFile(t *testing.T) {
+func TestExampleBasicsKeepsOtherKeysOfTheFile(t *testing.T) {
 	t.Parallel()
-	r := example(t, "base")
+	r := example(t, "basics")
 	r.write(r.root, "etc/systemd/journald.conf", "[Journal]\nStorage=auto\n")
 	r.run("apply --set journal_size=1G", 2)
 	r.expect("etc/systemd/journald.conf", "[Journal]\nStorage=auto\nSystemMaxUse=1G\n")

@@ -30,7 +30,7 @@ var repository = filepath.Join("..", "..")
 // a block of a new kind, or for a new file, needs a check first.
 func TestDocumentationIsChecked(t *testing.T) {
 	root := rootCommand(func(string) string { return "" })
-	commands := 0
+	commands, sites := 0, t.TempDir()
 	for _, b := range pages.Written(t, repository) {
 		switch b.Kind {
 		case "text": // output and drawings
@@ -46,7 +46,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if b.File == serverFile { // TestPrintedSettingsStart
 				continue
 			}
-			if err := validateDocument(t.TempDir(), b.Text); err != nil {
+			if err := validateDocument(filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
 		case "ini", "haproxy": // internal/lab/e2e TestPrintedConfigurationsStart, which needs to know each file
@@ -65,8 +65,11 @@ func TestDocumentationIsChecked(t *testing.T) {
 const serverFile = "/etc/muster/server.yaml"
 
 // validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is an excerpt,
-// which for an application is in format 2.
+// which for an application is in format 2. A site has the applications that its page has shown before.
 func validateDocument(dir, text string) error {
+	if err := os.MkdirAll(filepath.Join(dir, "applications"), 0o700); err != nil {
+		return err
+	}
 	if regexp.MustCompile(`(?m)^(site|library|settings|environments|roles|hosts):`).MatchString(text) {
 		if !regexp.MustCompile(`(?m)^site:`).MatchString(text) {
 			text += "site: example\n"
@@ -83,6 +86,8 @@ func validateDocument(dir, text string) error {
 	}
 	if document["name"] == nil {
 		document["name"], document["format"] = "example", model.Format2
+	} else if err := os.WriteFile(filepath.Join(dir, "applications", fmt.Sprint(document["name"], ".yaml")), []byte(text), 0o600); err != nil {
+		return err
 	}
 	var app model.Application
 	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {

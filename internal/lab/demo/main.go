@@ -1,5 +1,5 @@
 // Command demo shows on this machine, without root, what Muster is for. It starts three nodes and two agents on
-// scratch roots, installs an application, detects and repairs drift, runs a handler and kills the leader. Each
+// scratch roots, applies a site with a role, detects and repairs drift, runs a handler and kills the leader. Each
 // step is checked in the API and on disk. If a check fails, the demonstration ends with status 1.
 package main
 
@@ -53,6 +53,9 @@ func run(ctx context.Context, bin, dir string, keep bool, out io.Writer) (err er
 			}
 		}()
 	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
 	d := &demo{bin: bin, dir: dir, out: out, waitTimeout: waitTimeout}
 	return d.run(ctx, d.steps(), keep)
 }
@@ -78,6 +81,7 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 const nextSteps = `
 What to try next:
   make demo KEEP=1            the same, and leave it running for your own commands and the browser
+  bin/muster library list     the applications that come with Muster
   bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
   docs/tutorial/cluster.md    three nodes with TLS, and a real host
 `

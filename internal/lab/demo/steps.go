@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -21,33 +20,46 @@ const (
 	app      = "motd"
 	motdPath = "/etc/motd"
 	notePath = "/var/log/handler.log"
-	motd     = "Welcome to ${_host.name}.\n<#if greeting??>\n${greeting}\n</#if>\n<#list admins as a>\n- ${a}\n</#list>\n"
-	script   = "#!/bin/sh\necho \"greeting is now: ${greeting}\" >> var/log/handler.log\n"
 )
 
-// application returns the application for both hosts: a file from a template, and a script that a handler runs
-// when a setting changes.
-func application() json.RawMessage {
-	return json.RawMessage(`{
-  "name": "motd", "description": "A message of the day, and a script that notes each change of it",
-  "parameters": [
-    {"name": "Greeting", "key": "greeting", "schema": {"type": "string"}, "value": "Have a good day."},
-    {"name": "Admins", "key": "admins", "schema": {"type": "array", "items": {"type": "string"}}, "value": ["alice", "bob"]}],
-  "directories": [{"name": "log", "path": "/var/log", "mode": "755"}],
-  "files": [
-    {"name": "motd", "path": "/etc/motd", "mode": "644", "template": {"name": "motd", "delimiter": {"start": "${", "end": "}"}}},
-    {"name": "note.sh", "path": "/usr/local/bin/note.sh", "mode": "755", "template": {"name": "note.sh", "delimiter": {"start": "${", "end": "}"}}}],
-  "handlers": [{"name": "greet", "on": ["greeting"], "do": [
-    {"action": "update", "resource": "file://motd"}, {"action": "update", "resource": "file://note.sh"}, {"action": "execute", "resource": "file://note.sh"}]}]
-}`)
-}
+// siteFile is the muster.yaml of the demonstration, with the names of organization and environment.
+const siteFile = `site: demo
+organization: %s
+environments: {%s: {}}
+roles:
+  web: {hosts: "label.role:web", applications: [motd]}
+`
+
+// applicationFile has a file from a template, and a script that a handler runs when a setting changes.
+const applicationFile = `format: 2
+parameters:
+  - {key: greeting, value: Have a good day.}
+  - {key: admins, value: [alice, bob]}
+directories: [{name: log, path: /var/log}]
+files:
+  - name: motd
+    path: /etc/motd
+    content: |
+      Welcome to ${_host.name}.
+      ${greeting}
+      <#list admins as name>
+      - ${name}
+      </#list>
+  - name: note
+    path: /usr/local/bin/note
+    mode: "755"
+    content: |
+      #!/bin/sh
+      echo "greeting is now: ${greeting}" >> var/log/handler.log
+handlers: [{"on": [greeting], do: [{action: execute, resource: "file://note"}]}]
+`
 
 func (d *demo) steps() []step {
 	return []step{
 		{"three nodes, as three processes", d.startNodes},
-		{"an organization, an environment, an application with a FreeMarker template", d.createApplication},
+		{"a site in YAML: an application, and a role that gives it", d.applySite},
 		{"two agents enrol, each on a scratch root", d.startAgents},
-		{"the application is installed on both hosts", d.install},
+		{"a label puts both hosts into the role, so they get the application", d.install},
 		{"a managed file is changed by hand: Muster reports the drift", d.drift},
 		{"one command puts the file back", d.repair},
 		{"a setting is changed: its handler runs", d.handler},
@@ -79,35 +91,28 @@ func (d *demo) call(ctx context.Context, node int, op client.Op, out any) error 
 	return c.Call(ctx, op, out)
 }
 
-func (d *demo) createApplication(ctx context.Context) (string, error) {
-	p := d.site.Params("app", app)
-	if err := d.call(ctx, 0, client.Op{Name: "organizations.create", Body: map[string]string{"name": d.site.Org}}, nil); err != nil {
-		return "", err
-	}
-	if err := d.call(ctx, 1, client.Op{Name: "environments.create", Params: p, Body: map[string]string{"name": d.site.Env}}, nil); err != nil {
-		return "", err
-	}
-	if err := d.call(ctx, 2, client.Op{Name: "applications.create", Params: p, Body: application()}, nil); err != nil {
-		return "", err
-	}
-	for name, text := range map[string]string{"motd": motd, "note.sh": script} {
-		c, err := d.client(1)
-		if err != nil {
+func (d *demo) applySite(ctx context.Context) (string, error) {
+	shown := "written through one node, and read back on another\n"
+	for _, f := range [][2]string{{"site/muster.yaml", fmt.Sprintf(siteFile, d.site.Org, d.site.Env)}, {"site/applications/motd.yaml", applicationFile}} {
+		file := filepath.Join(d.dir, f[0])
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(f[1]), 0o600)); err != nil {
 			return "", err
 		}
-		p := d.site.Params("app", app, "file", name)
-		if err := c.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: p}, name, []byte(text)); err != nil {
-			return "", err
-		}
-		var got []byte
-		if err := d.call(ctx, 2, client.Op{Name: "files.content.show", Level: "application", Params: p}, &got); err != nil {
-			return "", err
-		}
-		if string(got) != text {
-			return "", fmt.Errorf("node 3 has %q as the template %s", got, name)
-		}
+		shown += "\n$ cat " + f[0] + "\n" + f[1]
 	}
-	return "each written on one node and read back on another", nil
+	applied, err := d.muster(ctx, "apply -f site", "role web created")
+	if err != nil {
+		return "", err
+	}
+	var got []byte
+	op := client.Op{Name: "files.content.show", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
+	if err := d.call(ctx, 2, op, &got); err != nil {
+		return "", err
+	}
+	if !strings.HasPrefix(string(got), "Welcome to ${_host.name}.") {
+		return "", fmt.Errorf("node 3 has %q as the template", got)
+	}
+	return shown + applied, nil
 }
 
 func (d *demo) startAgents(ctx context.Context) (string, error) {
@@ -219,11 +224,13 @@ func (d *demo) install(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for i, a := range d.agents {
-		op := client.Op{Name: "host.applications.create", Params: d.site.Params("host", a.Host), Body: map[string]string{"application": app}}
-		if err := d.call(ctx, i, op, nil); err != nil {
+	shown := "both changes ended OK, both files on disk are the rendered template\n"
+	for _, a := range d.agents {
+		labelled, err := d.muster(ctx, "host label "+a.Host+" role=web", "")
+		if err != nil {
 			return "", err
 		}
+		shown += labelled
 	}
 	for i, a := range d.agents {
 		if err := errors.Join(d.waitForChanges(ctx, 2, a, before[i]), d.waitState(ctx, a, model.HostReady)); err != nil {
@@ -233,7 +240,7 @@ func (d *demo) install(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	return "both changes ended OK, both files on disk are the rendered template", nil
+	return shown, nil
 }
 
 // errorsOf lists a host's compliance errors.
@@ -281,6 +288,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 // muster runs a command of the command line, and returns it with its output, which must contain want.
 func (d *demo) muster(ctx context.Context, arguments, want string) (string, error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(d.bin, "muster"), strings.Fields(arguments)...)
+	cmd.Dir = d.dir
 	cmd.Env = append(d.login(), "HOME="+d.dir) // the user's own contexts have no effect
 	out, err := cmd.CombinedOutput()
 	if err == nil && !strings.Contains(string(out), want) {

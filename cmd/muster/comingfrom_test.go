@@ -1,0 +1,54 @@
+package main
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/lab/pages"
+)
+
+// The applications of these pages expand to what is shown. TestDocumentationIsChecked validates their sites.
+func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
+	t.Parallel()
+	shell := devShell(t)
+	shell("muster apply -f examples && muster host create web1 --platform simulated && muster machine provision web1 --wait")
+	for page, file := range map[string]string{"docs/how-to/from-ansible.md": "fail2ban.yaml", "docs/how-to/from-puppet.md": "forwarding.yaml"} {
+		blocks := blocksOf(t, page) // the other tool, the application, the command, its output
+		printed := shell("cat > " + file + " <<'END'\n" + blocks[1].Text + "END\n" + blocks[2].Text)
+		for line := range strings.Lines(blocks[3].Text) {
+			if !strings.Contains(printed, strings.TrimSpace(line)) {
+				t.Errorf("%s prints\n%s\nand not %q", blocks[2], printed, line)
+			}
+		}
+	}
+}
+
+func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
+	t.Parallel()
+	const page = "docs/how-to/from-ansible.md"
+	blocks := blocksOf(t, page)
+	settings := textFile(t, "settings.json", blocks[len(blocks)-1].Text)
+	_, table, _ := strings.Cut(mustRead(t, filepath.Join(repository, page)), "| Jinja | FreeMarker | gives |\n|---|---|---|\n")
+	rows := regexp.MustCompile("(?m)^\\| `.*` \\| `(.*)` \\| `(.*)` \\|$").FindAllStringSubmatch(table, -1)
+	if want := strings.Count(table, "|\n"); len(rows) != want || want < 20 {
+		t.Fatalf("%d of %d rows were understood", len(rows), want)
+	}
+	for _, row := range rows {
+		p := begin(t, "template", "render", "--data", settings, "--template", textFile(t, "template", row[1]))
+		if code := p.wait(); code != 0 || p.stdout.String() != row[2] {
+			t.Errorf("%s gives %q, not %q: %s", row[1], p.stdout.String(), row[2], p.stderr.String())
+		}
+	}
+}
+
+func blocksOf(t *testing.T, page string) (blocks []pages.Block) {
+	t.Helper()
+	for _, b := range pages.Written(t, repository) {
+		if b.Page == page {
+			blocks = append(blocks, b)
+		}
+	}
+	return blocks
+}
