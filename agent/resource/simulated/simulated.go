@@ -307,18 +307,8 @@ func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.
 	return resource.Diff{}, nil
 }
 
-// Act implements resource.Actor. It fails if a handler's program does not exist. Those of risky changes, with the verb run, come from packages.
-func (e *executables) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
-	if a.Verb == "run" {
-		return resource.Output{}, nil
-	}
-	st, err := e.Read(ctx, id)
-	if err != nil {
-		return resource.Output{}, err
-	}
-	if st["present"] != true {
-		return resource.Output{ExitCode: 127}, &resource.ExitError{Code: 127, Stderr: id + ": not found"}
-	}
+// Act implements resource.Actor. The program need not exist, since the check of a risky change may be one of a package.
+func (*executables) Act(_ context.Context, id string, _ resource.Action) (resource.Output, error) {
 	return resource.Output{Stdout: "simulated: " + id + " was not run\n"}, nil
 }
 
