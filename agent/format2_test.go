@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"strings"
@@ -144,5 +145,48 @@ func TestDryRunRunsOnlyChecksThatTheMachineHas(t *testing.T) {
 		if p := predict("", ""); p.Effect != "unchanged" {
 			t.Errorf("got %s", model.ToJSON(p))
 		}
+	})
+}
+
+func TestHandlersFollowTreesAndEntriesOnlyWhenTheyChange(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		const log = `{"collection": "commands", "name": "%s", "attributes": {"run": "echo $(cat %[1]s.log 2>/dev/null)x >%[1]s.log"}}`
+		id := r.w.App(`{"format": 2, "name": "two", "parameters": [{"key": "keys", "value": {"k": 0}}], "trees": [{"name": "t", "path": "/site"}],
+			"resources": [` + fmt.Sprintf(log, "tree") + `, ` + fmt.Sprintf(log, "ini") + `,
+				{"collection": "ini", "name": "key", "each": "${keys}", "attributes": {"path": "/etc/found.ini", "section": "s", "key": "${item.key}", "value": "${item.value}"}}],
+			"handlers": [{"on": ["tree://t"], "do": [{"action": "execute", "resource": "resource://commands/tree"}]},
+				{"on": ["resource://ini/key"], "do": [{"action": "execute", "resource": "resource://commands/ini"}]}]}`)
+		upload := func(pairs ...string) {
+			r.w.Do(r.w.PutTree(id, pairs...))
+			r.work()
+		}
+		upload("a", "1", "in/b", "1")
+		r.w.Do(r.w.Install(r.w.HostID, "two"))
+		r.work()
+		r.expectFacts("/tree.log: x", "!/ini.log") // the machine had the key
+		r.set("keys", `{"k": 1, "l": 1}`)
+		r.expectFacts("/tree.log: x", "/ini.log: x")
+		r.set("keys", `{"k": 1}`)
+		upload("a", "2", "in/b", "2")
+		upload("a", "2")
+		r.w.Rebuild()
+		r.work()
+		r.expectFacts("/tree.log: xxx", "/ini.log: xx")
+	})
+}
+
+func TestUninstallHandlerRunsWhileExpansionFails(t *testing.T) {
+	t.Parallel()
+	withEditRig(t, func(r *editRig) {
+		r.installTemplate(`"parameters": [{"key": "sites", "value": ["a"]}],
+			"files": [{"name": "site", "each": "${sites}", "path": "/${item}", "content": "x"}],
+			"resources": [{"collection": "commands", "name": "leave", "each": "${sites}", "attributes": {"environment": {"S": "${item}"}, "run": "cp $S left"}}],
+			"handlers": [{"on": ["_uninstall"], "do": [{"action": "update", "resource": "file://site"}, {"action": "execute", "resource": "resource://commands/leave"}]}]`)
+		r.set("sites", "5")
+		r.expectFacts("/a: x")
+		r.uninstallTemplate(false)
+		r.expectFacts("!/a", "/left: x")
+		r.w.Expect(rulestest.InSync)
 	})
 }

@@ -2,9 +2,11 @@ package agent
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/risky"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -103,5 +105,56 @@ func TestHandlerThatFailsAfterCorrectionIsDriftUntilItSucceeds(t *testing.T) {
 		if s.agent.journal.LastAlert("services", "s") != "" {
 			t.Error("the drift remains after a reload")
 		}
+	})
+}
+
+func TestHandlerOfRiskyCorrectionRunsInsideItsTrial(t *testing.T) {
+	t.Parallel()
+	withEnforcement(t, func(s *enforcing) {
+		s.deliver(s.policy(func(r *wire.Rules) {
+			withReload(r)
+			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
+		}))
+		s.files.set("/b", "2")
+		s.expectWork(time.Minute, "/b=1", "try-reload s")
+		s.expectWork(time.Hour)
+		s.expectAlerts("drifted", "corrected")
+
+		s.onApply(func(string) error { return Pause(s.dir, time.Hour, "root", "") }) // after the trial nothing would undo the reload
+		s.files.set("/b", "2")
+		s.expectWork(time.Minute, "/b=1", "try-reload s")
+		s.expectWork(2 * time.Hour)
+	})
+}
+
+func TestRiskyCorrectionIsUndoneWhenItsHandlerFails(t *testing.T) {
+	t.Parallel()
+	withEnforcement(t, func(s *enforcing) {
+		s.deliver(s.policy(func(r *wire.Rules) {
+			withReload(r)
+			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
+		}))
+		s.services.mu.Lock()
+		s.services.hook = func(call, _ string) error { return map[string]error{"act": errFake}[call] }
+		s.services.mu.Unlock()
+		s.files.set("/b", "2")
+		advanceTime(time.Minute)
+		if trial, err := risky.ReadRecord(s.dir); err != nil || !strings.HasPrefix(trial.Report, "undone") {
+			t.Fatalf("the trial ended with %+v, %v", trial, err)
+		}
+		s.takeWork()
+		s.files.set("/b", "2") // the fake collection cannot undo
+		s.expectWork(5 * time.Minute)
+	})
+}
+
+func TestHandlerRunsAfterCorrectionWithoutBus(t *testing.T) {
+	t.Parallel()
+	withEnforcement(t, func(s *enforcing) {
+		s.deliver(s.policy(withReload))
+		s.expectWork(10 * time.Second)
+		s.agent.link.setFailure(errFake)
+		s.files.set("/a", "2")
+		s.expectWork(time.Minute, "/a=1", "try-reload s")
 	})
 }

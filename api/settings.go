@@ -105,8 +105,9 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.owner.OrgID)
 	var all []model.Explanation
+	explain := plan.Explainer(r, at.owner, c.sees(r, at))
 	for _, key := range visibleKeys(r, at) {
-		e, err := plan.Explain(r, at.owner, key, c.sees(r, at))
+		e, err := explain(key)
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -82,5 +83,36 @@ func changePolicies(t *testing.T, hosts int) {
 	}
 	if repeated != burst {
 		t.Errorf("%d policies were repeated, want %d for the agent with another digest", repeated, burst)
+	}
+}
+
+func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	id := w.App(`{"format": 2, "name": "web", "drift": "enforce", "parameters": [{"key": "sites", "value": ["a", "b.c"]}],
+		"trees": [{"name": "t", "path": "/t"}], "services": [{"name": "s", "risky": true}],
+		"files": [{"name": "site", "each": "${sites}", "path": "/${item}", "content": "", "drift": "${(item == 'a')?then('report', 'enforce')}"}],
+		"resources": [{"collection": "cron", "name": "c", "each": "${sites}", "attributes": {"user": "u${item}", "schedule": "@daily", "command": "${item}"}}],
+		"handlers": [{"on": ["file://site", "tree://t", "resource://cron/c"], "do": [{"action": "reload", "resource": "service://s"}]}]}`)
+	w.Do(w.PutTree(id, "in/a", "1"))
+	host := w.Enrol("a1", "h1")
+	w.Do(w.Install(host, "web"))
+	w.Finish(host)
+	ps := newPolicies(time.Hour)
+	if due := ps.listDue(w.DB.Local(), map[string]wire.Presence{"a1": {}}); len(due) != 1 {
+		t.Fatal("nothing is enforced")
+	}
+	for _, value := range []string{"5", "6"} {
+		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting("sites", value))
+		w.Finish(host, 0)
+		if due := ps.listDue(w.DB.Local(), nil); len(due) > 0 {
+			t.Fatalf("the rules become %s", model.ToJSON(due["a1"].message.Rules))
+		}
+	}
+	w.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`), orchestrate.Trigger{Handlers: true}))
+	})
+	if p, ok := ps.listDue(w.DB.Local(), nil)["a1"]; !ok || p.message.Digest != "" {
+		t.Errorf("enforcement cannot be ended: %+v", p)
 	}
 }

@@ -400,3 +400,9 @@ func IsPlain(r Resource) bool {
 	return ok && len(d.declaration().Each) == 0 &&
 		!slices.ContainsFunc(FieldTemplatesOf(r), func(t FieldTemplate) bool { return !strings.HasSuffix(t.Place, ".when") })
 }
+
+// IsConditional reports whether a resource of format 2 has when.
+func IsConditional(r Resource) bool {
+	d, ok := r.(declared)
+	return ok && len(d.declaration().When) > 0
+}

@@ -30,6 +30,7 @@ type DeferredPlan struct {
 	Keys      []string     `json:"keys,omitempty"`      // keys that were written
 	Readers   []string     `json:"readers,omitempty"`   // ids of the applications whose templates may read the keys
 	Unsent    bool         `json:"unsent,omitempty"`    // hosts get no changes: what differs is not applied
+	ByMachine bool         `json:"byMachine,omitempty"` // properties of a machine changed, which must release nothing
 	AppID     string       `json:"appId,omitempty"`     // of the application
 	Force     bool         `json:"force,omitempty"`     // apply everything, even without a difference
 	Hosts     int          `json:"hosts,omitempty"`     // hosts with an instance that it may affect, for the quota

@@ -76,6 +76,38 @@ func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 	return out
 }
 
+// EncodeExpansion returns the resources and handlers of an expanded application for DecodeExpansion.
+func (a *ApplicationRow) EncodeExpansion() []byte {
+	doc := a.Document
+	doc.Parameters = nil
+	return ToJSON(doc)
+}
+
+// DecodeExpansion returns an earlier expansion with the name, drift rule and entries of trees that the application has now. It names
+// resources, but cannot render them. So its handlers have no action update.
+func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
+	doc, err := Decode[Application](data)
+	if err != nil {
+		return nil, err
+	}
+	out := a.Unexpanded()
+	doc.Name, doc.Parameters, doc.DriftRule, doc.expanded = a.Document.Name, a.Document.Parameters, a.Document.DriftRule, true
+	for i := range doc.Entries {
+		e := &doc.Entries[i]
+		if e.binding.Expanded = doc.Format == Format2; e.binding.Expanded && InstanceOf(e.Name) != e.Name {
+			e.binding.Each = "[]"
+		}
+	}
+	for i := range doc.Trees {
+		out.ExpandTree(&doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
+	}
+	for i := range doc.Handlers {
+		doc.Handlers[i].Do = slices.DeleteFunc(doc.Handlers[i].Do, func(do Action) bool { return do.Action == "update" })
+	}
+	out.Document = doc
+	return out, nil
+}
+
 // expander is the state of one expansion.
 type expander struct {
 	from, to     *ApplicationRow

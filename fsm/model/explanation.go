@@ -10,6 +10,8 @@ type Explanation struct {
 	Schema json.RawMessage `json:"schema,omitempty"` // JSON Schema of the value
 	Secret bool            `json:"secret"`           // the value is secret
 	Hidden bool            `json:"hidden,omitempty"` // the caller may not read the owner
+	// Problem says why a default that is a template has no value, or why the value is not that of its property.
+	Problem string `json:"problem,omitempty"`
 	// Candidates are all settings of the key that may apply, nearest first, and the parameter's default.
 	Candidates []Candidate `json:"candidates"`
 	// Way lists the paths through which a link leads to the value.

@@ -13,10 +13,12 @@ type FactsRow struct {
 	Planned time.Time            `json:"planned,omitzero"`  // when that was last done
 }
 
-// HeldFacts are earlier facts that an application keeps, because the new ones would release a resource or cannot be expanded.
+// HeldFacts are earlier facts and properties that an application keeps, because the new ones would release a resource or cannot be expanded.
 type HeldFacts struct {
 	Digest string `json:"digest"`
 	Why    string `json:"why"`
+	// Values has the JSON of settings that read properties of machines, by key and property; "" is no value.
+	Values map[string]string `json:"values,omitempty"`
 }
 
 // PendingFacts is the range of the rows whose facts are to be planned.

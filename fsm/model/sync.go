@@ -50,6 +50,8 @@ type AppliedRow struct {
 	Compare bool `json:"compare,omitempty"`
 	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they change.
 	Secrets string `json:"secrets,omitempty"`
+	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of their context.
+	Expansions map[string]string `json:"expansions,omitempty"`
 	// Withdrawn has the edits that are in the description, although their rollouts were cancelled before this host's turn.
 	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
 }

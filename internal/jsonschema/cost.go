@@ -62,9 +62,12 @@ const compileWork = 20
 
 // Check validates a value against a schema. The error says where and why, without quoting the value. null is no value, and accepted.
 // Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a command line type both alike. Check also returns an error if the checks so far would take too long with this one.
-func (c *Checker) Check(s *Schema, value json.RawMessage) error {
+func (c *Checker) Check(s *Schema, value json.RawMessage) error { return c.CheckMasked(s, value, "") }
+
+// CheckMasked is Check for a value in which strings that contain a mask stand for unknown values. It accepts what these may make valid.
+func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask string) error {
 	if c.work += s.size * (len(value) + compileWork); c.work > maxWork {
 		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
 	}
-	return s.check(value)
+	return s.check(value, mask)
 }

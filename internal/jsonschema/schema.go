@@ -4,6 +4,7 @@ package jsonschema
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -203,7 +204,7 @@ func typesOf(v any) []string {
 }
 
 // check validates a value without a bound.
-func (s *Schema) check(value json.RawMessage) error {
+func (s *Schema) check(value json.RawMessage, mask string) error {
 	if s.compiled == nil || len(value) == 0 || string(value) == "null" {
 		return nil
 	}
@@ -223,6 +224,11 @@ func (s *Schema) check(value json.RawMessage) error {
 		return errors.New("it does not match its schema")
 	}
 	at := leaf(invalid)
+	if mask != "" && bytes.Contains(value, []byte(mask)) {
+		if at = certainLeaf(invalid, v, mask); at == nil {
+			return nil
+		}
+	}
 	if _, listed := at.ErrorKind.(*kind.Enum); listed && s.secret {
 		return errors.New("it is not one of the allowed values")
 	}
@@ -252,6 +258,47 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 		e = e.Causes[0]
 	}
 	return e
+}
+
+// certainLeaf is leaf for the errors of a value that do not depend on its masked strings. It returns nil if there is none.
+func certainLeaf(e *jsonschema.ValidationError, value any, mask string) (first *jsonschema.ValidationError) {
+	at := valueAt(value, e.InstanceLocation)
+	if text, ok := at.(string); ok && strings.Contains(text, mask) {
+		return nil
+	}
+	alternatives := false
+	switch e.ErrorKind.(type) {
+	case *kind.AnyOf, *kind.OneOf:
+		alternatives = true
+	case *kind.UniqueItems, *kind.Const, *kind.Enum, *kind.Not, *kind.Contains, *kind.MinContains, *kind.MaxContains:
+		if strings.Contains(fmt.Sprint(at), mask) {
+			return nil
+		}
+	}
+	for _, cause := range e.Causes {
+		found := certainLeaf(cause, value, mask)
+		if found == nil && alternatives {
+			return nil
+		}
+		first = cmp.Or(first, found)
+	}
+	if len(e.Causes) == 0 {
+		return e
+	}
+	return first
+}
+
+// valueAt returns a part of a decoded value, or nil.
+func valueAt(value any, path []string) any {
+	for _, step := range path {
+		object, _ := value.(map[string]any)
+		list, _ := value.([]any)
+		value = object[step]
+		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(list) {
+			value = list[i]
+		}
+	}
+	return value
 }
 
 // explain formats an error without the value.

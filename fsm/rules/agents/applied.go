@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
@@ -125,6 +126,7 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool { return w.AppID == "" || u.Origin.Application == name })
 	})
 	if len(found) == 0 {
+		a.Expansions = nil
 		state.Delete[model.NotAppliedRow](tx, a.HostID)
 		return nil
 	}
@@ -174,6 +176,18 @@ func doubtApplied(tx *state.Tx, hostID string) error {
 func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
 		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
+		return err
+	})
+}
+
+// RecordExpansion remembers the last expansion of an application that cannot be expanded any more, until its host is applied again.
+func RecordExpansion(tx *state.Tx, ctx *model.ContextRow, app *model.ApplicationRow) error {
+	return editApplied(tx, ctx.HostID, func(a *model.AppliedRow) (err error) {
+		all := map[string]string{}
+		maps.Copy(all, a.Expansions)
+		maps.DeleteFunc(all, func(id, _ string) bool { _, installed := state.Get[model.ContextRow](tx, id); return !installed })
+		all[ctx.ID], err = state.PutContent(tx, ctx.OrgID, app.EncodeExpansion())
+		a.Expansions = all
 		return err
 	})
 }

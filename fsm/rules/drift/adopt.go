@@ -99,8 +99,8 @@ func (p *Proposal) EditsHost() bool { return p.service != "" || len(p.settings) 
 // edit makes the edits, and describes them.
 func (p *Proposal) edit() error {
 	res := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
-	if p.app.Document.IsTemplate() && !model.IsPlain(res) {
-		return errors.New("its declaration has each or templates, and so stands for other resources too: edit the application or its settings, reapply or waive")
+	if err := p.checkPlain(res); err != nil {
+		return err
 	}
 	if res == nil {
 		return errors.New("the application no longer declares it")
@@ -112,7 +112,11 @@ func (p *Proposal) edit() error {
 	if err := p.editResource(res); err != nil {
 		return err
 	}
-	if after := definitionOf(p.app.Document.Resource(p.Drift.Type, p.Drift.Name)); after != before {
+	edited := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
+	if p.app.Document.IsTemplate() && edited != nil && !model.IsPlain(edited) {
+		return errors.New("a value of the machine would be read as template code: edit the application")
+	}
+	if after := definitionOf(edited); after != before {
 		p.editsApp = true
 		p.addDiff(p.Resource, before, after)
 	}
@@ -121,6 +125,29 @@ func (p *Proposal) edit() error {
 	}
 	if !p.editsApp && !p.EditsHost() {
 		return errors.New("the description has this state already: wait for the changes of the host, or reapply it")
+	}
+	return nil
+}
+
+// checkPlain refuses a declaration of format 2, which may be nil, unless it is the one that the host has and stands for nothing else.
+func (p *Proposal) checkPlain(res model.Resource) error {
+	if !p.app.Document.IsTemplate() {
+		return nil
+	}
+	app, err := plan.Expansion(p.tx, p.ctx)
+	if err != nil {
+		return errors.New("the application cannot be expanded on this host: correct that first")
+	}
+	if app.Document.Resource(p.Drift.Type, p.Drift.Name) == nil {
+		return errors.New("the application no longer declares it on this host")
+	}
+	if !model.IsPlain(res) {
+		return errors.New("its declaration has each or templates, and so stands for other resources too: edit the application or its settings, reapply or waive")
+	}
+	if model.IsConditional(res) && slices.ContainsFunc(p.app.Document.Resources(), func(other model.Resource) bool {
+		return other != res && other.Ref().Type == p.Drift.Type && (other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
+	}) {
+		return errors.New("several declarations may give it, depending on the host: edit the application, reapply or waive")
 	}
 	return nil
 }

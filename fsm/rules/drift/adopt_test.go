@@ -168,3 +168,31 @@ func TestDriftThatCannotBeDescribedIsNotAdopted(t *testing.T) {
 	s.SetOnline("h00", false)
 	s.Refused(model.Conflict, "offline", s.adopt("data", new(model.Adoption)))
 }
+
+func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.App(`{"format": 2, "name": "two", "parameters": [{"key": "mode", "value": "644"}], "users": [{"name": "plain"}],
+		"groups": [{"name": "twice", "gid": 1, "when": "${mode == '600'}"}, {"name": "twice", "gid": 2, "when": "${mode != '600'}"}],
+		"files": [{"name": "site", "each": ["a", "b"], "path": "/${item}", "content": "x"}, {"name": "moded", "path": "/m", "mode": "${mode}", "content": "x"},
+			{"name": "some", "path": "/s", "when": "${mode != '600'}", "content": "${mode} ${_host.name}\n"}]}`)
+	s.Do(s.Install(s.IDs["h00"], "two"))
+	s.Settle()
+	adopt := func(resource, observed string) rulestest.Write {
+		kind, name, _ := strings.Cut(resource, "/")
+		s.Do(func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name}, []byte(observed), []byte(observed))
+		})
+		return s.adopt(name, new(model.Adoption))
+	}
+	s.content = []byte("644 h00\nmore\n")
+	content := `{"content": "sha256:` + state.Digest(s.content) + `"}`
+	s.Refused(model.Conflict, "has each or templates", adopt("files/site[a]", content))
+	s.Refused(model.Conflict, "has each or templates", adopt("files/moded", `{"mode": "0600"}`))
+	s.Refused(model.Conflict, "several declarations", adopt("groups/twice", `{"gid": 3}`))
+	s.Refused(model.Conflict, "would be read as template code", adopt("users/plain", `{"gecos": "${mode}"}`))
+	s.Do(adopt("files/some", content))
+	if got := s.Rendered(s.IDs["h00"], "two", "some"); got != string(s.content) {
+		t.Errorf("the file is %q", got)
+	}
+}

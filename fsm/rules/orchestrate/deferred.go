@@ -94,6 +94,9 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
+		if err := storeKept(tx, ctx, d.Kept); err != nil {
+			return err
+		}
 		if _, err := queueFrom(tx, hostID, d, from); err != nil {
 			return err
 		}

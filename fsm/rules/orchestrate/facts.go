@@ -102,7 +102,7 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		was := plan.FactsDigest(before, hostID, ctx.ID)
 		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, was), facts)
-		if len(changed) == 0 {
+		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
 			continue
 		}
 		d, why := plan.FactsDraft(before, tx, ctx, changed)
@@ -110,7 +110,7 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 			why = "it keeps the earlier facts: " + failure.Error()
 		}
 		if why != "" {
-			row.Held[ctx.ID] = model.HeldFacts{Digest: was, Why: agents.Truncate(why, agents.MaxError)}
+			row.Held[ctx.ID] = model.HeldFacts{Digest: was, Why: agents.Truncate(why, agents.MaxError), Values: old.Held[ctx.ID].Values}
 		} else if _, err := QueueChange(tx, hostID, d); err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	}
 	before := tx.Snapshot()
 	row, ok := state.Edit[model.FactsRow](tx, ctx.HostID)
-	if !ok || row.Held[ctx.ID] == (model.HeldFacts{}) {
+	if !ok || row.Held[ctx.ID].Why == "" {
 		_, err := QueueChange(tx, ctx.HostID, plan.Apply(tx, ctx))
 		return err
 	}
@@ -169,7 +169,11 @@ func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
-	if _, err := QueueChange(tx, ctx.HostID, plan.Reapply(before, tx, ctx)); err != nil {
+	d := plan.Reapply(before, tx, ctx)
+	if err := storeKept(tx, ctx, d.Kept); err != nil {
+		return err
+	}
+	if _, err := QueueChange(tx, ctx.HostID, d); err != nil {
 		return err
 	}
 	return agents.CompareApplied(tx, ctx.HostID)

@@ -80,6 +80,11 @@ func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan) error 
 			return deferPlan(tx, p)
 		}
 	}
+	for i, ctx := range contexts {
+		if err := storeKept(tx, ctx, drafts[i].Kept); err != nil {
+			return err
+		}
+	}
 	var compare []string // sorted like the contexts
 	for i, ctx := range contexts {
 		if _, err := QueueChange(tx, ctx.HostID, drafts[i]); err != nil {

@@ -104,7 +104,11 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 // withProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that take their value from
 // them.
 func withProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, write func() error) error {
-	return withHandlers(tx, lookup.OwnerOf(h), propertyKeys(tx, h.OrgID, was, is), Trigger{Handlers: true}, write)
+	keys := propertyKeys(tx, h.OrgID, was, is)
+	if len(keys) == 0 {
+		return write()
+	}
+	return withChanges(tx, model.DeferredPlan{OrgID: h.OrgID, Kind: model.DeferredSettings, Owner: lookup.OwnerOf(h), Keys: keys, ByMachine: true}, write)
 }
 
 // moveJobInputs rewrites the inputs of jobs that contain a path that changes.

@@ -189,9 +189,9 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 		}
 		return changeMembership(tx, h, old, next, cause)
 	}
-	queued := state.Keys[model.Change](tx, model.OpenChangesOf(hostID))
+	before := tx.Snapshot()
 	err := tx.Atomic(func() error {
-		if err := changeMembership(tx, h, old, next, cause); err != nil || !cause.machine || !releases(tx, hostID, queued) {
+		if err := changeMembership(tx, h, old, next, cause); err != nil || !cause.machine || !releases(tx, before) {
 			return err
 		}
 		return errReleases
@@ -207,11 +207,26 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	return putMembership(tx, old)
 }
 
-// releases reports whether an open change of a host that is not among some removes a resource.
-func releases(r state.Reader, hostID string, except []string) bool {
-	return slices.ContainsFunc(state.List[model.Change](r, model.OpenChangesOf(hostID)), func(c *model.Change) bool {
-		return !slices.Contains(except, c.ID) && slices.ContainsFunc(lookup.WithTasks(r, c).Tasks, func(t model.Task) bool { return t.Monitor != nil && !*t.Monitor })
-	})
+// releases reports whether the writes since before remove a resource from any host, now or by a deferred plan.
+func releases(tx *state.Tx, before state.Reader) bool {
+	for _, c := range state.Created[model.Change](tx) {
+		_, earlier := state.Get[model.Change](before, c.ID)
+		if d := (plan.Draft{Tasks: lookup.WithTasks(tx, c).Tasks}); !earlier && c.Rollout == "" && d.FirstRelease() != "" {
+			return true
+		}
+	}
+	for _, p := range state.Created[model.DeferredPlan](tx) {
+		if _, earlier := state.Get[model.DeferredPlan](before, p.Key()); earlier {
+			continue
+		}
+		scope := plan.NewScope(before, tx, p)
+		for _, ctx := range scope.Contexts() {
+			if d := scope.Draft(tx, ctx); d.FirstRelease() != "" {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // changeMembership uninstalls with the old settings, changes the settings of what stays, and installs with the new ones.

@@ -364,3 +364,22 @@ func (s roleSite) expectOnlyHostIsPlanned() {
 func TestChangedLabelPlansOnlyThatHost(t *testing.T) {
 	roleFleet(t, 120).expectOnlyHostIsPlanned()
 }
+
+func TestFactRemovesNothingByTheDeferredPlanOfARole(t *testing.T) {
+	s := newRoleSite(t, 1)
+	s.App(`{"format": 2, "name": "tools", "parameters": [{"key": "tools", "value": []}], "packages": [{"each": "${tools}", "name": "${item}"}]}`)
+	s.Do(s.Install(s.IDs["h00"], "tools"))
+	var tools []string
+	for i := range 400 { // too many for a write to plan them itself
+		tools = append(tools, fmt.Sprint("p", i))
+	}
+	s.Do(s.create("old", "fact.osVersion:12", "", model.Setting{Key: "tools", Value: model.ToJSON(tools)}))
+	s.report("h00", `{"osVersion": "12"}`)
+	s.Settle()
+	s.report("h00", `{"osVersion": "13"}`)
+	s.Lead()
+	if steps := s.Steps(s.IDs["h00"]); steps != "" {
+		t.Errorf("the steps are %.200q", steps)
+	}
+	s.expectNotApplied("h00", "would remove resources")
+}

@@ -91,7 +91,7 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 	now := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
-	obsolete := listObsolete(old, declared)
+	obsolete, kept := listObsolete(old, declared), keptByFailed(r, h.ID, "")
 	for i := range old.Tasks {
 		t := old.Tasks[i]
 		if t.Collection == collectionApplications {
@@ -107,7 +107,8 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		if t.Status == model.TaskOK || skipInterrupted && t.Interrupted {
 			continue
 		}
-		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; ok && t.Verb == VerbRelease {
+		key := sharedKey(t.Collection, t.Resource)
+		if _, ok := declared[key]; (ok || kept[key]) && t.Verb == VerbRelease {
 			continue
 		}
 		again := resetTask(t, len(d.Tasks))

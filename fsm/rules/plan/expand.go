@@ -23,11 +23,12 @@ const maxCachedResources = 2 * model.MaxFiles
 
 // compiled is what the hosts of an application of format 2 share.
 type compiled struct {
-	templates map[string]parsed             // of fields and defaults, by text
-	uses      freemarker.Uses               // of these, and the keys of parameters
-	defaults  map[string]freemarker.Uses    // by key, of the defaults that are templates
-	schemas   map[string]*jsonschema.Schema // by key
-	text      string                        // the templates that read facts
+	templates  map[string]parsed             // of fields and defaults, by text
+	uses       freemarker.Uses               // of these, and the keys of parameters
+	defaults   map[string]freemarker.Uses    // by key, of the defaults that are templates
+	schemas    map[string]*jsonschema.Schema // by key
+	text       string                        // the templates that read facts
+	namesFacts bool                          // text has the names of all facts that they read
 
 	mu        sync.Mutex
 	results   map[string]expansion // by the values that they depend on
@@ -92,8 +93,12 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 	c.text = strings.Join(readFacts, "\n")
+	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) && !strings.Contains(c.text, `\`)
 	return c
 }
+
+// namedFact matches the beginning of a fact that a template reads by its name.
+var namedFact = regexp.MustCompile(FactsVariable + `\.\w`)
 
 // clock matches the special variable with the current time.
 var clock = regexp.MustCompile(`(^|[^\w)\]])\.now\b`)
@@ -195,10 +200,13 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 	return expandFor(r, host, app, listedChain(r, lookup.OwnerOf(ctx)), SeeAll)
 }
 
-// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares nothing. It returns false if the
-// application was deleted.
+// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares what it did before, since the
+// machine keeps that. Do not render or apply its resources. It returns false if the application was deleted.
 func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
-	app, _ := Expansion(r, ctx) // the planner reports it
+	app, err := Expansion(r, ctx)
+	if err != nil { // the planner reports it
+		app = lastExpansion(r, ctx, app)
+	}
 	return app, app != nil
 }
 
@@ -217,7 +225,7 @@ func expandFor(r state.Reader, host *model.HostRow, app *model.ApplicationRow, c
 	chain.Templated = app
 	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
 	c, facts := compile(r, app), re.facts(host)
-	key := c.key(r, host, app, vars, facts)
+	key := c.key(r, host, app, vars, facts) + string(model.ToJSON(re.defaults))
 	c.mu.Lock()
 	x, ok := c.results[key]
 	c.mu.Unlock()
@@ -246,10 +254,9 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 			b = fmt.Appendf(b, "%q=%s\n", name, vars[name])
 		}
 	}
-	// Hosts differ in some fact, so only those count that the templates name, if they name all that they read.
-	named := !c.uses.Any && strings.Count(c.text, FactsVariable) == strings.Count(c.text, FactsVariable+".") && !strings.Contains(c.text, `\`)
+	// Hosts differ in some fact, so only those count that the templates name.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		if !named || strings.Contains(c.text, FactsVariable+"."+name) || len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion") {
+		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) || len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion") {
 			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
 		}
 	}
@@ -283,8 +290,8 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 	}
 	var checker jsonschema.Checker
 	for _, p := range app.Document.Parameters {
-		if s, value := c.schemas[p.Key], vars[p.Key]; s != nil && !strings.Contains(string(value), model.MaskText) {
-			if err := checker.Check(s, value); err != nil {
+		if s, value := c.schemas[p.Key], vars[p.Key]; s != nil {
+			if err := checker.CheckMasked(s, value, model.MaskText); err != nil {
 				return nil, &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("the value does not match the schema: %w", err)}
 			}
 		}

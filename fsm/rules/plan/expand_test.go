@@ -144,7 +144,7 @@ func TestFailedExpansionReleasesNothingAndUninstallingWorks(t *testing.T) {
 	w.uninstall("other")
 	w.sent("")
 	w.uninstall("nginx")
-	w.sent("release files /etc/shop.conf, release files /etc/nginx.conf")
+	w.sent("release files /etc/shop.conf, release files /etc/nginx.conf, release packages nginx")
 }
 
 func TestCorrectedExpansionIsPlannedFromWhatTheMachineHas(t *testing.T) {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"encoding/json"
 	"strconv"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -11,6 +12,16 @@ import (
 // Explain explains the value of a key at an owner: it lists all settings that may apply, nearest first, and where a link leads.
 // What see hides is left out, or masked if it is secret. Error: NotFound (the owner, or a key without setting and default).
 func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanation, error) {
+	return Explainer(r, o, see)(key)
+}
+
+// Explainer returns Explain for many keys of an owner. It evaluates the defaults that are templates only once.
+func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.Explanation, error) {
+	computed := defaultsOf(r, o, see)
+	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
+}
+
+func explain(r state.Reader, o model.Owner, key string, see See, computed func(key string) (json.RawMessage, error)) (model.Explanation, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return model.Explanation{}, err
 	}
@@ -44,6 +55,15 @@ func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanat
 	}
 	if len(out.Candidates) == 0 {
 		return out, model.Errorf(model.NotFound, "setting %q is neither set nor declared here", key)
+	}
+	if c.isComputed(r, key) { // the candidate shows the template
+		var err error
+		if e.Value, err = computed(key); err != nil {
+			out.Problem = err.Error()
+		}
+	}
+	if _, held := c.heldValue(r, e); held {
+		out.Problem = "the application keeps this earlier value of the property: see why the host is not applied"
 	}
 	out.Way = linkPath(r, chosen)
 	for i, owner := range owners {

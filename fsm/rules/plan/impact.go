@@ -281,7 +281,11 @@ func (x *impact) usesOf(k model.TemplatedRow, f *model.File) freemarker.Uses {
 		return u
 	}
 	var u freemarker.Uses
-	if content := storedContent(x.r, k, f.Name); isText(content) && freemarker.MayUse(string(content), x.keys...) {
+	keys := x.keys
+	if app, ok := k.(*model.ApplicationRow); ok {
+		keys = withDependents(x.r, app, keys)
+	}
+	if content := storedContent(x.r, k, f.Name); isText(content) && freemarker.MayUse(string(content), keys...) {
 		if t, err := parseTemplate(f, content); err == nil {
 			u = t.Uses()
 		}

@@ -34,6 +34,7 @@ type Draft struct {
 	Retries   string            // id of the change that it retries
 	Secrets   []model.Owner     // owners of the secrets that the renderings read
 	Warnings  []string          // about resources that other applications describe differently
+	Kept      Kept              // to store, also if there are no tasks
 	templates map[string]string // what files and entries are rendered from, by doneKey; "": nothing was uploaded
 }
 
@@ -72,6 +73,7 @@ type planner struct {
 	failed    error                 // why it cannot be expanded; then app declares nothing
 	lost      bool                  // no expansion says what the machine has of it, so the applied catalogs do
 
+	former   Reactions  // before an edit
 	reacting []reacting // the applications of format 2 that the draft has resources of
 }
 

@@ -134,7 +134,14 @@ func (p *planner) reactions() reacting {
 
 // notify adds the notifications of a resource of the current application to its task.
 func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
-	if keys := p.reactions().Notified(ref); len(keys) > 0 {
+	own := p.reactions()
+	keys := own.Notified(ref)
+	if t.Verb == VerbRelease && ref.Type == model.TypePackages { // its address has its name, which an edit has removed from the handler
+		keys = append(keys, slices.DeleteFunc(p.former.Notified(ref), func(key string) bool {
+			return !slices.ContainsFunc(own.All, func(x Reaction) bool { return x.Handles == key })
+		})...)
+	}
+	if len(keys) > 0 {
 		t.Notifies = slices.Compact(slices.Sorted(slices.Values(append(keys, t.Notifies...))))
 	}
 }

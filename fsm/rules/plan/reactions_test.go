@@ -77,3 +77,14 @@ func TestPlacedAndAbsentResourcesKeepTheirOrderWhenMerged(t *testing.T) {
 		}
 	}
 }
+
+func TestHandlerFollowsAddedAndReleasedPackages(t *testing.T) {
+	t.Parallel()
+	const reload = "act services s reload if notified"
+	w := newAdapting(t, `{"format": 2, "name": "a", "parameters": [{"key": "modules", "value": ["a"]}, {"key": "version", "value": "1"}],
+		"packages": [{"name": "m-${item}", "each": "${modules}"}, {"name": "base", "version": "${version}"}], "services": [{"name": "s", "enabled": true}],
+		"handlers": [{"on": ["package://m-${item}", "package://base"], "do": [{"action": "reload", "resource": "service://s"}]}]}`)
+	w.expectAfter("modules", `["a", "b"]`, "apply packages m-b, "+reload)
+	w.expectAfter("modules", `[]`, "release packages m-b, release packages m-a, "+reload)
+	w.expectAfter("version", `"2"`, "apply packages base, "+reload)
+}

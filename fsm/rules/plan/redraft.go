@@ -2,6 +2,7 @@ package plan
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -41,9 +42,11 @@ type edit struct {
 func (e edit) draft() Draft {
 	p := e.is
 	if p.failed != nil {
-		return p.failure(e.description, p.failed)
+		d := p.failure(e.description, p.failed)
+		d.Kept = keptExpansion(e.was, p)
+		return d
 	}
-	p.lost = e.was.failed != nil
+	p.lost, p.former = e.was.failed != nil, ReactionsOf(&e.was.app.Document)
 	o := &owed{}
 	if !e.byMachine || p.lost {
 		o = p.listOwed(&e.was.app.Document, false)
@@ -151,9 +154,14 @@ func changedDefaults(was, is *planner) (keys []string) {
 // templateDraft is settingsDraft for an application of format 2, whose settings may also add and release resources.
 func (s *Scope) templateDraft(was, is *planner, keys []string) Draft {
 	description := "Update resources of application " + is.app.Name + ": " + strings.Join(keys, ", ") + " changed"
-	d := edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
+	var d Draft
+	if s.Write.ByMachine {
+		d = propertiesDraft(was, is, keys)
+	} else {
+		d = edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
+	}
 	// The state before a deferred plan includes later writes, so the machine may have yet another state.
-	d.Compare = s.Write.Sequence > 0 && len(d.Tasks) == 0 || is.holdsFacts()
+	d.Compare = d.Compare || s.Write.Sequence > 0 && len(d.Tasks) == 0 || is.holdsFacts()
 	return d
 }
 
@@ -168,11 +176,23 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 	return ""
 }
 
-// FactsDraft plans what changed facts mean for a context. If they would release a resource, or make the expansion fail, it returns the
-// reason instead: a machine must not uninstall anything by what it reports.
+// FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has kept. If they would release
+// a resource, or make the expansion fail, it returns the reason instead: a machine must not uninstall anything by what it reports.
 func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
 	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
-	if was == nil || is == nil || is.app.Document.Format != model.Format2 || was.failed != nil && is.failed != nil {
+	if was == nil || is == nil || is.app.Document.Format != model.Format2 {
+		return Draft{}, ""
+	}
+	keys := releasedKeys(was, is)
+	if len(changed) == 0 {
+		return machineDraft(was, is, "properties", keys, keys)
+	}
+	return machineDraft(was, is, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
+}
+
+// machineDraft is FactsDraft for the facts or properties with some names, which change some variables.
+func machineDraft(was, is *planner, what string, changed, keys []string) (d Draft, held string) {
+	if len(keys) == 0 || was.failed != nil && is.failed != nil {
 		return Draft{}, ""
 	}
 	names := strings.Join(changed[:min(len(changed), maxNamed)], ", ")
@@ -180,14 +200,26 @@ func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []str
 		names += " and more"
 	}
 	if is.failed != nil {
-		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones fail: %v", names, is.failed)
+		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, is.failed)
 	}
-	description := "Update resources of application " + is.app.Name + ": facts changed (" + names + ")"
-	d = edit{was: was, is: is, description: description, keys: []string{FactsVariable}, byMachine: true}.draft()
-	if released := firstRelease(&d); released != "" {
-		return Draft{}, fmt.Sprintf("it keeps the earlier facts (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host application configure --force", names, released)
+	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", is.app.Name, what, names)
+	d = edit{was: was, is: is, description: description, keys: keys, byMachine: true}.draft()
+	if released := cmp.Or(d.FirstRelease(), firstDropped(was, is)); released != "" {
+		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host application configure --force", what, names, released)
 	}
 	return d, ""
+}
+
+// firstDropped names a resource that an application no longer declares, or returns "". No task releases one that another application
+// shares, but it would go with that.
+func firstDropped(was, is *planner) string {
+	declared := declaredKeys(&is.app.Document)
+	for _, res := range was.app.Document.Resources() {
+		if ref := res.Ref(); !declared[resourceKey{ref.Type, ref.Key}] {
+			return noun(ref)
+		}
+	}
+	return ""
 }
 
 // Reapply plans to apply all resources of an application, and to release those that it had only before.
@@ -196,11 +228,11 @@ func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
 	if was == nil || is == nil {
 		return Draft{}
 	}
-	return edit{was: was, is: is, description: "Apply application " + is.app.Name, keys: []string{FactsVariable}, all: true}.draft()
+	return edit{was: was, is: is, description: "Apply application " + is.app.Name, keys: append(releasedKeys(was, is), FactsVariable), all: true}.draft()
 }
 
-// firstRelease names a resource that a draft releases, a package if there is one, or returns "".
-func firstRelease(d *Draft) (name string) {
+// FirstRelease names a resource that the draft releases, a package if there is one, or returns "".
+func (d *Draft) FirstRelease() (name string) {
 	for _, t := range d.Tasks {
 		if t.Verb == VerbRelease && (name == "" || t.Collection == model.TypePackages) {
 			name = noun(model.ResourceRef{Type: t.Collection, Key: t.Resource})
@@ -209,25 +241,38 @@ func firstRelease(d *Draft) (name string) {
 	return name
 }
 
-// keptByFailed returns the resources that a machine has got from those other applications of its host that cannot be expanded now.
-func (p *planner) keptByFailed() map[resourceKey]bool {
+// keptByFailed returns the resources that a machine has or will get from those applications of its host, but one, that cannot be expanded now.
+func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
 	failed := map[string]bool{}
-	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
-		if ctx.ID == p.ctx.ID {
+	for _, ctx := range ContextsByPosition(r, hostID) {
+		if ctx.ID == exceptContext {
 			continue
 		}
-		if _, err := Expansion(p.r, ctx); err != nil {
+		if _, err := Expansion(r, ctx); err != nil {
 			failed[ctx.AppID] = true
 		}
 	}
 	if len(failed) == 0 {
 		return nil
 	}
+	var tasks []model.Task
+	if a, ok := state.Get[model.AppliedRow](r, hostID); ok {
+		tasks = lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
+	}
+	open := slices.SortedFunc(slices.Values(state.List[model.Change](r, model.OpenChangesOf(hostID))), func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
+	for _, c := range open {
+		tasks = slices.Concat(tasks, lookup.WithTasks(r, c).Tasks)
+	}
 	kept := map[resourceKey]bool{}
-	if a, ok := state.Get[model.AppliedRow](p.r, p.host.ID); ok {
-		for _, t := range lookup.WithTasks(p.r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks {
-			if failed[t.AppID] && t.Monitor != nil {
-				kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor
+	for _, t := range tasks {
+		if failed[t.AppID] && t.Monitor != nil {
+			kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor
+		}
+	}
+	for _, ctx := range ContextsByPosition(r, hostID) { // it may share a resource that another application has applied
+		if app, ok := ApplicationOn(r, ctx); ok && failed[ctx.AppID] {
+			for _, res := range app.Document.Resources() {
+				kept[sharedKey(res.Ref().Type, res.Ref().Key)] = true
 			}
 		}
 	}

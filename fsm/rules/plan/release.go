@@ -21,6 +21,9 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 	if purge {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
+	if p.failed != nil {
+		p.app = lastExpansion(r, ctx, p.app)
+	}
 	if handlers {
 		p.handlers("_uninstall")
 		clear(p.done) // another application may describe the same files
@@ -56,8 +59,8 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 		if ctx.ID == exceptContext {
 			continue
 		}
-		a, ok := ApplicationOn(r, ctx)
-		if !ok {
+		a, _ := Expansion(r, ctx) // see keptByFailed
+		if a == nil {
 			continue
 		}
 		for _, res := range inOrder(&a.Document) {
@@ -103,7 +106,7 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	var own []model.ResourceRef
 	restarts := map[model.ResourceRef]bool{}
 	early := map[model.ResourceRef]bool{} // entries that were applied after the services
-	kept := p.keptByFailed()
+	kept := keptByFailed(p.r, p.host.ID, p.ctx.ID)
 	for _, r := range slices.Backward(resources) {
 		ref := r.Ref()
 		if kept[sharedKey(ref.Type, ref.Key)] {
@@ -190,7 +193,10 @@ func (m *removal) finish() {
 // handOver applies shared resources as the remaining applications describe them: either the services, or all others.
 func (m *removal) handOver(services bool) {
 	p := m.p
-	defer p.setContext(p.ctx)
+	defer func(ctx *model.ContextRow, app *model.ApplicationRow) {
+		p.setContext(ctx)
+		p.app = app // it may be the last expansion
+	}(p.ctx, p.app)
 	for i, d := range m.others {
 		written := m.written[d.ctx.ID]
 		if (d.Ref().Type == model.TypeServices) != services || !m.shared[i] && (!services || len(written) == 0) {

@@ -59,7 +59,10 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 		if see != nil {
 			secrecy := out.marks.of(out.chain, e.Key, nil)
 			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)
-			e = see.shown(e, secrecy, out.sources[e.Key])
+			// A condition must be able to ask whether an optional secret was given.
+			if out.defaults == nil || string(e.Value) != `""` || !see.source(model.Source{Owner: e.Owner}) {
+				e = see.shown(e, secrecy, out.sources[e.Key])
+			}
 		}
 		if chain.isComputed(r, e.Key) {
 			out.defaults[e.Key] = e.Value

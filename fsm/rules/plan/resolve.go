@@ -17,6 +17,8 @@ type Effective struct {
 	From   string      // path of the owner, or of the parameter for a default
 	Owner  model.Owner // where the value stands, also through links; zero for a default
 	Schema json.RawMessage
+
+	property string // the host's id and the name, if the value follows a property of a machine
 }
 
 // Chain lists the owners whose settings apply, nearest first (contract section 4.3).
@@ -186,16 +188,21 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 	e.Value, e.Owner = row.Value, row.Owner
 	switch row.Kind() {
 	case model.SettingLink:
-		if at, ok := followLink(r, row, seen); ok {
+		at, ok := followLink(r, row, seen)
+		if e.property = at.property; ok {
 			e.Value, e.Owner = at.Value, at.Owner
 		}
 	case model.SettingProperty:
 		e.Value, e.Owner = nil, model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}
+		e.property = c.host + "/" + row.Property
 		if inst, ok := state.Get[model.InstanceRow](r, c.host); ok {
 			if v, ok := inst.Property(row.Property); ok {
 				e.Value, _ = json.Marshal(v)
 			}
 		}
+	}
+	if value, held := c.heldValue(r, e); held && len(seen) == 0 {
+		e.Value = json.RawMessage(value)
 	}
 	if param != nil {
 		e.Value = asTyped(e.Value, param.Schema)
@@ -333,7 +340,8 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.Lin
 	return lookup.OwnerOf(org), t.Host == "" && t.Application == ""
 }
 
-// Origin returns the effective value of a key for an application on a host, and its origin. Error: NotFound.
+// Origin returns the effective value of a key for an application on a host, and its origin. A default that is a template stays one.
+// Error: NotFound.
 func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {

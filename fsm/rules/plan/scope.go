@@ -286,7 +286,11 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 		return Draft{}
 	}
 	if s.Write.Unsent {
-		return Draft{Compare: len(s.keys(ctx, false)) > 0}
+		d := Draft{Compare: len(s.keys(ctx, false)) > 0}
+		if d.Compare && expansionError(r, ctx.HostID, ctx.AppID) != nil {
+			d.Kept = keptExpansion(newPlanner(s.before, ctx), newPlanner(r, ctx))
+		}
+		return d
 	}
 	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)

@@ -87,8 +87,8 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 // reads secrets is written if it may read a changed key: whether its content differs would tell the writer something about them.
 func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	keys := s.keys(ctx, true)
-	if len(keys) == 0 {
-		return Draft{}
+	if len(keys) == 0 { // the write may still have removed the reason to keep an earlier value
+		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
 	}
 	p, was := newPlanner(r, ctx), newPlanner(s.before, ctx)
 	if p == nil || was == nil {

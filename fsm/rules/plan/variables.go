@@ -215,3 +215,27 @@ func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Eff
 	}
 	return settings
 }
+
+// defaultsOf returns a function that evaluates a default of the application of a context. That gives a mask if the default reads a secret, or
+// what see hides.
+func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (json.RawMessage, error) {
+	public := See(func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
+	var re *Renderer
+	return func(key string) (json.RawMessage, error) {
+		if re == nil {
+			host, ok := state.Get[model.HostRow](r, ChainOf(r, context).host)
+			if !ok {
+				return nil, errors.New("it depends on the host")
+			}
+			re = newRenderer(r, host, context, public)
+		}
+		read, evaluated := re.derived[key]
+		switch {
+		case !public.All(read):
+			return json.RawMessage(lookup.Mask), nil
+		case !evaluated || re.defaults[key] == nil:
+			return nil, re.err
+		}
+		return re.defaults[key], nil
+	}
+}

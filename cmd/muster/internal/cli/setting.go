@@ -175,9 +175,13 @@ func explain(s *session, op client.Op) error {
 	}
 	var doc struct {
 		Candidates []json.RawMessage `json:"candidates"`
+		Problem    string            `json:"problem"`
 	}
 	if err := json.Unmarshal(whole, &doc); err != nil {
 		return fmt.Errorf("reading the explanation: %w", err)
+	}
+	if doc.Problem != "" {
+		s.note("%s", oneLine("warning: "+doc.Problem))
 	}
 	_, _ = fmt.Fprintln(s.w)
 	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind", "FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))
