@@ -23,7 +23,7 @@ func (r *editRig) installTemplate(fields string) {
 
 func (r *editRig) uninstallTemplate(purge bool) {
 	r.w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two", orchestrate.Trigger{Purge: purge})
+		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two", orchestrate.Trigger{Handlers: true, Purge: purge})
 	})
 	r.work()
 }

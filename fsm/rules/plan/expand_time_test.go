@@ -4,7 +4,9 @@ package plan_test
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -12,6 +14,15 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 )
+
+// processorTime returns how much the process has used. Other programs on the machine hardly change it.
+func processorTime(t *testing.T) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		t.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
 
 func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 	const hosts, files = 1000, 50
@@ -30,14 +41,15 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 		for i := range hosts {
 			last = w.Host(fmt.Sprint("h", i), "x")
 		}
-		began := time.Now()
+		runtime.GC()
+		began := processorTime(t)
 		w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("81")})
 		for planner, more := orchestrate.NewPlanner(w.DB), true; more; {
 			var err error
 			_, more, err = planner.Step(t.Context())
 			w.Must(err)
 		}
-		took := time.Since(began)
+		took := processorTime(t) - began
 		if open := w.Open(last); len(open) != 1 || len(open[0].Tasks) != files {
 			t.Fatalf("a host gets %s", w.Steps(last))
 		}

@@ -1,0 +1,42 @@
+//go:build lab
+
+package main
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
+	dir, wanted := publishedClient(t)
+	if !wanted {
+		return
+	}
+	info, password := devProcess(t)
+	n, c := info.at(t, 0), newComodit(t, dir, info.API, password)
+	n.do(password, "organization", "create", "first")
+	n.do(password, "organization", "create", "second")
+	for name, field := range map[string]string{"nginx": "worker_processes ${workers}", "postgresql": `"generate"`} {
+		n.do(password, "application", "create", "-O", "first", "-f", filepath.Join("testdata", "format2", name+".yaml"))
+		shown := func(org string) any {
+			text := n.do(password, "application", "show", name, "-O", org, "--contents", "-o", "json")
+			var doc map[string]any
+			if err := json.Unmarshal([]byte(text), &doc); err != nil || !strings.Contains(text, field) {
+				t.Fatalf("%s lacks %s: %v", text, field, err)
+			}
+			delete(doc, "organization")
+			return without(doc)
+		}
+		want := shown("first")
+		c.play(once([][2]string{
+			{"applications|export|first|" + name + "|" + name, ""},
+			{"applications|import|second|" + name, ""},
+		}...))
+		if got := shown("second"); !reflect.DeepEqual(got, want) {
+			t.Errorf("the copy is\n%v\nthe original\n%v", got, want)
+		}
+	}
+}
