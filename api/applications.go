@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/library"
 )
 
 // application returns the application that the path names.
@@ -21,6 +22,9 @@ func applicationEndpoints() map[string]endpoint {
 			doc := document.Application(r, row, c.show(at.role))
 			if c.route.Name == "applications.show" && c.flag("contents", false) && at.role.May(auth.Read) {
 				document.AddContents(r, row, &doc)
+			}
+			if _, outdated, err := library.Origin(&doc); err == nil {
+				doc.SetPurchased(outdated)
 			}
 			return doc
 		},

@@ -24,6 +24,7 @@ var tried = map[string]string{
 	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
 	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
+	"purchased.create": `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
 	"roles.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,

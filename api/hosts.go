@@ -97,6 +97,9 @@ func contextEndpoints() map[string]endpoint {
 		}),
 		"host.applications.create": creating(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
 			doc.ByRole = false
+			if err := c.addIfMissing(tx, at, doc.Application); err != nil {
+				return nil, err
+			}
 			row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
 			return c.context(tx, at, row, err)
 		})),

@@ -62,13 +62,14 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
 	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "role": "fronts",
 		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
-		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "C0FFEE", "id": "identity",
+		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "node-exporter", "id": "identity",
 		"name": "rene", "token": "tokens", "host.compliance.show:id": "site.conf", "host.compliance.delete:id": "site.conf"}
 	s.seed()
 	s.seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
 	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
+	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.ours, names{"run": "-", "command": "-", "design": "-", "view": "-"})

@@ -143,6 +143,8 @@ func knows(p testCaller, r spec.Route) string {
 		return "passers-by use views and run commands on their own hosts: TestInventoryShowsOnlyWhatCallerMaySee"
 	case r.Name == "flavors.show", r.Name == "flavors.list":
 		return "flavors are everybody's"
+	case r.Name == "store.show", r.Name == "store.list":
+		return "the library is everybody's"
 	}
 	return ""
 }

@@ -2,8 +2,8 @@
 package library
 
 import (
+	"crypto/sha256"
 	"embed"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path"
@@ -32,8 +32,13 @@ func Names() []string {
 	return names
 }
 
-// Get returns an application. The error is NotFound, and proposes a name.
+// Get returns the application with a name or ID. The error is NotFound, and proposes a name.
 func Get(name string) (Application, error) {
+	for _, other := range Names() {
+		if strings.EqualFold(name, Application{Name: other}.ID()) {
+			name = other
+		}
+	}
 	source, err := files.ReadFile("applications/" + name + ".yaml")
 	if err == nil {
 		return Application{Name: name, Source: string(source)}, nil
@@ -44,22 +49,21 @@ func Get(name string) (Application, error) {
 	return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: use one of %s", name, strings.Join(Names(), ", "))
 }
 
-// JSON returns the document with its contents, as the API takes it.
-func (a Application) JSON() ([]byte, error) {
-	v, err := ordered.DecodeYAML([]byte(a.Source))
-	if err != nil {
-		return nil, fmt.Errorf("application %s of the library: %w", a.Name, err)
-	}
-	return json.Marshal(v)
+// ID returns the id of the application in the store, which follows from its name.
+func (a Application) ID() string {
+	sum := sha256.Sum256([]byte("library/" + a.Name))
+	return fmt.Sprintf("%X", sum[:16])
 }
 
-// Document returns the document with its contents. The caller may change it.
+// Document returns a copy for an organization: the document with its contents and with CopyOf. The caller may change it.
 func (a Application) Document() (model.Application, error) {
-	text, err := a.JSON()
+	v, err := ordered.DecodeYAML([]byte(a.Source))
 	if err != nil {
-		return model.Application{}, err
+		return model.Application{}, fmt.Errorf("application %s of the library: %w", a.Name, err)
 	}
-	return model.Decode[model.Application](text)
+	doc, err := model.Decode[model.Application](model.ToJSON(v))
+	doc.CopyOf = a.Name + "@" + digest(&doc)
+	return doc, err
 }
 
 // Guide returns the comment at the top of the file, which is Markdown and begins with an example.

@@ -56,9 +56,9 @@ func plans(t *testing.T, app library.Application, settings map[string]json.RawMe
 		h, _ := state.Get[model.HostRow](tx, host)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
 	})
-	text, err := app.JSON()
+	doc, err := app.Document()
 	w.Must(err)
-	w.App(string(text))
+	w.App(string(model.ToJSON(doc)))
 	for key, value := range settings {
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}

@@ -1049,6 +1049,9 @@ func (c *Client) ListApplicationContexts(ctx context.Context, org string, env st
 // InstallApplication installs an application on a host.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/applications
+//
+// Options:
+//   - [WithLibrary]: If only the library has the application to install, add it to the organization.
 func (c *Client) InstallApplication(ctx context.Context, org string, env string, host string, body model.ApplicationContext, opts ...Option) (model.ApplicationContext, error) {
 	return result[model.ApplicationContext](ctx, c.request("host.applications.create", "", opts, org, env, host).json(body))
 }
@@ -2753,6 +2756,51 @@ func (c *Client) TestNotificationChannel(ctx context.Context, org string, channe
 	return c.request("notifications.run", "", opts, org, channel).run(ctx)
 }
 
+// ListLibrary returns the applications of the library.
+//
+//	GET /store/applications
+//
+// Options:
+//   - [WithFilter]: Which to list; none is private.
+func (c *Client) ListLibrary(ctx context.Context, opts ...Option) ([]spec.Published, error) {
+	return items[spec.Published](ctx, c.request("store.list", "application", opts))
+}
+
+// GetLibraryApplication returns an application of the library.
+//
+//	GET /store/applications/{uuid}
+func (c *Client) GetLibraryApplication(ctx context.Context, uuid string, opts ...Option) (spec.Published, error) {
+	return result[spec.Published](ctx, c.request("store.show", "application", opts, uuid))
+}
+
+// ListLibraryCopies returns the applications that were copied from the library.
+//
+//	GET /organizations/{org}/purchased/applications
+func (c *Client) ListLibraryCopies(ctx context.Context, org string, opts ...Option) ([]spec.Purchased, error) {
+	return items[spec.Purchased](ctx, c.request("purchased.list", "application", opts, org))
+}
+
+// CreateLibraryCopy copies an application of the library into an organization.
+//
+//	POST /organizations/{org}/purchased/applications
+func (c *Client) CreateLibraryCopy(ctx context.Context, org string, body spec.Purchased, opts ...Option) (spec.Purchased, error) {
+	return result[spec.Purchased](ctx, c.request("purchased.create", "application", opts, org).json(body))
+}
+
+// GetLibraryCopy returns whether a copy was edited, and whether the library has another version.
+//
+//	GET /organizations/{org}/purchased/applications/{uuid}
+func (c *Client) GetLibraryCopy(ctx context.Context, org string, uuid string, opts ...Option) (spec.Purchased, error) {
+	return result[spec.Purchased](ctx, c.request("purchased.show", "application", opts, org, uuid))
+}
+
+// UpdateLibraryCopy replaces a copy with the library's version, and changes its hosts. It refuses to overwrite edits.
+//
+//	PUT /organizations/{org}/purchased/applications/{uuid}
+func (c *Client) UpdateLibraryCopy(ctx context.Context, org string, uuid string, body spec.Pull, opts ...Option) (spec.Purchased, error) {
+	return result[spec.Purchased](ctx, c.request("purchased.update", "application", opts, org, uuid).json(body))
+}
+
 // ListUsers returns the users of the site.
 //
 //	GET /users
@@ -3414,6 +3462,7 @@ func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, 
 //	POST /organizations/{org}/rollouts/_start
 //
 // Options:
+//   - [WithLibrary]: If only the library has the application to install, add it to the organization.
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
@@ -4191,6 +4240,9 @@ func WithDiff(value bool) Option { return withQuery("diff", value) }
 // WithEndkey sets the query parameter endkey.
 func WithEndkey(value string) Option { return withQuery("endkey", value) }
 
+// WithFilter sets the query parameter filter.
+func WithFilter(value string) Option { return withQuery("filter", value) }
+
 // WithFlavor sets the query parameter flavor.
 func WithFlavor(value string) Option { return withQuery("flavor", value) }
 
@@ -4226,6 +4278,9 @@ func WithKind(value string) Option { return withQuery("kind", value) }
 
 // WithLast sets the query parameter last.
 func WithLast(value int) Option { return withQuery("last", value) }
+
+// WithLibrary sets the query parameter library.
+func WithLibrary(value bool) Option { return withQuery("library", value) }
 
 // WithLimit sets the query parameter limit.
 func WithLimit(value int) Option { return withQuery("limit", value) }

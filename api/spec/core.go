@@ -108,7 +108,7 @@ func coreHosts() []Row {
 }
 
 func coreContexts() []Row {
-	contexts := typeRows("context", objects{remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default."))})
+	contexts := typeRows("context", objects{create: []Param{libraryParam()}, remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default."))})
 	contexts[1].Func, contexts[1].Doc = "InstallApplication", "installs an application on a host."
 	contexts[4].Func, contexts[4].Doc = "UninstallApplication", "uninstalls an application from a host."
 	return slices.Concat(contexts, []Row{

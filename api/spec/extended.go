@@ -106,18 +106,3 @@ func extendedWebhooks() []Row {
 			Func: "TestNotificationChannel", Doc: "sends a test notice to a channel."},
 	})
 }
-
-func extendedStore() []Row {
-	return []Row{
-		{Name: "store.list", Method: GET, Path: "/store/{K}/", Status: Planned},
-		{Name: "store.create", Method: POST, Path: "/store/{K}/", Status: Planned},
-		{Name: "store.show", Method: GET, Path: "/store/{K}/{uuid}", Status: Planned},
-		{Name: "store.update", Method: PUT, Path: "/store/{K}/{uuid}", Status: Planned},
-		{Name: "store.delete", Method: DELETE, Path: "/store/{K}/{uuid}", Status: Planned},
-		{Name: "store.organizations.set", Method: PUT, Path: "/store/{K}/{uuid}/organizations", Status: Planned},
-		{Name: "purchased.list", Method: GET, Path: "{O}/purchased/{K}/", Status: Planned},
-		{Name: "purchased.create", Method: POST, Path: "{O}/purchased/{K}/", Status: Planned},
-		{Name: "purchased.show", Method: GET, Path: "{O}/purchased/{K}/{uuid}", Status: Planned},
-		{Name: "purchased.update", Method: PUT, Path: "{O}/purchased/{K}/{uuid}", Status: Planned},
-	}
-}

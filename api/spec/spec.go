@@ -45,6 +45,8 @@ type Row struct {
 	Query          []Param // besides the parameters that all such routes have: see Route.Params
 	Body, Response Content
 
+	Only string // the one level at which the row is built; "" for all
+
 	Public        bool // needs no credentials
 	Writes        bool // a GET that changes something, so it has a dry run
 	NoTransaction bool // a write that is no transaction, so it takes no idempotency key
@@ -113,6 +115,9 @@ func Routes() []Route {
 
 // at returns the row with the words for a level in Func and Doc.
 func (r Row) at(level string) Row {
+	if r.Only != "" && level != r.Only {
+		return Row{Name: r.Name, Method: r.Method, Path: r.Path, Status: Planned}
+	}
 	if level != "" {
 		t, _ := model.TypeNamed(level)
 		r.Func, r.Doc = strings.ReplaceAll(r.Func, "{Level}", documentType(t).Name()), strings.ReplaceAll(r.Doc, "{level}", t.Title)

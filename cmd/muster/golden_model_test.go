@@ -245,7 +245,7 @@ func goldenDefinitions() []golden {
 func goldenNotBuilt() []golden {
 	out := once([][2]string{{`app-store|show|0`, "Unable to retrieve entity"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
 	for _, line := range []string{
-		`app-store|list`, `app-store|purchase|0|acme`, `dist-store|list`, `dist-store|purchase|0|acme`,
+		`dist-store|list`, `dist-store|purchase|0|acme`,
 		`applications|publish|acme|web`, `distributions|publish|acme|os`,
 		`hosts|actions|run|acme|Dev|web1|O`, `hosts|applications|actions|update-git|acme|Dev|web1|web|site`,
 		`organizations|orchestrations|actions|run|acme|O`, `organizations|orchestrations|actions|pause|acme|O|1`, `organizations|orchestrations|actions|resume|acme|O|1`,

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +28,7 @@ type Application struct {
 	Parameters    []Parameter     `json:"parameters" createonly:"muster parameter"` // settings that the templates use
 	Handlers      []Handler       `json:"handlers"`                                 // what to do when a setting changes, and when the application is installed or uninstalled
 	Compatibility []Compatibility `json:"compatibility"`                            // operating systems that the application is made for; only format 2 enforces it
+	CopyOf        string          `json:"copyOf,omitempty"`                         // the application of the library that this was copied from, with a digest of that version
 	Handling
 
 	expanded bool // it is the result of Expand
@@ -96,6 +98,13 @@ func (a *Application) ClearServerFields() {
 }
 
 // find returns the first element for which is returns true, or nil.
+// SetPurchased sets the fields by which the published client knows a copy from the store.
+func (a *Application) SetPurchased(canPull bool) {
+	a.fields = maps.Clone(a.fields) // they may be those of a row
+	a.keep("purchasedAs", ToJSON(a.UUID))
+	a.keep("canPull", ToJSON(canPull))
+}
+
 func find[T any](list []T, is func(*T) bool) *T {
 	for i := range list {
 		if is(&list[i]) {

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/typo"
+	"github.com/muster-hq/muster/library"
 )
 
 // The tags of a site.
@@ -120,6 +121,7 @@ func siteShape() *shape {
 	s.remove("name")
 	s.set("site", &shape{kind: "string", doc: "Name of the site. Only what it has created is pruned."})
 	s.set("organization", &shape{kind: "string", doc: "Name of the organization."})
+	s.set("library", &shape{kind: "array", item: &shape{kind: "string"}, doc: "Applications of the library: " + strings.Join(library.Names(), ", ") + "."})
 	s.set("hosts", &shape{kind: "object", item: objectShape(host), doc: "Hosts that need something of their own, by ENVIRONMENT/HOST."})
 	return s
 }

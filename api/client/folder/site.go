@@ -111,9 +111,7 @@ func (r *siteReader) assemble() (*node, error) {
 			return nil, err
 		}
 	}
-	if n := top.fields["library"]; n != nil {
-		r.add(n, "library: Muster has no library of applications yet: describe them in applications/")
-	}
+	r.addLibrary(top)
 	return top, nil
 }
 

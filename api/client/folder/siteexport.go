@@ -52,6 +52,7 @@ func (t *Tree) WriteSite(dir, site string) error {
 			docs[o.owner].Get(o.Type.Path).(*ordered.Object).SetValueForKey(o.name, doc)
 		}
 	}
+	separate = nameInLibrary(top, separate, docs)
 	for _, o := range t.Objects {
 		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), func(key string) bool { return key != "labels" }) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)

@@ -44,7 +44,7 @@ func (r *siteReader) translate(top *node) error {
 	}
 	own := *top
 	own.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
-		return slices.Contains([]string{"site", "organization", "hosts"}, key)
+		return slices.Contains([]string{"site", "organization", "library", "hosts"}, key)
 	})
 	return r.addTranslated(top, nil, r.layout.Organization(), r.tree.Organization, &own)
 }
@@ -273,7 +273,7 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 	apps := cmp.Or(top.get("applications"), &node{})
 	for _, item := range named {
 		if name := item.text(); apps.fields[name] == nil {
-			r.add(item, "the site has no application %.80q: %s", name, chooseOrAdd(name, apps.keys, "applications/"))
+			r.add(item, "the site has no application %.80q: %s", name, missingApplication(name, apps.keys))
 		}
 	}
 	if slices.ContainsFunc(archive.MaskedFields("", o.Doc), func(at string) bool {

@@ -355,6 +355,9 @@ func (s *session) fill(op *client.Op, args []string) error {
 			op.Query.Set(p.Name, "false")
 		}
 	}
+	if route.HasQuery("library") {
+		op.Query.Set("library", "true")
+	}
 	if route.MasksSecrets() && !s.on("show-secrets") {
 		op.Query.Set("obfuscate", "true")
 	}

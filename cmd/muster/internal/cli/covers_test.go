@@ -93,6 +93,8 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)
+	lines["store.list@application"], lines["purchased.list@application"], lines["store.show@application"] = "library list", "library list", "library show x"
+	lines["purchased.create@application"] = "library add x"
 	lines["actions.list"] = "job actions"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
@@ -142,6 +144,7 @@ func commandLines(file string) map[string]string {
 			lines[row] += " -f " + file
 		}
 	}
+	lines["purchased.show@application"], lines["purchased.update@application"] = "library update x", "library update x"
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)

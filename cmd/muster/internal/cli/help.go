@@ -17,7 +17,7 @@ func helpGroups() map[string][]helpGroup {
 		"muster": {
 			{"Daily work", "host application setting apply rollout drift machine inventory"},
 			{"Begin", "dev login logout web context account completion"},
-			{"Describe", "organization environment hostgroup file parameter template platform distribution"},
+			{"Describe", "library organization environment hostgroup file parameter template platform distribution"},
 			{"Operate", "change log enrol-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},

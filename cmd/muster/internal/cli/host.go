@@ -39,7 +39,8 @@ func hostCommands() []command {
 	return []command{
 		{use: "clone HOST", short: "Copy a host; the server names the copy", route: "hosts.clone", columns: typeOfParam("host").Command.Columns},
 		{use: "install HOST APPLICATION", short: "Install an application on a host", route: "host.applications.create", extra: 1, waits: waitsForHost, request: attach("application"),
-			example: "  muster host install web1 web --wait\n  muster host install web -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait",
+			long:    "Install an application on a host. If only the library has one of that name, it is added to the organization, too; with -q, add it before.",
+			example: "  muster host install web1 nginx --wait\n  muster host install web -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait",
 			flags:   fileFlag("document of the context (settings, services) in JSON or YAML")},
 		{use: "uninstall HOST APPLICATION", short: "Uninstall an application from a host", route: "host.applications.delete", waits: waitsForHost,
 			flags: func(f *pflag.FlagSet) {

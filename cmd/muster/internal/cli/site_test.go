@@ -172,7 +172,7 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		{top, "hello", "!file missing", "muster.yaml:4: !file: open"},
 		{top, "hello", "!sealed AQ", "muster.yaml:4: settings.greeting: !sealed is not supported yet"},
 		{top, "hello", "!hosts role:web", "muster.yaml:4: settings.greeting: !hosts is not supported yet"},
-		{top, "settings:", "library: [nginx]\nsettings:", "muster.yaml:3: library: Muster has no library"},
+		{top, "settings:", "library: [node-exportr]\nsettings:", `muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},
 		{top, "    settings: {port", "    drift: enforse\n    settings: {port", `muster.yaml:7: environments.Dev.drift: "enforse" is not allowed: did you mean "enforce"?`},
 		{app, `"644"`, "644", "web.yaml:8: applications.web.files[0].mode: this must be a string, not a whole number: put it in quotes"},
 		{app, "[{name: nginx, enabled: true}]", "5", "web.yaml:11: applications.web.services: this must be a list, not a whole number"},

@@ -1,0 +1,82 @@
+package folder
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/library"
+)
+
+// addLibrary adds the applications that the key library names, as if the site described them in that line.
+func (r *siteReader) addLibrary(top *node) {
+	for _, item := range cmp.Or(top.get("library"), &node{}).items {
+		if item.kind != "string" { // check reports it
+			continue
+		}
+		app, err := library.Get(item.text())
+		if err != nil {
+			r.add(item, "%v", err)
+			continue
+		}
+		n := r.parse(item.file, []byte(app.Source))
+		doc, _ := app.Document() // parse has reported it
+		n.set("copyOf", &node{kind: "string", scalar: doc.CopyOf})
+		n.moveTo(item)
+		r.addObject(top, "applications", app.Name, n)
+	}
+}
+
+// moveTo gives n and all within it the position of another node.
+func (n *node) moveTo(other *node) {
+	n.file, n.line = other.file, other.line
+	for _, item := range n.items {
+		item.moveTo(other)
+	}
+	for _, field := range n.fields {
+		field.moveTo(other)
+	}
+}
+
+// missingApplication says what to do about an application that the site lacks.
+func missingApplication(name string, known []string) string {
+	if slices.Contains(library.Names(), name) {
+		return "add it to the key library, or describe your own in applications/"
+	}
+	return chooseOrAdd(name, known, "applications/")
+}
+
+// nameInLibrary names the objects that are as the library has them in the key library of top, and returns the others.
+func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ordered.Object) (others []*Object) {
+	var names []any
+	for _, o := range objects {
+		if o.isAsInLibrary(docs[o]) {
+			names = append(names, o.name)
+		} else {
+			others = append(others, o)
+		}
+	}
+	if names != nil {
+		top.SetValueForKey("library", names)
+	}
+	return others
+}
+
+// isAsInLibrary reports whether the key library describes all of an object, whose document in a site is doc.
+func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
+	app, err := library.Get(o.name)
+	if err != nil || o.Type.Name != "application" {
+		return false
+	}
+	whole := *o
+	whole.whole = true
+	for name := range o.Contents {
+		if !whole.isInline(name) {
+			return false
+		}
+	}
+	want, _ := app.Document() // it differs then
+	have, err := model.Decode[model.Application](model.ToJSON(whole.withInlineContents(doc)))
+	return err == nil && have.CopyOf == want.CopyOf && have.DriftRule == want.DriftRule && library.Diff(have, want) == ""
+}

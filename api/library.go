@@ -1,0 +1,157 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/library"
+)
+
+// libraryEndpoints serves the library as ComodIT's store. A purchase is an application with CopyOf, and has no row of its own.
+func libraryEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		// Some parameters are secret, but their defaults are public.
+		"store.list": {secrets: marksSecrets, read: listLibrary},
+		"store.show": {secrets: marksSecrets, read: func(c *call, _ state.Reader, _ scope) (any, error) { return published(c.params["uuid"]) }},
+		"purchased.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
+			var docs []spec.Purchased
+			for _, row := range lookup.All[model.ApplicationRow](r, at.org.ID) {
+				if doc, err := purchased(r, at, row); err == nil {
+					docs = append(docs, doc)
+				}
+			}
+			return list(docs), nil
+		}),
+		"purchased.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			row, err := c.libraryCopy(r, at)
+			if err != nil {
+				return nil, err
+			}
+			return purchased(r, at, row)
+		}),
+		"purchased.create": creating(auth.Design, noSecrets, withBody(func(_ *call, tx *state.Tx, at scope, doc spec.Purchased) (any, error) {
+			app, err := library.Get(doc.Published)
+			if err != nil {
+				return nil, model.Errorf(model.Invalid, "published: %v", err)
+			}
+			row, err := addFromLibrary(tx, at, app, cmp.Or(doc.Name, app.Name))
+			if err != nil {
+				return nil, err
+			}
+			return purchased(tx, at, row)
+		})),
+		"purchased.update": changing(auth.Design, noSecrets, withBody(pullFromLibrary)),
+	}
+}
+
+func listLibrary(c *call, _ state.Reader, _ scope) (any, error) {
+	var docs []spec.Published
+	switch filter := c.query.Get("filter"); {
+	case filter == "private":
+		return list(docs), nil
+	case !slices.Contains([]string{"", "public", "featured"}, filter):
+		return nil, model.Errorf(model.Invalid, "filter is %.40q: use public, featured or private", filter)
+	}
+	for _, name := range library.Names() {
+		doc, err := published(name)
+		if err != nil {
+			return nil, err
+		}
+		doc.Source = ""
+		docs = append(docs, doc)
+	}
+	return list(docs), nil
+}
+
+func published(name string) (spec.Published, error) {
+	app, err := library.Get(name)
+	if err != nil {
+		return spec.Published{}, err
+	}
+	doc, err := app.Document()
+	return spec.Published{
+		UUID: app.ID(), Name: app.Name, Description: doc.Description, Documentation: app.Guide(), Definition: doc, Source: app.Source,
+		Publisher: spec.Publisher{CompanyName: "Muster"}, Authorized: []string{},
+	}, err
+}
+
+// purchased describes a copy from the library. Error: NotFound for other applications.
+func purchased(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purchased, error) {
+	app, outdated, err := library.Origin(&row.Document)
+	if err != nil {
+		return spec.Purchased{}, err
+	}
+	state.Admit(r, at.org.ID)
+	doc := row.Document
+	document.AddContents(r, row, &doc)
+	return spec.Purchased{UUID: row.ID, Name: row.Name, Published: app.ID(), Library: app.Name, CanPull: outdated, Edited: library.IsEdited(&doc)}, nil
+}
+
+// libraryCopy returns the application whose id or name is in the path.
+func (c *call) libraryCopy(r state.Reader, at scope) (*model.ApplicationRow, error) {
+	if row, err := lookup.ByID[model.ApplicationRow](r, at.org.ID, c.params["uuid"]); err == nil {
+		return row, nil
+	}
+	return lookup.ByName[model.ApplicationRow](r, at.org.ID, c.params["uuid"])
+}
+
+func addFromLibrary(tx *state.Tx, at scope, app library.Application, name string) (*model.ApplicationRow, error) {
+	doc, err := app.Document()
+	if err != nil {
+		return nil, err
+	}
+	doc.Name = name
+	return orchestrate.CreateApplication(tx, at.org.ID, doc)
+}
+
+func isOnlyInLibrary(r state.Reader, at scope, name string) bool {
+	_, err := lookup.ByName[model.ApplicationRow](r, at.org.ID, name)
+	return err != nil && slices.Contains(library.Names(), name)
+}
+
+// addIfMissing copies an application that only the library has into the organization, if the request asks for that.
+func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
+	if !c.flag("library", false) || !isOnlyInLibrary(tx, at, name) {
+		return nil
+	}
+	if !at.grants.role("", "").May(auth.Design) {
+		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow adding it: ask for muster library add %[1]s", name)
+	}
+	app, err := library.Get(name)
+	if err == nil {
+		_, err = addFromLibrary(tx, at, app, name)
+	}
+	return err
+}
+
+// pullFromLibrary replaces a copy with the library's version. Its name and its drift mode stay.
+func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, error) {
+	row, err := c.libraryCopy(tx, at)
+	if err != nil {
+		return nil, err
+	}
+	was, err := purchased(tx, at, row)
+	if err != nil || !was.Edited && !was.CanPull {
+		return was, err
+	}
+	if was.Edited && !pull.ForceUpdate {
+		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: move the edits into settings, or give --force (forceUpdate)", row.Name)
+	}
+	latest, err := published(was.Library)
+	if err != nil {
+		return nil, err
+	}
+	doc := latest.Definition
+	doc.Name, doc.DriftRule = row.Name, row.Document.DriftRule
+	if row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true}); err != nil {
+		return nil, err
+	}
+	return purchased(tx, at, row)
+}

@@ -1,0 +1,86 @@
+package api_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/library"
+)
+
+const copies = inAcme + "/purchased/applications/"
+
+func TestStoreServesTheLibraryAndEveryCopyIsUnedited(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	for _, name := range library.Names() {
+		app, _ := library.Get(name)
+		s.play([]exchange{
+			{"GET", "/store/applications/" + app.ID(), "", 200, `"name":"` + name + `"`},
+			{"POST", copies, `{"published": "` + app.ID() + `", "name": "", "forceUpdate": false}`, 201, `"canPull":false,"edited":false`},
+		})
+	}
+	s.play([]exchange{
+		{"GET", "/store/applications/?filter=public&org_name=acme", "", 200, `"name":"node-exporter"`},
+		{"GET", "/store/applications/?filter=private", "", 200, `"items":[]`},
+		{"GET", "/store/applications/?filter=mine", "", 400, "filter"},
+		{"GET", "/store/applications/node-exportr", "", 404, "did you mean"},
+		{"GET", "/store/distributions/", "", 501, "not built"},
+		{"POST", "/store/applications/", `{}`, 501, "not built"},
+		{"POST", copies, `{"published": "node-exporter"}`, 409, "node-exporter"},
+		{"POST", copies, `{"published": "nothing"}`, 400, "the library has no application"},
+		{"GET", copies, "", 200, `"library":"node-exporter"`},
+		{"GET", copies + "web", "", 404, "no copy from the library"},
+		{"PUT", copies + "web", `{"forceUpdate": true}`, 404, "no copy from the library"},
+		{"GET", inAcme + "/applications/node-exporter", "", 200, `"purchasedAs":"`},
+	})
+}
+
+func TestPullReplacesAnOutdatedCopyAndRefusesAnEditedOne(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	old, _ := library.Get("node-exporter")
+	old.Source = strings.Replace(old.Source, "value: 9100", "value: 9000", 1)
+	doc, _ := old.Document()
+	doc.Name = "metrics"
+	const app = inAcme + "/applications/metrics"
+	s.play([]exchange{
+		{"POST", inAcme + "/applications/", string(model.ToJSON(doc)), 201, ""},
+		{"GET", app, "", 200, `"canPull":true`},
+		{"PUT", app, `{"drift": "enforce"}`, 200, ""},
+		{"GET", copies + "metrics", "", 200, `"canPull":true,"edited":false`},
+		{"PUT", copies + "metrics", `{}`, 200, `"canPull":false,"edited":false`},
+		{"GET", app, "", 200, `"drift":"enforce"`},
+		{"GET", app, "", 200, `"value":9100`},
+		{"PUT", app + "/parameters/node_exporter_key", `{"value": "mine"}`, 200, ""},
+		{"PUT", copies + "metrics", `{}`, 409, "was edited"},
+		{"PUT", copies + "metrics", `{"forceUpdate": true}`, 200, `"edited":false`},
+	})
+}
+
+func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	ctx, exporter := t.Context(), model.ApplicationContext{Application: "node-exporter"}
+	operator := s.user("operator", "", "")
+	s.play([]exchange{
+		{"PUT", web1 + "/groups/admin", `{"users": [{"username": "operator"}]}`, 200, ""},
+		{"POST", web1 + "/applications/", `{"application": "node-exporter"}`, 400, "does not exist"},
+		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
+	})
+	if _, err := operator.InstallApplication(ctx, "acme", "Dev", "web1", exporter, client.WithLibrary(true)); model.CodeOf(err) != model.Forbidden {
+		t.Errorf("the administrator of a host added an application: %v", err)
+	}
+	if _, err := s.admin.InstallApplication(ctx, "acme", "Dev", "web1", exporter, client.WithLibrary(true)); err != nil {
+		t.Fatal(err)
+	}
+	ours, err := s.admin.GetLibraryCopy(ctx, "acme", "node-exporter")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.admin.UpdateLibraryCopy(ctx, "rival", ours.UUID, spec.Pull{ForceUpdate: true}); model.CodeOf(err) != model.NotFound {
+		t.Errorf("another organization reached the copy by its id: %v", err)
+	}
+}

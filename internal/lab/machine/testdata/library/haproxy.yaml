@@ -1,0 +1,22 @@
+packages: [haproxy, curl]
+prepare: apt-get -qy install curl
+answers: curl -s localhost | grep 503 && curl -fsS localhost:8404/metrics | grep haproxy_process_uptime
+steps:
+  - drift: systemctl stop haproxy
+  - run: systemctl show -p MainPID haproxy >/root/pid
+    set: {haproxy_extra_global: [nonsense]}
+    fails: unknown keyword 'nonsense'
+  - set:
+      haproxy_extra_global: []
+      haproxy_extra: [frontend web, " bind :::8080", " http-request return status 200 content-type text/plain string hello"]
+      backends: [{name: web 1, environment: Prod, address: "::1"}, {name: down, address: 127.0.0.1, port: 1}]
+    check: |
+      curl -fsS localhost | grep -x hello
+      curl -fsS 'localhost:8404/stats;csv' | grep '^servers,down,.*,DOWN'
+  - set: {backends: []}
+    fails: backends is empty
+  - set: {backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}
+    check: |
+      curl -fsSLi --cacert /root/certificate.pem localhost:80/a?b | grep -c '^location: https://localhost/a?b\|server=web1\|^hello' | grep -x 3
+      systemctl show -p MainPID haproxy | cmp - /root/pid
+uninstalled: test ! -e /usr/sbin/haproxy -a ! -e /etc/haproxy/certificate.pem

@@ -1,0 +1,27 @@
+packages: [nginx, curl]
+prepare: apt-get -qy install curl
+answers: curl -fsS localhost | grep -x 'default on web1'
+steps:
+  - run: cp /run/nginx.pid /root/pid
+    drift: echo '# edited' >>/etc/nginx/nginx.conf
+  - set: {nginx_extra_http: [nonsense;]}
+    fails: unknown directive "nonsense"
+  - set: {nginx_extra_http: [], sites: [{name: "a; include /etc/shadow"}]}
+    fails: match
+  - set: {nginx_key: no key, nginx_certificate: $CERTIFICATE}
+    fails: certificate key
+  - set:
+      nginx_key: $KEY
+      nginx_upstreams: {shop: ["127.0.0.1:8080 weight=2"]}
+      sites:
+        - {name: shop, port: 8080}
+        - {name: docs, port: 8081, content: read me, allow: [127.0.0.2]}
+        - {name: front, domains: [localhost], tls: true, hsts: 60, proxy: "http://shop", locations: [{path: = /old, redirect: /new}]}
+    check: |
+      curl -fsSL --cacert /root/certificate.pem localhost | grep -x 'shop on web1'
+      curl -skI https://localhost/old | grep -ic 'location: .*/new\|max-age=60' | grep -x 2
+      curl -fsS --interface 127.0.0.2 127.0.0.1:8081 | grep -x 'read me'
+      curl -s 127.0.0.1:8081 | grep 403
+      cmp /run/nginx.pid /root/pid
+      test ! -e /var/www/default
+uninstalled: test ! -e /usr/sbin/nginx -a ! -e /etc/nginx/certificate.pem -a ! -e /var/www/shop

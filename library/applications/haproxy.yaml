@@ -1,0 +1,237 @@
+# ```yaml
+# settings:
+#   backends:
+#     - {name: web1, address: 10.0.0.11}
+#     - {name: web2, address: 10.0.0.12, weight: 2}
+#   haproxy_backend_port: 8080
+#   haproxy_check_path: /health
+#   haproxy_extra_frontend: ["http-request deny if { path_beg /admin }"]
+# ```
+#
+# Let Muster keep the list: `muster setting set backends --hosts 'role:web env:Prod'`, or `backends: !hosts "role:web env:Prod"` in a site.
+# Without the setting, HAProxy answers 503. An empty list fails, and HAProxy keeps the backends that it has.
+#
+# `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
+# HAProxy takes it. The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
+#
+# The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
+format: 2
+name: haproxy
+description: Balances HTTP or TCP over backends, with health checks, TLS and statistics
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: backends
+    description: the servers
+    schema:
+      type: [array, "null"]
+      items:
+        type: object
+        required: [name, address]
+        additionalProperties: false
+        properties:
+          name: {type: string, minLength: 1, description: for logs and statistics}
+          environment: {type: string, description: tells hosts of one name apart}
+          address: {type: string, pattern: '^[\w:.-]+$', description: 'IP address, or a name that is resolved at each reload'}
+          port: {type: integer, minimum: 1, maximum: 65535, description: 'if not `haproxy_backend_port`'}
+          weight: {type: integer, minimum: 0, maximum: 256, default: 1, description: its share; 0 drains it}
+          backup: {type: boolean, default: false, description: it is used only while all others are down}
+  - key: haproxy_backend_port
+    description: port of the backends
+    value: 8080
+    schema: &port {type: integer, minimum: 1, maximum: 65535}
+  - key: haproxy_address
+    description: address to listen on; `::` is all of IPv4 and IPv6
+    value: 0.0.0.0
+    schema: &address {type: string, pattern: '^[0-9a-fA-F:.]+$'}
+  - key: haproxy_port
+    description: port to listen on
+    value: 80
+    schema: *port
+  - key: haproxy_mode
+    description: what is balanced
+    value: http
+    schema: {enum: [http, tcp]}
+  - key: haproxy_balance
+    description: how a backend is chosen
+    value: roundrobin
+    schema: {enum: [roundrobin, leastconn, source, first, random, uri]}
+  - key: haproxy_cookie
+    description: name of a cookie that keeps a browser with its backend; empty for none
+    value: ""
+    schema: {type: string, pattern: '^[\w-]*$'}
+  - key: haproxy_check_path
+    description: path that a healthy backend answers with 2xx or 3xx; if it is empty, it only has to accept connections
+    value: "${(haproxy_mode == 'http')?then('/', '')}"
+    schema: {type: string, pattern: '^(/[\w./?&=%+~-]*)?$'}
+  - key: haproxy_check_interval
+    description: seconds between two checks; three failures take a backend out, two successes bring it back
+    value: 2
+    schema: &positive {type: integer, minimum: 1}
+  - key: haproxy_timeout
+    description: seconds for which a client or backend may be silent
+    value: 60
+    schema: *positive
+  - key: haproxy_connections
+    description: most connections at a time
+    value: 4096
+    schema: *positive
+  - key: haproxy_certificate
+    description: certificate with its chain, as PEM; with it TLS is served, too
+    value: ""
+    schema: {type: string}
+  - key: haproxy_key
+    description: private key of the certificate, as PEM; set it first, or both in one write
+    value: ""
+    schema: {type: string, secret: true}
+  - key: haproxy_tls_port
+    description: port for TLS
+    value: 443
+    schema: *port
+  - key: haproxy_tls_only
+    description: with a certificate, redirect HTTP to HTTPS; in mode `tcp`, close `haproxy_port`
+    value: true
+    schema: {type: boolean}
+  - key: haproxy_stats_address
+    description: address of the statistics
+    value: 127.0.0.1
+    schema: *address
+  - key: haproxy_stats_port
+    description: port of the statistics; 0 for none
+    value: 8404
+    schema: {type: integer, minimum: 0, maximum: 65535}
+  - key: haproxy_extra_global
+    description: further lines of the section `global`
+    value: []
+    schema: &lines {type: array, items: {type: string}}
+  - key: haproxy_extra_frontend
+    description: further lines of the frontend
+    value: []
+    schema: *lines
+  - key: haproxy_extra_backend
+    description: further lines of the backend, before its servers
+    value: []
+    schema: *lines
+  - key: haproxy_extra
+    description: further lines at the end, for other sections
+    value: []
+    schema: *lines
+packages: [{name: haproxy}]
+files:
+  - name: certificate
+    when: "${haproxy_certificate != ''}"
+    path: /etc/haproxy/certificate.pem
+    mode: "600"
+    validate:
+      - sh
+      - -ec
+      - |
+        conf=$(mktemp)
+        trap 'rm "$conf"' EXIT
+        printf 'frontend test\n timeout client 1s\n bind :443 ssl crt %s\n' "$1" >"$conf"
+        haproxy -c -f "$conf"
+      - sh
+      - "%s"
+    content: |
+      ${haproxy_certificate}
+      ${haproxy_key}
+  - name: main
+    path: /etc/haproxy/haproxy.cfg
+    validate: [haproxy, -c, -f, "%s"]
+    content: |
+      <#macro lines all indent="    ">
+      <#list all as line>
+      ${indent}${line}
+      </#list>
+      </#macro>
+      <#if backends?? && !backends?has_content><#stop "backends is empty, so the configuration stays as it is"></#if>
+      <#assign http = haproxy_mode == "http" tls = haproxy_certificate != "" both = (haproxy_address == "::")?then(" v4v6", "")>
+      <#if haproxy_cookie != "" && !http><#stop "haproxy_cookie needs haproxy_mode http"></#if>
+      # Managed by Muster.
+      global
+          log /dev/log local0
+          chroot /var/lib/haproxy
+          user haproxy
+          group haproxy
+          maxconn ${haproxy_connections}
+          stats socket /run/haproxy/admin.sock mode 660 level admin
+          ssl-default-bind-options ssl-min-ver TLSv1.2 no-tls-tickets
+          ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
+      <@lines haproxy_extra_global/>
+
+      defaults
+          log global
+          mode ${haproxy_mode}
+          option dontlognull
+          option redispatch
+          timeout connect 5s
+          timeout client ${haproxy_timeout}s
+          timeout server ${haproxy_timeout}s
+          timeout http-request 10s
+          timeout tunnel 1h
+
+      frontend main
+          option ${haproxy_mode}log
+      <#if http || !tls || !haproxy_tls_only>
+          bind ${haproxy_address}:${haproxy_port}${both}
+      </#if>
+      <#if tls>
+          bind ${haproxy_address}:${haproxy_tls_port}${both} ssl crt /etc/haproxy/certificate.pem${http?then(" alpn h2,http/1.1", "")}
+      </#if>
+      <#if http && tls && haproxy_tls_only>
+          http-request redirect code 301 location https://%[req.hdr(host),regsub(:[0-9]+$,)]<#if haproxy_tls_port != 443>:${haproxy_tls_port}</#if>%[pathq] unless { ssl_fc }
+      </#if>
+      <#if http>
+          http-request set-header X-Forwarded-For %[src]
+          http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
+      </#if>
+      <@lines haproxy_extra_frontend/>
+          default_backend servers
+
+      backend servers
+          balance ${haproxy_balance}
+      <#if haproxy_check_path != "">
+          option httpchk GET ${haproxy_check_path}
+      </#if>
+      <#if haproxy_cookie != "">
+          cookie ${haproxy_cookie} insert indirect nocache httponly
+      </#if>
+          default-server check inter ${haproxy_check_interval}s fall 3 rise 2
+      <@lines haproxy_extra_backend/>
+      <#list backends![] as server>
+      <#assign name = ((server.environment??)?then(server.environment + ":", "") + server.name)?replace("[^A-Za-z0-9_.:-]", "_", "r")>
+          server ${name} ${server.address}:${server.port!haproxy_backend_port} weight ${server.weight!1}<#if server.backup!false> backup</#if><#if haproxy_cookie != ""> cookie ${name}</#if>
+      </#list>
+      <#if haproxy_stats_port != 0>
+
+      frontend statistics
+          mode http
+          bind ${haproxy_stats_address}:${haproxy_stats_port}
+          no log
+          http-request use-service prometheus-exporter if { path /metrics }
+          stats enable
+          stats uri /stats
+      </#if>
+
+      <@lines haproxy_extra ""/>
+services: [{name: haproxy, enabled: true}]
+resources:
+  - collection: commands
+    name: reload
+    attributes:
+      # A reload reports success even if HAProxy cannot open a port. A new worker shows that it took the configuration.
+      run: |
+        master=$(systemctl show -p MainPID --value haproxy)
+        [ "$master" != 0 ] || exit 0
+        workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
+        old=$(workers)
+        systemctl reload haproxy
+        for _ in $(seq 200); do
+          if workers | grep -qvxF "${old:-none}"; then exit 0; fi
+          sleep 0.1
+        done
+        echo "HAProxy still runs with its earlier configuration:" >&2
+        journalctl -o cat -n 8 -u haproxy >&2
+        exit 1
+handlers:
+  - "on": ["file://main", "file://certificate"]
+    do: [{action: execute, resource: "resource://commands/reload"}]

@@ -1,0 +1,308 @@
+# ```yaml
+# settings:
+#   nginx_upstreams: {shop: ["10.0.0.11:8080", "10.0.0.12:8080"]}
+#   sites:
+#     - name: shop
+#       domains: [shop.example.org]
+#       certificate_file: /etc/letsencrypt/live/shop/fullchain.pem
+#       key_file: /etc/letsencrypt/live/shop/privkey.pem
+#       proxy: http://shop
+#       locations:
+#         - {path: /static/, root: /srv/shop, extra: ["expires 7d;"]}
+#     - {name: old, domains: [example.org], redirect: "https://shop.example.org$request_uri"}
+#     - {name: docs, port: 8080, allow: [10.0.0.0/8]}
+# ```
+#
+# A site without `root`, `proxy` and `redirect` serves `/var/www/NAME`, and gets a start page there if it has none.
+#
+# All sites are in `/etc/nginx/nginx.conf`, which `nginx -t` must accept before it is written. It includes `conf.d/*.conf`, but not
+# Debian's `sites-enabled`. A change reloads nginx, and fails unless nginx takes it. nginx cannot reload another `address` for a port that
+# it listens on: restart it with `muster host service restart`.
+#
+# The settings with `extra` in their names are copied as they are. Who may set them can do anything on the machine.
+format: 2
+name: nginx
+description: Serves static sites, redirects and reverse proxies, with TLS
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: sites
+    description: the sites
+    value: [{name: default}]
+    schema:
+      type: array
+      items:
+        type: object
+        required: [name]
+        additionalProperties: false
+        dependentRequired: {certificate_file: [key_file], key_file: [certificate_file]}
+        properties:
+          name: {type: string, pattern: '^\w[\w.-]*$', description: names its directory and its logs}
+          domains: {type: array, minItems: 1, items: {type: string, pattern: '^[\w.*-]+$'}, description: its host names; by default its name}
+          default: {type: boolean, default: false, description: it gets requests for unknown names; otherwise the first site of a port does}
+          address: {type: string, pattern: '^[0-9a-fA-F:.]+$', description: address to listen on; by default all}
+          port: {type: integer, minimum: 1, maximum: 65535, default: 80, description: port for HTTP}
+          root: &root {type: string, pattern: '^/[\w./@+~-]*$', description: directory to serve; the path of the request is appended}
+          proxy: &proxy {type: string, pattern: '^https?://[\w.:/\[\]%+~-]+$', description: 'URL to pass requests and WebSockets to; its host may be one of `nginx_upstreams`'}
+          redirect: &redirect {type: string, pattern: '^(https?://|/)[\w.:/?&=%+~$@-]*$', description: 'URL to redirect to, with status 301; `$request_uri` is the path of the request'}
+          content: {type: string, description: 'content of `index.html` in its directory'}
+          index: {type: array, minItems: 1, items: {type: string, pattern: '^[\w.-]+$'}, default: [index.html], description: files that stand for a directory}
+          tls: {type: boolean, description: 'serve HTTPS, with `nginx_certificate` unless it has `certificate_file`; by default true if it has that'}
+          tls_port: {type: integer, minimum: 1, maximum: 65535, default: 443, description: port for HTTPS}
+          certificate_file: {type: string, pattern: '^/[\w./@+~-]+$', description: certificate with its chain on the machine}
+          key_file: {type: string, pattern: '^/[\w./@+~-]+$', description: its private key on the machine}
+          https_only: {type: boolean, default: true, description: 'with TLS, redirect HTTP to HTTPS, except ACME challenges in `/var/www/acme`'}
+          hsts: {type: integer, minimum: 0, description: 'with TLS, seconds for which browsers shall use only HTTPS'}
+          allow: &allow {type: array, minItems: 1, items: {type: string, pattern: '^[0-9a-fA-F:./]+$'}, description: the only addresses and networks that may use it}
+          password_file: &passwords {type: string, pattern: '^/[\w./@+~-]+$', description: file of htpasswd with the users who may use it}
+          locations:
+            type: array
+            description: paths that are served in another way
+            items:
+              type: object
+              required: [path]
+              additionalProperties: false
+              properties:
+                path: {type: string, pattern: '^((=|\^~|~|~\*) )?[^\s;{}"''#]*[^\s;{}"''#\\]$', description: 'a prefix, or `= PATH`, or `~ EXPRESSION`'}
+                root: *root
+                proxy: *proxy
+                redirect: *redirect
+                allow: *allow
+                password_file: *passwords
+                extra: &extra {type: array, items: {type: string}, description: further lines of its block}
+          extra: *extra
+  - key: workers
+    description: number of worker processes, or `auto` for one on each processor
+    value: auto
+    schema: {type: [integer, string], minimum: 1, pattern: '^(auto|[1-9][0-9]*)$'}
+  - key: nginx_connections
+    description: connections of each worker
+    value: 1024
+    schema: {type: integer, minimum: 16}
+  - key: nginx_max_body
+    description: largest body of a request; 0 for any
+    value: 1m
+    schema: {type: [string, integer], minimum: 0, pattern: '^[0-9]+[kmgKMG]?$'}
+  - key: nginx_gzip
+    description: compress text
+    value: true
+    schema: {type: boolean}
+  - key: nginx_ipv6
+    description: sites without an address listen on IPv6, too
+    value: true
+    schema: {type: boolean}
+  - key: nginx_upstreams
+    description: groups of servers for `proxy` by name; each is `ADDRESS:PORT`, and may be followed by options such as `weight=2` or `backup`
+    value: {}
+    schema:
+      type: object
+      propertyNames: {pattern: '^\w[\w.-]*$'}
+      additionalProperties: {type: array, minItems: 1, items: {type: string, pattern: '^[\w.:/\[\]-]+( \w+(=\w+)?)*$'}}
+  - key: nginx_certificate
+    description: certificate with its chain, as PEM, for sites with `tls`
+    value: ""
+    schema: {type: string}
+  - key: nginx_key
+    description: private key of the certificate, as PEM; set it first, or both in one write
+    value: ""
+    schema: {type: string, secret: true}
+  - key: nginx_modules
+    description: packages with modules, such as `libnginx-mod-stream`
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^libnginx-mod-[a-z0-9-]+$'}}
+  - key: nginx_extra_http
+    description: further lines of the block `http`
+    value: []
+    schema: {type: array, items: {type: string}}
+  - key: nginx_extra
+    description: further lines outside of all blocks
+    value: []
+    schema: {type: array, items: {type: string}}
+packages:
+  - {name: nginx}
+  - {name: "${item}", each: "${nginx_modules}"}
+files:
+  - name: certificate
+    when: "${nginx_certificate != ''}"
+    path: /etc/nginx/certificate.pem
+    mode: "600"
+    validate:
+      - sh
+      - -ec
+      - |
+        conf=$(mktemp)
+        trap 'rm "$conf"' EXIT
+        echo "events {} http { ssl_certificate $1; ssl_certificate_key $1; server { listen unix:$conf.socket ssl; } }" >"$conf"
+        nginx -qt -c "$conf"
+      - sh
+      - "%s"
+    content: |
+      ${nginx_certificate}
+      ${nginx_key}
+  - name: main
+    path: /etc/nginx/nginx.conf
+    validate: [nginx, -qt, -c, "%s"]
+    content: |
+      <#macro lines all indent>
+      <#list all as line>
+      ${indent}${line}
+      </#list>
+      </#macro>
+      <#macro listen site port options>
+      <#local flags = options + (site.default!false)?then(" default_server", "")>
+      <#if site.address??>
+              listen ${site.address?contains(":")?then("[" + site.address + "]", site.address)}:${port}${flags};
+      <#else>
+              listen ${port}${flags};
+      <#if nginx_ipv6>
+              listen [::]:${port}${flags};
+      </#if>
+      </#if>
+      </#macro>
+      <#macro access of indent>
+      <#if of.allow??>
+      <#list of.allow as network>
+      ${indent}allow ${network};
+      </#list>
+      ${indent}deny all;
+      </#if>
+      <#if of.password_file??>
+      ${indent}auth_basic "Restricted";
+      ${indent}auth_basic_user_file ${of.password_file};
+      </#if>
+      </#macro>
+      <#macro target of>
+      <#if of.redirect?? && of.proxy??><#stop "sites: state proxy or redirect, not both"></#if>
+      <#if of.redirect??>
+                  return 301 ${of.redirect};
+      <#elseif of.proxy??>
+                  proxy_pass ${of.proxy};
+      </#if>
+      </#macro>
+      # Managed by Muster.
+      user www-data;
+      pid /run/nginx.pid;
+      error_log /var/log/nginx/error.log;
+      worker_processes ${workers};
+      worker_rlimit_nofile ${nginx_connections * 2};
+      include /etc/nginx/modules-enabled/*.conf;
+      <@lines nginx_extra ""/>
+
+      events {
+          worker_connections ${nginx_connections};
+      }
+
+      http {
+          include /etc/nginx/mime.types;
+          default_type application/octet-stream;
+          access_log /var/log/nginx/access.log;
+          server_tokens off;
+          server_names_hash_bucket_size 128;
+          sendfile on;
+          tcp_nopush on;
+          client_max_body_size ${nginx_max_body};
+          gzip ${nginx_gzip?then("on", "off")};
+          gzip_vary on;
+          gzip_types text/plain text/css text/xml application/javascript application/json application/xml image/svg+xml;
+          ssl_protocols TLSv1.2 TLSv1.3;
+          ssl_ciphers ECDHE+AESGCM:ECDHE+CHACHA20;
+          ssl_session_cache shared:tls:10m;
+          ssl_session_tickets off;
+          map $http_upgrade $muster_connection { default upgrade; "" close; }
+          proxy_http_version 1.1;
+          proxy_set_header Host $host;
+          proxy_set_header Upgrade $http_upgrade;
+          proxy_set_header Connection $muster_connection;
+          proxy_set_header X-Real-IP $remote_addr;
+          proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+          proxy_set_header X-Forwarded-Proto $scheme;
+      <@lines nginx_extra_http "    "/>
+      <#list nginx_upstreams as name, servers>
+
+          upstream ${name} {
+      <#list servers as server>
+              server ${server};
+      </#list>
+          }
+      </#list>
+      <#list sites as site>
+      <#assign tls = site.tls!(site.certificate_file??) names = (site.domains![site.name])?join(" ") secure = site.tls_port!443>
+      <#assign redirects = tls && (site.https_only!true)>
+      <#if tls && !site.certificate_file?? && nginx_certificate == ""><#stop "sites: a site with tls needs nginx_certificate or certificate_file"></#if>
+      <#if redirects>
+
+          server {
+      <@listen site site.port!80 ""/>
+              server_name ${names};
+              location /.well-known/acme-challenge/ { root /var/www/acme; }
+              location / { return 301 https://$host<#if secure != 443>:${secure}</#if>$request_uri; }
+          }
+      </#if>
+
+          server {
+      <#if !redirects>
+      <@listen site site.port!80 ""/>
+      </#if>
+      <#if tls>
+      <@listen site secure " ssl http2"/>
+              ssl_certificate ${site.certificate_file!"/etc/nginx/certificate.pem"};
+              ssl_certificate_key ${site.key_file!"/etc/nginx/certificate.pem"};
+      <#if site.hsts??>
+              add_header Strict-Transport-Security "max-age=${site.hsts}" always;
+      </#if>
+      </#if>
+              server_name ${names};
+              access_log /var/log/nginx/${site.name}.access.log;
+              root ${site.root!("/var/www/" + site.name)};
+              index ${(site.index!["index.html"])?join(" ")};
+      <@access site "        "/>
+      <@lines site.extra![] "        "/>
+      <#list site.locations![] as location>
+              location ${location.path} {
+      <#if location.root??>
+                  root ${location.root};
+      </#if>
+      <@access location "            "/>
+      <@target location/>
+      <@lines location.extra![] "            "/>
+              }
+      </#list>
+      <#if site.proxy?? || site.redirect??>
+              location / {
+      <@target site/>
+              }
+      </#if>
+          }
+      </#list>
+
+          include /etc/nginx/conf.d/*.conf;
+      }
+  - name: page
+    each: "${sites}"
+    when: "${item.content?? || !(item.root?? || item.proxy?? || item.redirect??)}"
+    path: "${item.root!('/var/www/' + item.name)}/index.html"
+    place: after-services
+    keepContent: "${!item.content??}"
+    content: |
+      <#if item.content??>${item.content}<#else>${item.name} on ${_host.hostname}</#if>
+services: [{name: nginx, enabled: true}]
+resources:
+  - collection: commands
+    name: reload
+    attributes:
+      # A reload reports success even if nginx cannot open a port. New workers show that it took the configuration.
+      run: |
+        master=$(systemctl show -p MainPID --value nginx)
+        [ "$master" != 0 ] || exit 0
+        workers() { grep -ls "^PPid:.$master\$" /proc/[0-9]*/status || true; }
+        old=$(workers)
+        systemctl reload nginx
+        for _ in $(seq 200); do
+          if workers | grep -qvxF "${old:-none}"; then exit 0; fi
+          sleep 0.1
+        done
+        echo "nginx still runs with its earlier configuration:" >&2
+        tail -n 3 /var/log/nginx/error.log >&2
+        exit 1
+handlers:
+  - "on": ["file://main", "file://certificate"]
+    do: [{action: execute, resource: "resource://commands/reload"}]
