@@ -77,7 +77,7 @@ func published(name string) (spec.Published, error) {
 	}
 	doc, err := app.Document()
 	return spec.Published{
-		UUID: app.ID(), Name: app.Name, Description: doc.Description, Documentation: app.Guide(), Definition: doc, Source: app.Source,
+		UUID: app.ID(), Name: app.Name, Description: doc.Description, Documentation: app.Guide(), Definition: model.ToJSON(doc), Source: app.Source,
 		Publisher: spec.Publisher{CompanyName: "Muster"}, Authorized: []string{},
 	}, err
 }
@@ -144,11 +144,11 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	if was.Edited && !pull.ForceUpdate {
 		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: move the edits into settings, or give --force (forceUpdate)", row.Name)
 	}
-	latest, err := published(was.Library)
+	app, _ := library.Get(was.Library) // purchased has found it
+	doc, err := app.Document()
 	if err != nil {
 		return nil, err
 	}
-	doc := latest.Definition
 	doc.Name, doc.DriftRule = row.Name, row.Document.DriftRule
 	if row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true}); err != nil {
 		return nil, err

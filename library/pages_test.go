@@ -36,6 +36,13 @@ func typeOf(schema *ordered.Object) string {
 		}
 		return strings.Join(words, ", ")
 	}
+	if choices, ok := schema.Get("anyOf").([]any); ok {
+		var words []string
+		for _, choice := range choices {
+			words = append(words, typeOf(choice.(*ordered.Object)))
+		}
+		return strings.Join(words, " or ")
+	}
 	types, ok := schema.Get("type").([]any)
 	if !ok {
 		types = []any{schema.Get("type")}

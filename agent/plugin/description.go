@@ -60,6 +60,7 @@ type Description struct {
 	Watch    []string                   `json:"watch"`
 	Interval int                        `json:"interval"` // seconds
 	Limits   Limits                     `json:"limits"`
+	Keep     bool                       `json:"keep"` // uninstalling leaves the resources as they are
 
 	compiled   *jsonschema.Schema
 	properties map[string]*property

@@ -35,7 +35,9 @@ func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage
 	}
 	var state resource.State
 	d, r, err := c.prepare(ctx, id, want)
-	if err == nil {
+	if err == nil && d.Keep {
+		return resource.Original{Exists: true}, nil
+	} else if err == nil {
 		state, err = c.read(ctx, d, r)
 	}
 	if errors.As(err, new(timeoutError)) {
@@ -51,6 +53,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	d, err := c.program.Describe(ctx)
 	if errors.Is(err, errNotInstalled) {
 		return resource.InUse("its plugin is not installed"), nil
+	} else if err == nil && d.Keep {
+		return resource.Plan{Effect: resource.Stays, Detail: "its plugin cannot undo it"}, nil
 	}
 	var was original
 	if err == nil && len(release.State) > 0 {

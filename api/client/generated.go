@@ -3462,7 +3462,6 @@ func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, 
 //	POST /organizations/{org}/rollouts/_start
 //
 // Options:
-//   - [WithLibrary]: If only the library has the application to install, add it to the organization.
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.

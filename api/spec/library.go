@@ -1,17 +1,17 @@
 package spec
 
-import "github.com/muster-hq/muster/fsm/model"
+import "encoding/json"
 
 // Published is an application of the library, as ComodIT's store shows it.
 type Published struct {
-	UUID          string            `json:"uuid"`
-	Name          string            `json:"name"`
-	Description   string            `json:"description"`
-	Documentation string            `json:"documentation"`          // Markdown, which begins with an example
-	Definition    model.Application `json:"definition"`             // with the contents of its files
-	Source        string            `json:"source,omitempty"`       // its YAML file; not in lists
-	Publisher     Publisher         `json:"publishingOrganization"` // always Muster
-	Authorized    []string          `json:"authorized"`             // empty, since all organizations may copy it
+	UUID          string          `json:"uuid"`
+	Name          string          `json:"name"`
+	Description   string          `json:"description"`
+	Documentation string          `json:"documentation"`          // Markdown, which begins with an example
+	Definition    json.RawMessage `json:"definition"`             // the application, with the contents of its files
+	Source        string          `json:"source,omitempty"`       // its YAML file; not in lists
+	Publisher     Publisher       `json:"publishingOrganization"` // always Muster
+	Authorized    []string        `json:"authorized"`             // empty, since all organizations may copy it
 }
 
 // Publisher is the maker of an application of the store.

@@ -23,7 +23,7 @@ parameters:
   - key: backends
     description: the servers
     schema:
-      type: [array, "null"]
+      type: array
       items:
         type: object
         required: [name, address]

@@ -73,7 +73,7 @@ parameters:
   - key: workers
     description: number of worker processes, or `auto` for one on each processor
     value: auto
-    schema: {type: [integer, string], minimum: 1, pattern: '^(auto|[1-9][0-9]*)$'}
+    schema: {anyOf: [{type: integer, minimum: 1}, {enum: [auto]}]}
   - key: nginx_connections
     description: connections of each worker
     value: 1024
@@ -81,7 +81,7 @@ parameters:
   - key: nginx_max_body
     description: largest body of a request; 0 for any
     value: 1m
-    schema: {type: [string, integer], minimum: 0, pattern: '^[0-9]+[kmgKMG]?$'}
+    schema: {type: string, pattern: '^[0-9]+[kmgKMG]?$'}
   - key: nginx_gzip
     description: compress text
     value: true

@@ -103,11 +103,15 @@ func updateFromLibrary(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
-	want, err := s.cl.GetLibraryApplication(s.ctx, was.Published)
+	latest, err := s.cl.GetLibraryApplication(s.ctx, was.Published)
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(library.Diff(have, want.Definition)) {
+	want, err := model.Decode[model.Application](latest.Definition)
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(library.Diff(have, want)) {
 		if _, err := fmt.Fprintln(s.w, oneLine(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
