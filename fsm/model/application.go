@@ -32,6 +32,7 @@ type Application struct {
 	Handling
 
 	expanded bool // it is the result of Expand
+	canPull  bool // the library has another version
 	preserved
 }
 
@@ -42,7 +43,7 @@ func (a *Application) UnmarshalJSON(data []byte) error { return decode(data, a) 
 func (a Application) MarshalJSON() ([]byte, error) {
 	none := []any{}
 	return marshalPreserved(&a, map[string]any{
-		"description": "", "locked": false, "canPull": false, "canPush": false,
+		"description": "", "locked": false, "canPull": a.canPull, "canPush": false,
 		"packages": none, "services": none, "files": none, "directories": none, "users": none, "groups": none, "repositories": none,
 		"parameters": none, "handlers": none,
 	})
@@ -102,7 +103,7 @@ func (a *Application) ClearServerFields() {
 func (a *Application) SetPurchased(canPull bool) {
 	a.fields = maps.Clone(a.fields) // they may be those of a row
 	a.keep("purchasedAs", ToJSON(a.UUID))
-	a.keep("canPull", ToJSON(canPull))
+	a.canPull = canPull
 }
 
 func find[T any](list []T, is func(*T) bool) *T {
