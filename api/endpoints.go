@@ -102,6 +102,9 @@ func organizationEndpoints() map[string]endpoint {
 		"organizations.key.show": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return orchestrate.SealKeyOf(r, at.org.ID)
 		}),
+		"organizations.sealing-key.show": reading(auth.SeeName, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
+			return orchestrate.SealingKeyOf(r, at.org.ID)
+		}),
 		"organizations.key.rotate": acting(auth.Manage, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return orchestrate.RotateSealKey(tx, at.org.ID)
 		}),

@@ -1,8 +1,12 @@
 package api
 
 import (
+	"errors"
+	"slices"
+
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -39,6 +43,42 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 		}
 	}
 	return nil
+}
+
+// checkHostLists refuses a write that breaks a list of hosts, or adds one that may show its caller hidden hosts.
+func (at scope) checkHostLists(tx *state.Tx) error {
+	if at.org == nil {
+		return nil
+	}
+	r := tx.Untracked()
+	for _, row := range orchestrate.AddedHostLists(tx) {
+		if at.grants.mayEverywhere(auth.Read) {
+			break
+		}
+		environments := fleet.ListedEnvironments(r, at.org.ID, row.Hosts)
+		if len(environments) == 0 || slices.ContainsFunc(environments, func(env *model.EnvironmentRow) bool {
+			return !at.grants.role(env.ID, "").May(auth.Read) ||
+				slices.ContainsFunc(state.List[model.HostRow](r, model.ObjectsOf(env.ID)), func(h *model.HostRow) bool { return !at.mayRead(h) })
+		}) {
+			return errHostListRights()
+		}
+	}
+	return at.hideHostList(orchestrate.CheckHostLists(tx, at.org.ID))
+}
+
+// hideHostList replaces an error about a list of hosts for callers from whom the names in it may be hidden.
+func (at scope) hideHostList(err error) error {
+	switch {
+	case !errors.Is(err, orchestrate.ErrHostList) || at.grants.mayEverywhere(auth.Read):
+		return err
+	case model.CodeOf(err) == model.Conflict:
+		return model.Errorf(model.Conflict, "a list of hosts would no longer work: ask an administrator of the organization")
+	}
+	return errHostListRights()
+}
+
+func errHostListRights() error {
+	return model.Errorf(model.Forbidden, "hosts: select with env:NAME an environment whose hosts you may all read, and beside it only by label.KEY:, role: and app:")
 }
 
 // linkRole returns the caller's role at the target of a link. If the target does not exist, its parent counts, since it may be

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/muster-hq/muster/api/auth"
@@ -70,7 +71,7 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
 	}
-	sees, sent := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false), model.Sends(c.body, "value")
+	sees, sent := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false), model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
 	if sees && sent {
 		return doc, nil
 	}

@@ -168,7 +168,7 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 		orchestrate.DeferChanges(tx)
 	}
 	if value, err = write(c, tx, at); err != nil {
-		return at, nil, c.namingHosts(tx, at, err)
+		return at, nil, c.namingHosts(tx, at, at.hideHostList(err))
 	}
 	if err := c.checkIgnoredFields(value); err != nil {
 		return at, nil, err
@@ -177,6 +177,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 		return at, nil, err
 	}
 	if err := c.checkRoles(tx, at); err != nil {
+		return at, nil, err
+	}
+	if err := at.checkHostLists(tx); err != nil {
 		return at, nil, err
 	}
 	if err := c.checkPlatformWrites(tx); err != nil {

@@ -7,6 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -14,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/jsonschema"
 	"github.com/muster-hq/muster/internal/ordered"
@@ -84,7 +88,7 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 		if declared, err := model.ParseSchema(p.Schema); err == nil && declared.Type == "string" {
 			row.Value = model.ToJSON(s.Value)
 		}
-		if s.Secret == "" && model.ParseSecrecy(p.Schema) != nil {
+		if s.Secret == "" && model.ParseSecrecy(p.SettingSchema()) != nil {
 			d.warnings = append(d.warnings, fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
 		}
 	}
@@ -106,4 +110,31 @@ func (d *description) mentions(key string) bool {
 		return bytes.Contains(model.ToJSON(doc), []byte(key))
 	}
 	return slices.ContainsFunc(doc.Entries, func(e model.Entry) bool { return bytes.Contains(e.Attributes, []byte(key)) })
+}
+
+// generatedFile has the values of the parameters with generate, by key.
+const generatedFile = "generated.json"
+
+// addGenerated gives the parameters with generate that have no setting their stored values, or new ones.
+func (r *run) addGenerated() error {
+	missing := plan.MissingSecrets(r.rows, r.context)
+	if len(missing) == 0 {
+		return nil
+	}
+	file, values := filepath.Join(r.dir, generatedFile), map[string]json.RawMessage{}
+	text, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read the generated secrets: %w", err)
+	}
+	if err == nil && (json.Unmarshal(text, &values) != nil || values == nil) { // the error may quote a secret
+		return fmt.Errorf("%s is damaged; if you remove it, new secrets are generated", file)
+	}
+	for _, p := range missing {
+		if values[p.Key] == nil {
+			values[p.Key] = model.GenerateSecret(p.Generate)
+			r.generated = model.ToJSON(values)
+		}
+		r.rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(r.context), Name: p.Key, Value: values[p.Key], Schema: model.SecretSchema(nil)})
+	}
+	return nil
 }

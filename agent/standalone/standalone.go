@@ -56,6 +56,7 @@ type run struct {
 	dir         string // of the application's history and journal
 	history     history
 	stored      []byte // the history on the disk
+	generated   []byte // the content of generatedFile, if it has new secrets
 	steps       []wire.Step
 	contents    map[string][]byte // rendered, by digest
 	secret      []string          // sorted paths of the files that read secrets
@@ -80,9 +81,6 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	for _, w := range r.warnings {
 		fmt.Fprintln(o.Stderr, "warning:", w)
 	}
-	if o.Confined {
-		r.dropDeclaredOwners()
-	}
 	r.dir = filepath.Join(o.State, "standalone", archive.FileName(r.app.Name, ".d"))
 	if !o.DryRun {
 		unlock, err := lockState(r.dir)
@@ -93,6 +91,12 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 	if r.history, r.stored, err = readHistory(r.dir); err != nil {
 		return r.summary, err
+	}
+	if err := r.addGenerated(); err != nil {
+		return r.summary, err
+	}
+	if o.Confined {
+		r.dropDeclaredOwners()
 	}
 	all, closeAll, err := o.Collections(r.content)
 	if err != nil {
@@ -167,6 +171,11 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	}
 	if err := r.plan(ctx); err != nil {
 		return err
+	}
+	if r.generated != nil { // before the machine gets them
+		if err := r.executor.WriteFile(generatedFile, r.generated); err != nil {
+			return err
+		}
 	}
 	if err := r.saveHistory(); err != nil {
 		return err

@@ -3382,6 +3382,13 @@ func (c *Client) GetSealKey(ctx context.Context, org string, opts ...Option) (mo
 	return result[model.SealKey](ctx, c.request("organizations.key.show", "", opts, org))
 }
 
+// GetSealingKey returns the public key to which secret settings are sealed, to all members of an organization.
+//
+//	GET /organizations/{org}/sealing-key
+func (c *Client) GetSealingKey(ctx context.Context, org string, opts ...Option) (model.SealingKey, error) {
+	return result[model.SealingKey](ctx, c.request("organizations.sealing-key.show", "", opts, org))
+}
+
 // RotateSealKey replaces the keys for the secrets and the agents of an organization.
 //
 //	POST /organizations/{org}/key

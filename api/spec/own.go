@@ -162,6 +162,8 @@ func own() []Section {
 		{Own, "Keys at rest", []Row{
 			{Name: "organizations.key.show", Method: GET, Path: "{O}/key", Status: 200, Response: jsonOf[model.SealKey](),
 				Func: "GetSealKey", Doc: "describes the keys for the secrets and the agents of an organization."},
+			{Name: "organizations.sealing-key.show", Method: GET, Path: "{O}/sealing-key", Status: 200, Response: jsonOf[model.SealingKey](),
+				Func: "GetSealingKey", Doc: "returns the public key to which secret settings are sealed, to all members of an organization."},
 			{Name: "organizations.key.rotate", Method: POST, Path: "{O}/key", Status: 200, Response: jsonOf[model.SealKey](),
 				Func: "RotateSealKey", Doc: "replaces the keys for the secrets and the agents of an organization."},
 		}},

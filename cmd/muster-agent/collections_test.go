@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -60,4 +62,36 @@ handlers: [{"on": ["file://conf"], do: [{action: execute, resource: "resource://
 	r.run("apply", 0)
 	r.run("apply --set port=81", 2, "2 changed")
 	r.expect("loaded", "80 81 ")
+}
+
+func TestGeneratedSecretStaysInTheStateAndReachesScriptsOnlyAsData(t *testing.T) {
+	t.Parallel()
+	const doc = `format: 2
+name: db
+parameters: [{key: password, generate: 32}, {key: database, value: "a;touch x"}]
+files: [{name: conf, path: /conf, content: "${password}"}]
+resources:
+- collection: commands
+  name: database
+  attributes:
+    environment: {PW: "${password}", DB: "${database}"}
+    check: test -e "$DB"
+    run: |
+      touch "$DB"; echo "set $PW"
+      cat /proc/$$/cmdline /proc/$PPID/cmdline >arguments
+`
+	var secrets []string
+	for _, r := range []trial{newTrial(t, doc), newTrial(t, doc)} {
+		out := r.run("check --diff", 2)
+		r.expectMissing(".")
+		out += r.run("apply --diff", 2, "2 changed") + r.run("apply", 0) + r.run("check", 0)
+		r.expect("a;touch x", "")
+		r.expectMissing("x")
+		secret, _ := os.ReadFile(filepath.Join(r.root, "conf"))
+		arguments, _ := os.ReadFile(filepath.Join(r.root, "arguments"))
+		if len(secret) != 32 || len(arguments) == 0 || strings.Contains(out+string(arguments), string(secret)) || slices.Contains(secrets, string(secret)) {
+			t.Errorf("the secret %q, after %q:\n%s\n%s", secret, secrets, out, arguments)
+		}
+		secrets = append(secrets, string(secret))
+	}
 }

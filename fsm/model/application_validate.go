@@ -241,6 +241,9 @@ func (a *Application) validateParameters(c *checker) {
 	for i := range a.Parameters {
 		p := &a.Parameters[i]
 		c.check(p.Validate())
+		if p.Generate != 0 && a.Format != Format2 {
+			c.fail(`parameters[%d].generate: this needs "format: 2"`, i)
+		}
 		c.unique("parameter name", p.Name)
 		c.unique("parameter key", p.Key)
 	}
@@ -257,7 +260,7 @@ func (p *Parameter) Validate() error {
 	if _, err := ParseSchema(p.Schema); err != nil {
 		return Errorf(Invalid, "parameter %q: %v", p.Name, err)
 	}
-	return nil
+	return p.validateGenerate()
 }
 
 func (a *Application) validateHandler(c *checker, i int) {

@@ -64,7 +64,7 @@ func (s *Setting) Validate() error {
 	if _, err := ParseSchema(s.Schema); err != nil {
 		return Errorf(Invalid, "setting %q: %v", s.Key, err)
 	}
-	return nil
+	return s.validateSource()
 }
 
 func checkKey(kind, key string) error {
@@ -216,6 +216,12 @@ type SettingRow struct {
 	Schema   json.RawMessage `json:"schema,omitempty"`
 	// Approved marks an address or path that an administrator of the site has written, and that may therefore lead to the node itself.
 	Approved bool `json:"approved,omitempty"`
+
+	// See Setting. Value is always the result, so planning reads none of these.
+	Hosts     string `json:"hosts,omitempty"`
+	Sealed    string `json:"sealed,omitempty"`
+	Generated bool   `json:"generated,omitempty"`
+	Problem   string `json:"problem,omitempty"`
 }
 
 // Table names the table of settings.
@@ -224,9 +230,12 @@ func (*SettingRow) Table() string { return "setting" }
 // Key is made of the owner's id and the setting's key.
 func (s *SettingRow) Key() string { return SettingKey(s.Owner.ID, s.Name) }
 
-// Ranges returns the settings of the owner; for links and properties also those of the organization, since their values depend on others.
+// Ranges returns the settings of the owner; for links, properties and lists of hosts also those of the organization, since their values depend on others.
 func (s *SettingRow) Ranges() []string {
 	r := []string{SettingsOf(s.Owner.ID)}
+	if s.Hosts != "" {
+		r = append(r, HostListsOf(s.Owner.OrgID), AllHostLists)
+	}
 	switch s.Kind() {
 	case SettingLink:
 		r = append(r, LinksOf(s.Owner.OrgID))

@@ -208,8 +208,12 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	for _, name := range order(local, list) {
 		a, b := was[name], is[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
+		if list == "settings" {
+			b = statedSetting(b)
+		}
 		switch {
 		case list == "settings" && a == nil && isUnknownSecret(b):
+		case list == "settings" && a != nil && !isEmpty(b.Get("generate")) && !b.Has("value") && isSecret(a) && sameSource(a, b): // it is generated once
 		case a == nil:
 			out = append(out, newField(f, nil, withoutSecrets(b)))
 		case !matches(a, b), whole && !matches(b, a), list == "settings" && o.source != "" && !sameSource(a, b):
@@ -229,7 +233,18 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 
 // sameSource reports whether two settings get their values in the same way.
 func sameSource(a, b *ordered.Object) bool {
-	return !slices.ContainsFunc([]string{"link", "property"}, func(key string) bool { return isEmpty(a.Get(key)) != isEmpty(b.Get(key)) })
+	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool { return isEmpty(a.Get(key)) != isEmpty(b.Get(key)) })
+}
+
+// statedSetting returns a setting without what the server supplies. An export has that, too.
+func statedSetting(s *ordered.Object) *ordered.Object {
+	s = s.Clone()
+	s.RemoveValueForKey("generated")
+	s.RemoveValueForKey("problem")
+	if !isEmpty(s.Get("hosts")) {
+		s.RemoveValueForKey("value")
+	}
+	return s
 }
 
 // isSecret reports whether a setting or parameter is secret.
@@ -240,7 +255,7 @@ func isSecret(item *ordered.Object) bool {
 // isUnknownSecret reports whether a setting is a secret without its value.
 func isUnknownSecret(setting *ordered.Object) bool {
 	v, ok := setting.ValueForKey("value")
-	return v == archive.Mask || isSecret(setting) && !ok && isEmpty(setting.Get("link")) && isEmpty(setting.Get("property"))
+	return v == archive.Mask || isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New())
 }
 
 // withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its value.
@@ -253,6 +268,12 @@ func withoutSecrets(v any) any {
 		}
 		return out
 	case *ordered.Object:
+		if hosts, ok := v.Get("hosts").(string); ok && v.Has("key") {
+			return tagHosts + " " + hosts
+		}
+		if sealed, ok := v.Get("sealed").(string); ok && v.Has("key") { // its end differs for each value
+			return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):]
+		}
 		value, ok := v.ValueForKey("value")
 		if ok && v.Has("key") && !v.Has("name") && v.Get("link") == nil && v.Get("property") == nil {
 			if isSecret(v) || holdsSecret(v) {

@@ -19,7 +19,11 @@ const (
 	tagFile    = "!file"
 	tagEnv     = "!env"
 	tagSetting = "!setting"
+	tagHosts   = "!hosts"
+	tagSealed  = "!sealed"
 )
+
+func allTags() []string { return []string{tagFile, tagEnv, tagSetting, tagHosts, tagSealed} }
 
 // shape is what may be written at one place of a site. It follows from the types of the model. The checks, the export and the JSON Schema
 // follow from it.
@@ -90,7 +94,10 @@ func objectShape(t model.Type) *shape {
 		}
 	}
 	if t.Settings {
-		s.set("settings", &shape{kind: "object", doc: "Settings by key.", item: &shape{tags: []string{tagFile, tagEnv, tagSetting}}})
+		s.set("settings", &shape{kind: "object", doc: "Settings by key.", item: &shape{
+			tags: allTags(),
+			doc:  "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !env NAME, or !setting with fields like generate and schema.",
+		}})
 	}
 	if t.Name == "role" {
 		s.set("hosts", s.fields["q"])
@@ -176,12 +183,8 @@ func (m *mistakes) checkParts(n *node, s *shape, place string) {
 }
 
 func (m *mistakes) checkTag(n *node, s *shape, place string) {
-	known := []string{tagFile, tagEnv, tagSetting}
+	known := allTags()
 	switch {
-	case n.tag == "!sealed":
-		m.add(n, "%s: !sealed is not supported yet: give the secret with !file PATH or !env NAME", place)
-	case n.tag == "!hosts":
-		m.add(n, "%s: !hosts is not supported yet: write the list of hosts", place)
 	case !slices.Contains(known, n.tag):
 		m.add(n, "%s: unknown tag %.40s: %s", place, n.tag, choose(n.tag, known))
 	case !slices.Contains(s.tags, n.tag):

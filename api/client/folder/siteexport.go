@@ -22,7 +22,7 @@ type tagged struct {
 	value any
 }
 
-// WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets, and
+// WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets that are not sealed, and
 // enrolled hosts that have nothing of their own. Error: Conflict if the folder is not empty.
 func (t *Tree) WriteSite(dir, site string) error {
 	top, hosts := ordered.New(), ordered.New()
@@ -95,8 +95,17 @@ func (o *Object) siteDocument() *ordered.Object {
 	}
 	byKey := items(o.Doc, "settings")
 	for _, key := range order(o.Doc, "settings") {
-		switch s := stated(byKey[key], settingShape()).(*ordered.Object); {
+		s := stated(statedSetting(byKey[key]), settingShape()).(*ordered.Object)
+		if s.Has("sealed") {
+			s.RemoveValueForKey("value")
+			if schema, ok := s.Get("schema").(*ordered.Object); ok && len(schema.Keys()) == 1 { // it only marks the secret
+				s.RemoveValueForKey("schema")
+			}
+		}
+		switch keys := s.Keys(); {
 		case archive.MaskedFields("", s) != nil:
+		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
+			settings.SetValueForKey(key, tagged{"!" + keys[0], s.Get(keys[0])})
 		case !slices.ContainsFunc(s.Keys(), func(k string) bool { return k != "value" }):
 			settings.SetValueForKey(key, s.Get("value"))
 		default:

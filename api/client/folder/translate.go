@@ -191,6 +191,8 @@ func (r *siteReader) settings(all *node) []any {
 		switch {
 		case n.tag == tagSetting && n.kind == "object":
 			doc, valueTag = r.value(n).(*ordered.Object), cmp.Or(n.get("value"), &node{}).tag
+		case n.tag == tagHosts || n.tag == tagSealed:
+			doc.SetValueForKey(n.tag[1:], n.text())
 		case n.blank || n.tag == tagSetting:
 			r.add(n, "setting %q has no value: write one, or check the indentation of the next line", key)
 		default:
@@ -207,9 +209,22 @@ func (r *siteReader) settings(all *node) []any {
 		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil || len(doc.Keys()) > 1 && s.Validate() != nil {
 			r.add(n, "setting %.80q: %v", key, cmp.Or(err, s.Validate()))
 		}
+		r.checkSupplied(n, doc)
 		list = append(list, doc)
 	}
 	return list
+}
+
+// checkSupplied checks the selector or the sealed text of a setting.
+func (r *siteReader) checkSupplied(n *node, doc *ordered.Object) {
+	hosts, _ := doc.Get("hosts").(string)
+	sealed, _ := doc.Get("sealed").(string)
+	switch {
+	case hosts+sealed != "" && doc.Has("value"):
+		r.add(n, "a setting with hosts or sealed has no value: remove one")
+	case hosts != "":
+		r.checkSelector(n, hosts)
+	}
 }
 
 func (r *siteReader) checkSelector(n *node, text string) {

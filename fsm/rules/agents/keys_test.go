@@ -111,3 +111,30 @@ func TestReplayedHeartbeatDoesNotBringAnOldSealingKeyBack(t *testing.T) {
 		t.Errorf("the key is %q", a.SealingKey)
 	}
 }
+
+func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
+	w := newKeyWorld(t)
+	sealed := func(key string) model.Setting {
+		public, err := orchestrate.SealingKeyOf(w.db.Local(), w.org)
+		doc := model.Setting{Key: key}
+		if err == nil {
+			doc.Sealed, err = seal.SealSetting(public.Recipient, public.Generation, "settings/"+key, "hunter2")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return doc
+	}
+	docs, snapshot := []model.Setting{sealed("first")}, w.db.Save(t)
+	next := seal.NewKey()
+	w.ring.Add(next)
+	w.update(func(tx *state.Tx) error { return state.PutClusterKeys(tx, state.ClusterKeys{Active: next.ID()}) })
+	w.rotate()
+	docs = append(docs, sealed("second"))
+	for range 2 {
+		w.update(func(tx *state.Tx) error {
+			return orchestrate.BulkSettings(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org}, docs, true, orchestrate.Trigger{})
+		})
+		w.db.Restore(t, snapshot)
+	}
+}

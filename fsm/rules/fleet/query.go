@@ -33,13 +33,14 @@ type query struct {
 	access      Access
 	hosts       []*Host // that the caller may read
 
-	within   []*model.RoleRow // the roles that are being compiled, outermost first
-	keys     *[]string        // collects the keys that are read; nil if nobody asks
-	terms    int
-	work     int // that is left
-	regexps  int // cost of the regular expressions that were compiled
-	doubts   doubt
-	warnings []string
+	within     []*model.RoleRow // the roles that are being compiled, outermost first
+	keys       *[]string        // collects the keys that are read; nil if nobody asks
+	bySelector bool             // role: stands for the selector of the role, also if its hosts are stored
+	terms      int
+	work       int // that is left
+	regexps    int // cost of the regular expressions that were compiled
+	doubts     doubt
+	warnings   []string
 
 	excluding     bool // the term that is being compiled is negated
 	alternative   bool // it is one of several that are joined by or
@@ -196,7 +197,7 @@ func (q *query) role(name selector.Value) (predicate, error) {
 	if err != nil {
 		return nil, unknown(keyRole, name.Text, objectNames[model.RoleRow](q, nil))
 	}
-	if q.noteKey(keyRole); row.Assigned {
+	if q.noteKey(keyRole); row.Assigned && !q.bySelector {
 		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
 	return q.saved(row)

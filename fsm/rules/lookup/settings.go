@@ -49,6 +49,7 @@ func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 func SettingDoc(s *model.SettingRow) model.Setting {
 	return model.Setting{
 		UUID: s.ID, Version: s.Version, Key: s.Name, Value: s.Value, Link: s.Link, Property: s.Property, Schema: s.Schema,
+		Hosts: s.Hosts, Sealed: s.Sealed, Generated: s.Generated, Problem: s.Problem,
 	}
 }
 
@@ -99,9 +100,9 @@ type Declared struct {
 }
 
 func (d *Declared) add(p *model.Parameter, first bool) {
-	secrecy := model.ParseSecrecy(p.Schema)
+	secrecy := model.ParseSecrecy(p.SettingSchema())
 	if first || secrecy.Whole() && !d.Secrecy.Whole() {
-		d.Schema = p.Schema
+		d.Schema = p.SettingSchema()
 	}
 	d.Secrecy = d.Secrecy.Or(secrecy)
 }
@@ -158,7 +159,7 @@ func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 	}
 	for _, k := range TemplatedFor(r, OwnerOfOrganizationID(orgID)) {
 		for _, p := range *k.ParameterList() {
-			if s := model.ParseSecrecy(p.Schema); s != nil {
+			if s := model.ParseSecrecy(p.SettingSchema()); s != nil {
 				out[p.Key] = out[p.Key].Or(s)
 			}
 		}

@@ -59,11 +59,13 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	if err := createSettings(tx, lookup.OwnerOf(ctx), doc.Settings); err != nil {
 		return nil, err
 	}
-	if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
-		return ctx, nil
-	}
-	_, err = QueueChange(tx, hostID, plan.Install(tx, ctx))
-	return ctx, err
+	return ctx, withGenerated(tx, []*model.ContextRow{ctx}, func() error {
+		if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
+			return nil
+		}
+		_, err := QueueChange(tx, hostID, plan.Install(tx, ctx))
+		return err
+	})
 }
 
 // reinstall installs an application that only roles gave so far. Unless doc.ByRole, it then stays when the host leaves them.

@@ -81,23 +81,29 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	if err := markPlanned(tx, hostID, from.Sequence); err != nil {
 		return err
 	}
+	running := runningRolePlan(tx)
+	defer func(outer rolePlan) { *running = outer }(*running)
+	*running = rolePlan{from, append(slices.Clone(running.hosts), hostID)}
 	if from.Kind == model.DeferredRole {
-		running := runningRolePlan(tx)
-		defer func(outer rolePlan) { *running = outer }(*running)
-		*running = rolePlan{from, append(slices.Clone(running.hosts), hostID)}
 		return assignRoles(tx, hostID, roleCause{plan: from})
 	}
+	contexts := plan.ContextsByPosition(tx, hostID)
+	return withGenerated(tx, contexts, func() error { return queueDrafts(tx, scope, hostID, contexts) })
+}
+
+// queueDrafts queues the changes of a host's contexts from a deferred plan that is not that of a role.
+func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*model.ContextRow) error {
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
 		return nil
 	}
 	compare := false
-	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
+	for _, ctx := range contexts {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
 		if err := storeKept(tx, ctx, d.Kept); err != nil {
 			return err
 		}
-		if _, err := queueFrom(tx, hostID, d, from); err != nil {
+		if _, err := queueFrom(tx, hostID, d, scope.Write); err != nil {
 			return err
 		}
 	}
@@ -119,7 +125,7 @@ func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPl
 	return c, err
 }
 
-// rolePlan is the deferred plan of a role that a transaction is carrying out. That installs and uninstalls with the usual functions, whose
+// rolePlan is the deferred plan that a transaction is carrying out. Roles and generated secrets use the usual functions for that, whose
 // changes then belong to the plan.
 type rolePlan struct {
 	plan  *model.DeferredPlan // nil if there is none

@@ -70,7 +70,7 @@ func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
 	marked := func(k model.TemplatedRow) map[string]*model.Secrecy {
 		out := map[string]*model.Secrecy{}
 		for _, p := range *k.ParameterList() {
-			if s := model.ParseSecrecy(p.Schema); s != nil {
+			if s := model.ParseSecrecy(p.SettingSchema()); s != nil {
 				out[p.Key] = out[p.Key].Or(s)
 			}
 		}
@@ -149,4 +149,14 @@ func AddedLinks(tx *state.Tx) []state.RowChange[model.SettingRow] {
 	return slices.DeleteFunc(state.Changed[model.SettingRow](tx), func(e state.RowChange[model.SettingRow]) bool {
 		return e.New == nil || e.New.Kind() != model.SettingLink || e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink
 	})
+}
+
+// AddedHostLists returns the settings to which a transaction gives a selector, or another one.
+func AddedHostLists(tx *state.Tx) (all []*model.SettingRow) {
+	for _, e := range state.Changed[model.SettingRow](tx) {
+		if e.New != nil && e.New.Hosts != "" && (e.Old == nil || e.Old.Hosts != e.New.Hosts) {
+			all = append(all, e.New)
+		}
+	}
+	return all
 }

@@ -63,21 +63,28 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	return planChanges(tx, before, p)
 }
 
-// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p.
-func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan) error {
+// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p. planned has the ids of contexts
+// that need none.
+func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planned ...string) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || n > 0 && *deferring(tx) && runningRolePlan(tx).plan == nil {
+	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil {
 		return deferPlan(tx, p)
 	}
-	contexts, size := scope.Contexts(), 0
+	contexts := slices.DeleteFunc(scope.Contexts(), func(ctx *model.ContextRow) bool { return slices.Contains(planned, ctx.ID) })
+	return withGenerated(tx, contexts, func() error { return queueDirectly(tx, scope, contexts) })
+}
+
+// queueDirectly queues the changes of a write for some contexts. If they are large, it creates a deferred plan instead.
+func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow) error {
+	size := 0
 	drafts := make([]plan.Draft, len(contexts))
 	for i, ctx := range contexts {
 		if drafts[i] = scope.Draft(tx, ctx); len(drafts[i].Tasks) > 0 {
 			size += drafts[i].Size()
 		}
 		if size > maxDirectBytes {
-			return deferPlan(tx, p)
+			return deferPlan(tx, *scope.Write)
 		}
 	}
 	for i, ctx := range contexts {

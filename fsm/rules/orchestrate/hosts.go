@@ -177,7 +177,7 @@ func freeHostName(r state.Reader, envID, base string) string {
 // copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
-		Name: name, Description: from.Description, Labels: from.Labels, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, Labels: from.Labels, DriftRule: from.DriftRule, Settings: copiedSettings(tx, from),
 	})
 	if err != nil {
 		return nil, err

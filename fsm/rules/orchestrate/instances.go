@@ -43,12 +43,15 @@ func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
 func installAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
 	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
-	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
-		if _, err := QueueChange(tx, hostID, plan.Install(tx, ctx)); err != nil {
-			return err
+	contexts := plan.ContextsByPosition(tx, hostID)
+	return withGenerated(tx, contexts, func() error {
+		for _, ctx := range contexts {
+			if _, err := QueueChange(tx, hostID, plan.Install(tx, ctx)); err != nil {
+				return err
+			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // sortedProperties merges two lists by key; more takes precedence.

@@ -13,7 +13,7 @@ import (
 // the owner and for settings that link to these paths. For an organization that is being imported it runs only write, since no
 // host has a machine.
 func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() error, paths ...string) error {
-	if org, ok := state.Get[model.OrganizationRow](tx, o.OrgID); ok && org.Importing != nil {
+	if isImporting(tx, o.OrgID) {
 		return write()
 	}
 	return withHandlers(tx, o, slices.Concat(keys, linkedKeys(tx, o.OrgID, paths...)), Trigger{Handlers: true}, write)

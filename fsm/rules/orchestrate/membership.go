@@ -123,7 +123,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	others := lookup.SettingRows(r, b.ID)
 	for _, s := range lookup.SettingRows(r, a.ID) {
 		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
-		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || !sameJSON(s.Value, others[i].Value)) {
+		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts || s.Hosts == "" && !sameJSON(s.Value, others[i].Value)) {
 			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
 		}
 	}

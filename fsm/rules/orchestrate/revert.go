@@ -25,6 +25,9 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	e := &model.Edit{}
 	apps, settings := state.Changed[model.ApplicationRow](tx), state.Changed[model.SettingRow](tx)
 	contexts := state.Changed[model.ContextRow](tx)
+	if len(apps) > 0 { // secrets that were generated for a new parameter stay
+		settings = slices.DeleteFunc(settings, func(s state.RowChange[model.SettingRow]) bool { return s.Old == nil && s.New.Generated })
+	}
 	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
 	switch {
 	case len(contexts) == 1 && len(apps)+len(settings) == 0 && switchesServices(contexts[0]):
@@ -99,7 +102,7 @@ func fingerprint(r, before state.Reader, e *model.Edit) string {
 	}
 	for _, key := range e.Keys {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
-			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema)
+			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema, s.Hosts)
 		}
 		if s, ok := state.Get[model.SettingRow](before, model.SettingKey(e.Owner.ID, key)); ok && len(s.Value) > 0 {
 			parts = append(parts, declared()[key].Secrecy.Mask(s.Value))
@@ -150,6 +153,9 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 				continue
 			}
 			current, _ := state.Get[model.SettingRow](tx, key)
+			if len(e.Keys) == 1 && current != nil && old.Hosts != "" && old.Hosts == current.Hosts {
+				return model.Errorf(model.Conflict, "the setting %q follows the hosts that it selects: change these, or give it a value", name)
+			}
 			docs = append(docs, lookup.SettingDoc(old))
 			if _, err := writer.put(tx, lookup.SettingDoc(old), current); err != nil {
 				return err

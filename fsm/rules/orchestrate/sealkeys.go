@@ -1,9 +1,14 @@
 package orchestrate
 
 import (
+	"encoding/json"
+	"slices"
+	"strings"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -37,4 +42,30 @@ func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 		return model.SealKey{}, err
 	}
 	return SealKeyOf(tx, orgID)
+}
+
+// SealingKeyOf returns the public key to which the settings of an organization are sealed. The private keys are derived, so a snapshot from
+// before a rotation has them too. Error: NotFound.
+func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
+	row, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok {
+		return model.SealingKey{}, model.Errorf(model.NotFound, "the organization has no key")
+	}
+	recipient, err := seal.SettingRecipient(row.Secrets[0], row.Public.Generation)
+	return model.SealingKey{Recipient: recipient, Generation: row.Public.Generation}, err
+}
+
+// openSealed returns the value of a sealed setting. Error: Invalid.
+func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage, error) {
+	var secrets [][]byte
+	if row, ok := state.Get[model.OrgKey](tx.Untracked(), o.OrgID); ok {
+		secrets = slices.Concat(row.Secrets, state.DeriveSecrets(tx, row.Seed))
+	}
+	state.Admit(tx, o.OrgID)
+	path := strings.SplitN(lookup.OwnerPath(tx, o)+"/settings/"+key, "/", 3) // the keys stand for the organization, whose name may change
+	value, err := seal.OpenSetting(secrets, path[len(path)-1], text)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster setting seal", key, err, path[len(path)-1])
+	}
+	return model.ToJSON(value), nil
 }

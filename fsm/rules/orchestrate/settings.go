@@ -60,12 +60,9 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
-	kept := false
-	if old != nil && len(doc.Value) > 0 {
-		var err error
-		if kept, err = p.keepSecret(tx, &doc, old); err != nil {
-			return nil, err
-		}
+	kept, err := p.fillValue(tx, &doc, old)
+	if err != nil {
+		return nil, err
 	}
 	if err := p.checkNotFinal(tx, doc.Key); err != nil {
 		return nil, err
@@ -75,6 +72,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	}
 	row := &model.SettingRow{
 		Owner: p.owner, Name: doc.Key, Version: 1, Value: doc.Value, Link: doc.Link, Property: doc.Property, Schema: doc.Schema,
+		Hosts: doc.Hosts, Sealed: doc.Sealed, Generated: kept && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
 	}
 	if string(row.Schema) == "null" {
 		row.Schema = nil
@@ -85,6 +83,31 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		row.ID = model.NewID()
 	}
 	return row, state.Put(tx, row)
+}
+
+// fillValue sets the value that hosts, generate, sealed or masks stand for. It reports whether no schema may be checked against it: the
+// sender may not know it, or it will change.
+func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
+	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask { // comparing them would let anybody test a guess
+		doc.Sealed = ""
+	}
+	switch {
+	case doc.Hosts != "":
+		return true, p.fillHostList(tx, doc, old)
+	case doc.Generate > 0:
+		doc.Value, doc.Schema = model.GenerateSecret(doc.Generate), model.SecretSchema(doc.Schema)
+	case doc.Sealed != "":
+		doc.Schema = model.SecretSchema(doc.Schema)
+		if old != nil && old.Sealed == doc.Sealed { // its owner may have been renamed since
+			doc.Value = old.Value
+			return true, nil
+		}
+		doc.Value, err = openSealed(tx, p.owner, doc.Key, doc.Sealed)
+		return true, err
+	case old != nil && len(doc.Value) > 0:
+		return p.keepSecret(tx, doc, old)
+	}
+	return false, nil
 }
 
 // keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret, since their
@@ -181,10 +204,32 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	if len(old.Value) > 0 && !model.Sends(patch, "value") { // a secret that is not sent is treated like a masked one
 		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
 	}
+	if err := replaceSource(&doc, old, patch); err != nil {
+		return model.Setting{}, err
+	}
 	if doc.Key != key {
 		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q", key, doc.Key)
 	}
 	return replaceSetting(tx, o, doc, old, t)
+}
+
+// replaceSource removes from a merged document the old source of its value, if the patch has another one. Error: Invalid.
+func replaceSource(doc *model.Setting, old *model.SettingRow, patch []byte) error {
+	sent, err := model.Decode[model.Setting](patch)
+	if err != nil {
+		return err
+	}
+	if old.Hosts != "" && sent.Hosts == old.Hosts && len(sent.Value) > 0 && !sameJSON(sent.Value, old.Value) && sent.Version == old.Version {
+		return model.Errorf(model.Invalid, "setting %q gets its value from hosts: to write one, leave out hosts", doc.Key)
+	}
+	supplied := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
+	if supplied {
+		doc.Value, doc.Link, doc.Property = sent.Value, sent.Link, sent.Property
+	}
+	if supplied || len(sent.Value) > 0 && string(sent.Value) != lookup.Mask || sent.Link != "" || sent.Property != "" {
+		doc.Hosts, doc.Sealed = sent.Hosts, sent.Sealed
+	}
+	return nil
 }
 
 // DeleteSetting deletes a setting and runs the handlers for its key. Errors: NotFound, Conflict (the owner is locked).

@@ -47,13 +47,18 @@ func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	c := collectedBy(tx)
 	*c = collected{active: true, plan: model.DeferredPlan{OrgID: orgID, Kind: model.DeferredSite, Site: site}}
 	err := writes()
+	if err == nil {
+		err = resolveHostLists(tx, orgID)
+	}
 	if c.active = false; err != nil {
 		return err
 	}
-	if err := planInstallationsAgain(tx); err != nil {
-		return err
-	}
-	return planChanges(tx, tx.Before(), c.plan)
+	return withGenerated(tx, state.Created[model.ContextRow](tx), func() error {
+		if err := planInstallationsAgain(tx); err != nil {
+			return err
+		}
+		return planChanges(tx, tx.Before(), c.plan)
+	})
 }
 
 // planInstallationsAgain replaces the changes of the applications that hosts have got in the transaction, since later writes may have

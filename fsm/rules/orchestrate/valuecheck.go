@@ -67,6 +67,12 @@ func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Che
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
 	}
+	if _, ok := of.(*model.ApplicationRow); !ok && p.Generate != 0 {
+		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate", p.Name)
+	}
+	if err := p.Validate(); err == nil && p.Generate > 0 && c.Check(s, model.SampleSecret(p.Generate)) != nil {
+		return model.Errorf(model.Invalid, "parameter %q: the schema refuses a string of %d letters and digits: change it, or generate", p.Name, p.Generate)
+	}
 	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
 	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
 		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`, p.Name, p.Key)

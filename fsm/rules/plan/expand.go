@@ -25,6 +25,7 @@ const maxCachedResources = 2 * model.MaxFiles
 type compiled struct {
 	templates  map[string]parsed             // of fields and defaults, by text
 	uses       freemarker.Uses               // of these, and the keys of parameters
+	fields     freemarker.Uses               // of the fields alone, which decide what is declared
 	defaults   map[string]freemarker.Uses    // by key, of the defaults that are templates
 	schemas    map[string]*jsonschema.Schema // by key
 	text       string                        // the templates that read facts
@@ -79,7 +80,7 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		return uses
 	}
 	for _, t := range app.Document.FieldTemplates() {
-		add(t.Text)
+		c.fields = addUses(c.fields, add(t.Text))
 	}
 	for _, p := range app.Document.Parameters {
 		for _, text := range model.TemplatesIn(p.Value) {
@@ -197,7 +198,15 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 	if !ok {
 		return app.Unexpanded(), nil
 	}
-	return expandFor(r, host, app, listedChain(r, lookup.OwnerOf(ctx)), SeeAll)
+	chain := listedChain(r, lookup.OwnerOf(ctx))
+	expanded, err := expandFor(r, host, app, chain, SeeAll)
+	if err != nil {
+		return expanded, err
+	}
+	if err := checkEmptyLists(r, host, app, expanded, chain); err != nil {
+		return app.Unexpanded(), err
+	}
+	return expanded, nil
 }
 
 // ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares what it did before, since the

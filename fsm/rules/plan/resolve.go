@@ -17,6 +17,7 @@ type Effective struct {
 	From   string      // path of the owner, or of the parameter for a default
 	Owner  model.Owner // where the value stands, also through links; zero for a default
 	Schema json.RawMessage
+	Listed bool // it is a list of hosts that Muster keeps
 
 	property string // the host's id and the name, if the value follows a property of a machine
 }
@@ -171,7 +172,7 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 	row := ActiveSetting(r, c, key)
 	e := Effective{Key: key}
 	if param != nil {
-		e.Schema = param.Schema
+		e.Schema = param.SettingSchema()
 	}
 	if row == nil {
 		if param == nil || len(param.Value) == 0 {
@@ -185,12 +186,12 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 		e.Schema = row.Schema
 	}
 	e.From = lookup.OwnerPath(r, row.Owner)
-	e.Value, e.Owner = row.Value, row.Owner
+	e.Value, e.Owner, e.Listed = row.Value, row.Owner, row.Hosts != ""
 	switch row.Kind() {
 	case model.SettingLink:
 		at, ok := followLink(r, row, seen)
 		if e.property = at.property; ok {
-			e.Value, e.Owner = at.Value, at.Owner
+			e.Value, e.Owner, e.Listed = at.Value, at.Owner, at.Listed
 		}
 	case model.SettingProperty:
 		e.Value, e.Owner = nil, model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}

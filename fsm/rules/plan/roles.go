@@ -58,9 +58,9 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 	return all
 }
 
-// containsSecret reports whether an application has a secret parameter, attribute or password.
+// containsSecret reports whether an application has a secret parameter, attribute or password. What generate makes belongs to one host.
 func containsSecret(app *model.ApplicationRow) bool {
-	return slices.ContainsFunc(*app.ParameterList(), func(p model.Parameter) bool { return model.ParseSecrecy(p.Schema) != nil }) ||
+	return slices.ContainsFunc(*app.ParameterList(), func(p model.Parameter) bool { return p.Generate == 0 && model.ParseSecrecy(p.Schema) != nil }) ||
 		slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) ||
 		slices.ContainsFunc(app.Document.Users, func(u model.UserResource) bool { return u.Password != "" })
 }

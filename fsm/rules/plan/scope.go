@@ -255,6 +255,9 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 // valueAt returns the effective value as JSON, or "".
 func valueAt(r state.Reader, c Chain, key string) string {
 	e, _ := resolveKey(r, c, key, nil)
+	if e.Listed && string(e.Value) == "[]" { // unlike a written [], it may release nothing
+		return "[ ]"
+	}
 	return string(e.Value)
 }
 

@@ -242,6 +242,8 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	switch {
 	case len(model.ToJSON(a)) > maxActionBytes:
 		return model.Errorf(model.Invalid, "the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
+	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Hosts != "" || s.Sealed != "" }):
+		return model.Errorf(model.Invalid, "settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Link != "" }):
 		return model.Errorf(model.Invalid, "settings: links cannot be set on a selection: set them on the environment or a host group")
 	}

@@ -88,6 +88,9 @@ func contextAction(s *session, a *model.HostAction) error {
 }
 
 func settingAction(s *session, a *model.HostAction) error {
+	if sources := s.valueSources(); len(sources) > 0 {
+		return usagef("--%s is for one setting: leave out -q, and give it to a role with --role", sources[0])
+	}
 	value, err := s.typedValue()
 	a.Key, a.Value, a.Application = s.args[0], model.ToJSON(value), s.text("application")
 	return err

@@ -238,7 +238,8 @@ func siteLines(lines map[string]string, file string) {
 		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
 		"host.drift.reapply": "drift reapply h -E e",
 		"audit.export":       "log audit export", "rollouts.pending.list": "rollout pending", "webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
-		"organizations.key.show": "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
+		"organizations.sealing-key.show": "setting seal x",
+		"organizations.key.show":         "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
 		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit", "site.audit.export": "log audit export",
 	} {
 		lines[row] = "muster " + line

@@ -18,6 +18,7 @@ func fieldsWithoutEffect() map[string]string {
 	const exported = "every exported document has it, with the value of another server"
 	return map[string]string{
 		".uuid": exported, ".organization": exported, ".canonicalName": exported, ".driver.name": exported, ".driver.description": exported,
+		".settings.generated": exported, ".settings.problem": exported,
 		".position": "only the order counts", ".orderedHostGroup.hostGroup": "a reference, of which the name counts",
 		".template.parameters": "ComodIT's exports have it, and the reference says that it has no meaning",
 	}

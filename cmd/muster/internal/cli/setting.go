@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/mattn/go-runewidth"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -26,14 +29,23 @@ func extendSetting(n noun, c *command) {
 	}
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
-		command{use: "set KEY VALUE", short: "Set the value of a setting, or create it", route: "settings.bulk", level: n.level, extra: 2, waits: waitsForAll, request: setSetting, send: sendSetting,
+		command{use: "set KEY [VALUE]", short: "Set the value of a setting, or create it", route: "settings.bulk", level: n.level, extra: 2, waits: waitsForAll, request: setSetting, send: sendSetting,
 			long: "Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates print as you typed it:\n" +
 				"8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a string, the value is one.\n\n" +
-				"The value - is asked for, or read from standard input without its last line break. Give secrets and long strings like that.",
+				"The value - is asked for, or read from standard input without its last line break. Give secrets and long strings like that.\n\n" +
+				"With --generate or --hosts, Muster supplies the value. With --secret it is a string, and is read like - if you leave it out.",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("string", false, "use the value as a string, even if it is valid JSON")
 				f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
+				f.Bool("secret", false, "make the setting secret")
+				f.Bool("generate", false, "store a new secret of random letters and digits")
+				f.Int("length", 32, "with --generate: the number of characters")
+				f.String("hosts", "", "keep the value a list of the hosts that match this selector, each with name, environment and address")
 			}},
+		command{use: "seal KEY", short: "Encrypt a secret for a site in git", route: "organizations.sealing-key.show", extra: 1, run: sealSetting, without: []string{"no-handlers"},
+			long: "Encrypt the value on standard input, without its last line break, and print it for the file of a site. Only the server can open it,\n" +
+				"and only as this key at the level that the flags name. Environment, role and host need not exist yet. Nothing is stored.",
+			example: "  muster setting seal tls_key --no-environment < site.key\n  muster setting seal db_password --role database"},
 		command{use: "origin KEY", short: "Show the value for an application on a host, and where it comes from", route: "host.applications.origin-settings.show", columns: value},
 		command{use: "explain KEY", short: "Show why a setting has its value: all candidates, the one in use, and the targets of links", route: "settings.explain.show", level: n.level, send: explain},
 		command{use: "effective", short: "List the values that apply at a level, and where each comes from", route: "settings.explain.list", level: n.level, list: true,
@@ -49,6 +61,9 @@ const maxTypedValue = 1 << 20
 
 // readValue returns the value of setting set: the argument, or for "-" what the user types or standard input contains.
 func (s *session) readValue() (string, error) {
+	if len(s.args) < 2 {
+		return "", usagef("the value is missing: give it after the key, or - to read it from standard input")
+	}
 	if s.args[1] != "-" {
 		return s.args[1], nil
 	}
@@ -64,10 +79,11 @@ func (s *session) readValue() (string, error) {
 
 // typedValue returns the value of setting set, as text or as what its JSON means.
 func (s *session) typedValue() (value any, err error) {
-	if s.args[1], err = s.readValue(); err != nil {
+	text, err := s.readValue()
+	if err != nil {
 		return nil, err
 	}
-	value = ordered.ParseValue(s.args[1])
+	s.args[1], value = text, ordered.ParseValue(text)
 	switch {
 	case s.on("string") && s.on("json"):
 		return nil, usagef("give --string or --json, not both")
@@ -82,17 +98,98 @@ func (s *session) typedValue() (value any, err error) {
 }
 
 func setSetting(s *session, op *client.Op) error {
-	value, err := s.typedValue()
-	if err != nil {
-		return err
+	doc, sources := model.Setting{Key: s.args[0]}, s.valueSources()
+	switch {
+	case len(sources) > 1:
+		return usagef("give --%s or --%s, not both", sources[0], sources[1])
+	case slices.Equal(sources, []string{"secret"}):
+		if err := s.fillSecret(&doc, *op); err != nil {
+			return err
+		}
+	case len(sources) == 0:
+		value, err := s.typedValue()
+		if err != nil {
+			return err
+		}
+		doc.Value = model.ToJSON(value)
+	case len(s.args) > 1 || s.on("string") || s.on("json"):
+		return usagef("with --%s, Muster supplies the value: leave out the value, --string and --json", sources[0])
+	case sources[0] == "hosts":
+		doc.Hosts = s.text("hosts")
+	default:
+		if doc.Generate, _ = strconv.Atoi(s.text("length")); s.on("generate") && doc.Generate == 0 { // the flag has parsed it
+			return usagef("--length 0 would store nothing: give a length")
+		}
 	}
-	op.Body = settingBody(s.args[0], value)
+	op.Body = settingBody(doc)
 	op.Query.Set("no_delete", "true")
 	return nil
 }
 
-func settingBody(key string, value any) any {
-	return map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": value}}}
+// valueSources returns the given flags of setting set that make the value more than plain data.
+func (s *session) valueSources() []string {
+	return slices.DeleteFunc([]string{"generate", "hosts", "secret"}, func(name string) bool { return !s.cmd.Flags().Changed(name) || s.peek(name) == "false" })
+}
+
+// fillSecret gives a setting the secret value of the command line. The rest of its schema stays.
+func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
+	if s.on("secret"); len(s.args) == 1 {
+		s.args = append(s.args, "-")
+	} else if s.args[1] != "-" {
+		s.note("warning: other users can read arguments: leave out the secret, and type it or send it to standard input")
+	}
+	value, err := s.typedValue()
+	if err != nil {
+		return err
+	}
+	if !s.on("json") {
+		value = s.args[1]
+	}
+	var old model.Setting
+	if err := s.cl.Call(s.ctx, s.showOp(bulk), &old); err != nil && model.CodeOf(err) != model.NotFound {
+		return err
+	}
+	doc.Value, doc.Schema = model.ToJSON(value), model.SecretSchema(old.Schema)
+	return nil
+}
+
+func settingBody(doc model.Setting) any { return model.SettingBulk{Settings: &[]model.Setting{doc}} }
+
+// sealSetting prints a value that is encrypted for one setting.
+func sealSetting(s *session) error {
+	level, err := settingLevel(s)
+	if err != nil {
+		return err
+	}
+	op := client.Op{Name: "settings.show", Level: level}
+	if err := s.fill(&op, s.args); err != nil {
+		return err
+	}
+	op.Query = nil
+	_, path, err := op.Target()
+	if err != nil {
+		return err
+	}
+	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2]) // below the organization; Target has escaped it
+	key, err := s.cl.GetSealingKey(s.ctx, op.Params["org"])
+	if err != nil {
+		return err
+	}
+	s.args = append(s.args, "-")
+	value, err := s.readValue()
+	if err != nil {
+		return err
+	}
+	text, err := seal.SealSetting(key.Recipient, key.Generation, path, value)
+	if err != nil {
+		return usageError(err)
+	}
+	if !s.tabular() {
+		return s.printOne(model.ToJSON(model.Setting{Key: s.args[0], Sealed: text}), nil)
+	}
+	s.note("%s", oneLine("sealed for "+path+" of organization "+op.Params["org"]))
+	_, err = fmt.Fprintln(s.w, "!sealed", text)
+	return err
 }
 
 // sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a string that reads as JSON. It
@@ -100,8 +197,8 @@ func settingBody(key string, value any) any {
 func sendSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)
 	err := s.cl.Call(s.ctx, op, nil)
-	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") {
-		op.Body = settingBody(s.args[0], s.args[1])
+	if model.CodeOf(err) == model.Invalid && !s.on("string") && !s.on("json") && len(s.valueSources()) == 0 {
+		op.Body = settingBody(model.Setting{Key: s.args[0], Value: model.ToJSON(s.args[1])})
 		if again := s.cl.Call(s.ctx, op, nil); model.CodeOf(again) != model.Invalid {
 			err = again
 		}
@@ -118,7 +215,7 @@ func sendSetting(s *session, op client.Op) error {
 	}
 	s.reported = true
 	change := before + " -> " + after
-	if before == after {
+	if before == after || s.on("secret") { // the old value may be the same
 		change = after
 	}
 	org, place := objectOf(routeNamed(op.Name, op.Level), op.Params, "")
@@ -147,18 +244,23 @@ func (s *session) warnUnused(bulk client.Op) {
 // noSetting is the text for a setting that does not exist.
 const noSetting = "(none)"
 
+// showOp returns the operation that reads the setting which a bulk operation writes.
+func (s *session) showOp(bulk client.Op) client.Op {
+	op := client.Op{Name: "settings.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"obfuscate": bulk.Query["obfuscate"]}}
+	if route := routeNamed(strings.TrimSuffix(bulk.Name, "bulk")+"show", bulk.Level); route.Name != "" {
+		op.Name = route.Name
+	}
+	op.Params["key"] = s.args[0]
+	return op
+}
+
 // shownSetting returns the value of the setting as text, masked if it is secret.
 func (s *session) shownSetting(bulk client.Op) string {
 	if !s.tabular() && !s.on("wait") {
 		return ""
 	}
-	op := client.Op{Name: "settings.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"obfuscate": bulk.Query["obfuscate"]}}
-	if strings.HasPrefix(bulk.Name, "hostgroups.") {
-		op.Name = "hostgroups.settings.show"
-	}
-	op.Params["key"] = s.args[0]
 	var doc json.RawMessage
-	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+	if err := s.cl.Call(s.ctx, s.showOp(bulk), &doc); err != nil {
 		return map[bool]string{true: noSetting, false: "(hidden)"}[model.CodeOf(err) == model.NotFound]
 	}
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")

@@ -48,7 +48,7 @@ organization: %s
 # Values for all hosts. Environments, roles and hosts override them.
 settings:
   greeting: Welcome
-  # password: !env PASSWORD # a secret; also !file PATH
+  # password: !env PASSWORD # a secret; also !file PATH, or what muster setting seal prints
 
 # environments:
 #   Prod:

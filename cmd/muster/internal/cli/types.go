@@ -39,7 +39,7 @@ var types = sync.OnceValue(func() []model.Type {
 				"  muster setting origin port -O acme -E Dev --host web1 --application nginx\n" +
 				"  muster setting set zone eu-1 -O acme --platform cloud\n" +
 				"  muster setting set size big -O acme -E Dev --host web1 --platform cloud",
-			Columns: columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property"), Waits: true,
+			Columns: columns("KEY", "key", "VALUE", "value", "LINK", "link", "PROPERTY", "property", "HOSTS", "hosts", "PROBLEM", "problem"), Waits: true,
 		}},
 		model.Type{Name: "group", Route: "groups", Param: "group", NameField: "name", Command: model.Command{
 			Noun: "group", Argument: "GROUP", Summary: "Groups: who may do what in an organization, an environment or a host",

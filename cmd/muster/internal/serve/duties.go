@@ -66,6 +66,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "facts", Run: d.onNode(planFacts)},
+		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
 		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
@@ -120,6 +121,11 @@ func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) erro
 // planFacts plans what changed facts mean for applications.
 func planFacts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.WorkOnFacts(ctx, lead, waitPending(n, orchestrate.HasPendingFacts))
+}
+
+// listHosts keeps the settings up to date that list hosts.
+func listHosts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
+	return orchestrate.NewHostLister(lead).Work(ctx, waitPending(n, orchestrate.HasHostLists))
 }
 
 // reportHostStates turns changes of the summaries of hosts into events.

@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// typing runs a command line that must succeed with a standard input, and returns its standard output.
+func (sh *shell) typing(in, line string) string {
+	sh.t.Helper()
+	root := Root("dev", func(k string) string { return sh.env[k] })
+	var out, errs bytes.Buffer
+	root.SetIn(strings.NewReader(in))
+	root.SetOut(&out)
+	root.SetErr(&errs)
+	root.SetArgs(strings.Fields(line))
+	if err := root.ExecuteContext(sh.t.Context()); err != nil || strings.Contains(out.String()+errs.String(), strings.TrimSpace(in)) {
+		sh.t.Fatalf("muster %s: %v\n%s%s", line, err, &out, &errs)
+	}
+	return strings.TrimSpace(out.String())
+}
+
+func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	sealed := e.typing("hunter2\n", "setting seal greeting --host Dev/h00")
+	e.ok("organization key rotate acme")
+	e.writeSite("muster.yaml", shopFile+"    settings:\n      greeting: "+sealed+"\n")
+	seen := e.ok("diff "+e.folder) + e.ok("apply --dry-run -f "+e.folder) + e.ok("apply -f "+e.folder)
+	site.Settle()
+	site.ExpectFiles("h00", "hunter2 v1 80")
+	e.unchanged()
+	for _, line := range []string{"log audit -o json", "log events -o json", "change list --all --host Dev/h00 -o json", "setting tree", "host show Dev/h00 -o json"} {
+		seen += e.ok(line)
+	}
+	if strings.Contains(seen, "hunter2") {
+		t.Errorf("the secret is in: %s", seen)
+	}
+	exported := exported{e.shell, e.folder + "2"}
+	e.ok("export --site " + exported.folder)
+	exported.edit("muster.yaml", sealed, sealed) // it has the text
+
+	e.ok("organization create other")
+	text := strings.TrimPrefix(sealed, "!sealed ")
+	doc := " -f " + e.file("sealed.yaml", "sealed: "+text)
+	e.expect("setting create greeting --host Dev/h01"+doc, exitFailed, "another level or key")
+	e.expect("setting create other --host Dev/h00"+doc, exitFailed, "another level or key")
+	e.expect("setting create greeting -O other"+doc, exitFailed, "another organization")
+	e.ok("setting update greeting --host Dev/h00 -f " + e.file("public.yaml", "schema: {secret: false}"))
+	if got := e.ok("setting show greeting --host Dev/h00"); strings.Contains(got, "hunter2") {
+		t.Errorf("a new schema shows it: %s", got)
+	}
+	e.ok("setting set greeting edited --host Dev/h00")
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
+}
+
+func TestSealedSecretOpensAtEveryLevel(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).fill().fillLists()
+	for _, level := range []string{"", "-E Dev", "--role s", "--platform cloud", "--host Dev/web2 --application web", "--host Dev/web2 --distribution os"} {
+		text := sh.typing("hunter2", "setting seal größe+1 -o jsonpath=$.sealed "+level)
+		sh.ok("setting create größe+1 " + level + " -f " + sh.file("sealed.yaml", "sealed: "+text))
+		if got := sh.ok("setting show größe+1 --show-secrets -o jsonpath=$.value " + level); got != "hunter2\n" {
+			t.Errorf("%s: %q", level, got)
+		}
+	}
+}
+
+func TestSetMakesSecretsThatOnlyShowSecretsPrints(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t).seed()
+	sh.typing("1234567\n", "setting set typed --secret")
+	sh.ok("setting set made --generate --length 40")
+	if got := sh.ok("setting list"); strings.Count(got, model.MaskText) != 2 {
+		t.Error(got)
+	}
+	before := sh.ok("log audit -o json")
+	if got := sh.ok("setting list --show-secrets -o jsonpath=$[*].value"); len(got) != 49 || !strings.HasSuffix(got, "\n1234567\n") {
+		t.Errorf("%q", got)
+	}
+	if after := sh.ok("log audit -o json"); after == before || strings.Contains(after, "1234567") {
+		t.Errorf("the audit log: %s", after)
+	}
+	sh.expect("setting set k", exitUsage, "the value is missing")
+	sh.expect("setting set k --generate 16", exitUsage, "leave out the value")
+	sh.expect("setting set k --hosts * --secret", exitUsage, "not both")
+	sh.expect("setting set k --generate -q name:web1", exitUsage, "leave out -q")
+}
+
+func TestSiteResolvesListsAndSharedSecretsWithinItsPlan(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	e.ok("host label Dev/h01 role=web")
+	site.Do(func(tx *state.Tx) error {
+		return inventory.Put(tx, site.HostRow(site.IDs["h01"]), model.DocumentFacts, []byte(`{"address": "192.0.2.1"}`))
+	})
+	e.writeSite("muster.yaml", shopFile+`    labels: {role: lb}
+roles:
+  balancer:
+    hosts: label.role:lb
+    applications: [lb]
+    settings: {backends: !hosts "role:web env:Dev", shared: !setting {generate: 9}}
+  web: {hosts: label.role:web}
+`, "applications/lb.yaml", `format: 2
+parameters: [{key: backends, schema: {minItems: 1}}, {key: shared, generate: 20}, {key: own, generate: 30}]
+files: [{name: lb, path: /lb, content: "${backends[0].address} ${shared?length} ${own?length}"}]
+`)
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	site.ExpectFiles("h00", "192.0.2.1 9 30")
+	if e.unchanged(); e.ok("setting show backends --role balancer -o jsonpath=$.hosts") != "role:web env:Dev\n" {
+		t.Error("the setting has no selector")
+	}
+	if _, errs, _ := e.run("diff " + e.folder); strings.Contains(errs, "settings/own") {
+		t.Errorf("a generated secret is reported: %s", errs)
+	}
+	exported := exported{e.shell, e.folder + "2"}
+	e.ok("export --site " + exported.folder)
+	exported.edit("muster.yaml", "role:web env:Dev", "role:web env:Dev")
+	e.edit("muster.yaml", "{hosts: label.role:web}", "{hosts: name:h01}")
+	e.refuses("", exitConflict, "would no longer work")
+}

@@ -1,0 +1,119 @@
+package model
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"strings"
+)
+
+// Limits of generate, in characters.
+const (
+	minGenerated = 8
+	maxGenerated = 256
+)
+
+// secretAlphabet has the characters of generated secrets. They need no quoting in any file.
+const secretAlphabet = "aA0bB1cC2dD3eE4fF5gG6hH7iI8jJ9kKlLmMnNoOpPqQrRsStTuUvVwWxXyYzZ"
+
+// GenerateSecret returns a JSON string of n random letters and digits.
+func GenerateSecret(n int) json.RawMessage {
+	text := make([]byte, 0, n)
+	for b := make([]byte, 1); len(text) < n; {
+		_, _ = rand.Read(b) // never fails
+		if i := int(b[0] % 64); i < len(secretAlphabet) {
+			text = append(text, secretAlphabet[i])
+		}
+	}
+	return ToJSON(string(text))
+}
+
+// SampleSecret returns a value like those of GenerateSecret, for checking a schema. It is always the same.
+func SampleSecret(n int) json.RawMessage {
+	return ToJSON(strings.Repeat(secretAlphabet, n/len(secretAlphabet)+1)[:n])
+}
+
+// SecretSchema returns a schema that also marks the whole value as secret. The schema must be empty or an object.
+func SecretSchema(schema json.RawMessage) json.RawMessage {
+	if ParseSecrecy(schema).Whole() {
+		return schema
+	}
+	fields, ok := objectIn(schema)
+	if !ok {
+		fields = map[string]json.RawMessage{}
+	}
+	fields["secret"] = json.RawMessage("true")
+	return ToJSON(fields)
+}
+
+// SettingSchema returns the schema for the settings of a parameter. With generate they are secret, also those that people write.
+func (p *Parameter) SettingSchema() json.RawMessage {
+	if p.Generate == 0 {
+		return p.Schema
+	}
+	return SecretSchema(p.Schema)
+}
+
+func checkGenerate(kind, name string, n int) error {
+	if n != 0 && (n < minGenerated || n > maxGenerated) {
+		return Errorf(Invalid, "%s %q: generate is %d: give a length from %d to %d", kind, name, n, minGenerated, maxGenerated)
+	}
+	return nil
+}
+
+// validateGenerate checks the field generate of a parameter.
+func (p *Parameter) validateGenerate() error {
+	if p.Generate != 0 && len(p.Value) > 0 && string(p.Value) != "null" {
+		return Errorf(Invalid, "parameter %q has generate and a value: keep one", p.Name)
+	}
+	return checkGenerate("parameter", p.Name, p.Generate)
+}
+
+// validateSource checks that a setting gets its value in one way.
+func (s *Setting) validateSource() error {
+	var given []string
+	for _, source := range []struct {
+		name string
+		set  bool
+	}{
+		{"hosts", s.Hosts != ""}, {"sealed", s.Sealed != ""}, {"generate", s.Generate != 0}, {"link", s.Link != ""}, {"property", s.Property != ""},
+		{"value", s.Generate != 0 && len(s.Value) > 0},
+	} {
+		if source.set {
+			given = append(given, source.name)
+		}
+	}
+	switch {
+	case len(given) > 1 && given[0] != "link":
+		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))
+	case s.Sealed != "" && !looksSealed(s.Sealed):
+		return Errorf(Invalid, "setting %q: this is no sealed value: write what muster setting seal prints", s.Key)
+	case len(s.Hosts) > maxRoleSelector || s.Hosts != "" && strings.TrimSpace(s.Hosts) == "":
+		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod", s.Key, maxRoleSelector)
+	}
+	return checkGenerate("setting", s.Key, s.Generate)
+}
+
+// looksSealed reports whether a string has the form of a sealed value: a number, a dot, and at least the header of age.
+func looksSealed(text string) bool {
+	number, file, _ := strings.Cut(text, ".")
+	return number != "" && strings.Trim(number, "0123456789") == "" && len(file) >= 200
+}
+
+// ListedHost is an item of the value of a setting with hosts.
+type ListedHost struct {
+	Name        string `json:"name"`
+	Environment string `json:"environment"`
+	Address     string `json:"address"` // an IP address
+}
+
+// AllHostLists is the range of the settings with hosts of all organizations.
+const AllHostLists = "hostlists"
+
+// HostListsOf returns the range of an organization's settings with hosts, at all levels.
+func HostListsOf(orgID string) string { return AllHostLists + "/" + orgID }
+
+// SealingKey is the public key to which the secret settings of an organization are sealed.
+type SealingKey struct {
+	Recipient  string `json:"recipient"`  // an X25519 public key of age
+	Generation uint64 `json:"generation"` // begins the sealed text, so that the server finds the key after a rotation
+}

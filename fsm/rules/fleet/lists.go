@@ -1,0 +1,153 @@
+package fleet
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// Limits of a list of hosts, which has to fit a commit.
+const (
+	maxListHosts = 1000
+	maxListBytes = 128 << 10
+)
+
+// HostList is the compiled selector of a setting with hosts. Like RoleMatcher it needs no index, so it sees the writes of a transaction. It
+// is not safe for concurrent use.
+type HostList struct {
+	query   *query
+	matches predicate
+	apps    bool // the selector reads the applications of hosts
+}
+
+// NewHostList compiles a selector. It returns an error if a machine could choose whether it matches, or an outage could change that.
+func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
+	tree, err := selector.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	var keys []string
+	l := &HostList{query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true}}
+	if l.matches, err = l.query.compile(tree); err != nil {
+		return nil, err
+	}
+	given := givenLabels(r, orgID)
+	for _, key := range keys {
+		switch {
+		case given[key] != "":
+			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q gives: repeat the terms of that role", key, given[key])
+		case key == keyApplication:
+			l.apps = true
+		case key != keyRole && !isTrusted(key):
+			return nil, fmt.Errorf("a list of hosts cannot select by %s, also not through a role, since a machine or an outage could change the list: "+
+				"select only by env:, label.KEY:, role: and app:", key)
+		}
+	}
+	if !l.apps {
+		return l, nil
+	}
+	for _, role := range NewRoleMatcher(r, orgID).Roles {
+		for _, id := range role.AppIDs {
+			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.mayName(tree, name) {
+				return nil, fmt.Errorf("a list of hosts cannot select by the application %q, since the role %q gives it by %s, which a machine can choose: "+
+					"select by label.KEY: instead", name, role.Name, role.Untrusted)
+			}
+		}
+	}
+	return l, nil
+}
+
+// mayName reports whether a part of the selector may depend on an application.
+func (l *HostList) mayName(node selector.Node, app string) bool {
+	inner := func(n selector.Node) bool { return l.mayName(n, app) }
+	switch node := node.(type) {
+	case selector.And:
+		return slices.ContainsFunc(node, inner)
+	case selector.Or:
+		return slices.ContainsFunc(node, inner)
+	case selector.Not:
+		return inner(node.Node)
+	}
+	var keys []string
+	q := &query{own: l.query.own, shared: l.query.shared, orgID: l.query.orgID, access: FullAccess(), work: maxRoleWork, keys: &keys, bySelector: true}
+	matches, err := q.compile(node)
+	if term, ok := node.(selector.Term); err != nil || !ok || canonicalKey(term.Key) != keyApplication {
+		return err != nil || slices.Contains(keys, keyApplication)
+	}
+	with, without := &Host{record: &record{}}, &Host{record: &record{}}
+	with.Summary.Applications = []string{app}
+	return matches(with) != matches(without) || q.work < 0
+}
+
+// Hosts returns the matching hosts that have an IP address, by name. It returns an error if there are too many.
+func (l *HostList) Hosts() ([]model.ListedHost, error) {
+	r, all := l.query.own, []model.ListedHost{}
+	state.Admit(r, l.query.orgID)
+	l.query.work = maxWork
+	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
+	for _, env := range lookup.All[model.EnvironmentRow](r, l.query.orgID) {
+		for _, row := range state.List[model.HostRow](r, model.ObjectsOf(env.ID)) {
+			h := &Host{record: &record{Row: row, base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels}}}
+			if h.Summary = h.base; l.apps {
+				for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
+					h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
+				}
+			}
+			if !l.matches(h) {
+				continue
+			}
+			h.facts = inventory.FactsOf(r, row.ID)
+			h.readMachine(r)
+			if i := slices.IndexFunc(h.addresses, isIP); i >= 0 {
+				all = append(all, model.ListedHost{Name: row.Name, Environment: env.Name, Address: h.addresses[i]})
+			}
+			if len(all) > maxListHosts {
+				return nil, fmt.Errorf("it matches more than %d hosts: select fewer", maxListHosts)
+			}
+		}
+	}
+	if l.query.work < 0 || len(model.ToJSON(all)) > maxListBytes {
+		return nil, errors.New("it takes too much work or space: use fewer patterns, or select fewer hosts")
+	}
+	slices.SortFunc(all, func(a, b model.ListedHost) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Environment, b.Environment))
+	})
+	return all, nil
+}
+
+// isIP reports whether what a machine has reported is an address. Anything else could add lines to the files of other hosts.
+func isIP(text string) bool {
+	address, err := netip.ParseAddr(text)
+	return err == nil && address.Zone() == ""
+}
+
+// ListedEnvironments returns the only environments whose hosts a selector can match, or nil if it does not name them in a term of its own.
+func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.EnvironmentRow) {
+	tree, _ := selector.Parse(text) // one with a mistake names none
+	nodes, ok := tree.(selector.And)
+	if !ok {
+		nodes = selector.And{tree}
+	}
+	for _, node := range nodes {
+		term, ok := node.(selector.Term)
+		if !ok || canonicalKey(term.Key) != keyEnvironment || term.Operator != selector.Equal || slices.ContainsFunc(term.Values, func(v selector.Value) bool { return v.Pattern }) {
+			continue
+		}
+		matches, err := (&query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)
+		for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
+			if err == nil && matches(&Host{record: &record{}, Summary: model.HostSummary{Environment: env.Name}}) {
+				all = append(all, env)
+			}
+		}
+		break
+	}
+	return all
+}

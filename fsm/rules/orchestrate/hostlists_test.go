@@ -1,0 +1,175 @@
+package orchestrate_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// listSite is a site whose host h00 is a balancer. The hosts of the role web are its backends.
+type listSite struct {
+	roleSite
+	duty *orchestrate.HostLister
+}
+
+// newListSite gives h00 the application lb, which has the given fields.
+func newListSite(t *testing.T, fields string) listSite {
+	s := listSite{roleSite: newRoleSite(t, 1)}
+	s.duty = orchestrate.NewHostLister(s.DB)
+	s.App(`{"format": 2, "name": "lb", ` + fields + `}`)
+	s.Do(s.create("web", "label.role:web", "shop"))
+	s.Do(s.list("role:web env:Default"))
+	return s
+}
+
+func (s listSite) list(selector string) rulestest.Write {
+	return func(tx *state.Tx) error {
+		return orchestrate.BulkSettings(tx, s.Owner(model.LevelEnvironment, s.Env), []model.Setting{{Key: "backends", Hosts: selector}}, true, orchestrate.Trigger{Handlers: true})
+	}
+}
+
+func (s listSite) setting() model.Setting {
+	doc, err := lookup.GetSetting(s.DB.Local(), s.Owner(model.LevelEnvironment, s.Env), "backends", lookup.Show{})
+	s.Must(err)
+	return doc
+}
+
+// enrol adds a backend whose machine reports an address.
+func (s listSite) enrol(name, address string) {
+	s.IDs[name] = s.Enrol(name, name)
+	s.Do(s.label(name, `"role": "web"`))
+	s.Do(func(tx *state.Tx) error {
+		return inventory.Put(tx, s.HostRow(s.IDs[name]), model.DocumentFacts, model.ToJSON(map[string]string{"address": address}))
+	})
+}
+
+// pass runs the duty for some seconds.
+func (s listSite) pass(seconds int) {
+	for range seconds {
+		s.Must(s.duty.Step(s.T.Context()))
+		s.Advance(time.Second)
+	}
+}
+
+func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
+	s := newListSite(t, `"parameters": [{"key": "backends", "schema": {"type": "array", "minItems": 1}}],
+		"files": [{"name": "conf", "path": "/etc/lb", "content": "${backends?size} from ${backends[0].name} ${backends[0].address}"}]`)
+	s.enrol("web99", "192.0.2.99")
+	s.enrol("liar", "192.0.2.1:80 backup")
+	s.pass(7)
+	s.Do(s.Install(s.IDs["h00"], "lb"))
+	s.Settle()
+	for i := range 20 {
+		s.enrol(fmt.Sprintf("web%02d", 20-i), fmt.Sprint("192.0.2.", 20-i))
+		s.pass(1)
+	}
+	s.pass(7)
+	if n := len(s.Open(s.IDs["h00"])); n == 0 || n > 3 {
+		t.Errorf("the balancer got %d changes", n)
+	}
+	if s.Settle(); s.Rendered(s.IDs["h00"], "lb", "conf") != "21 from web01 192.0.2.1" {
+		t.Errorf("the list is %s", s.setting().Value)
+	}
+	backends := func(do func(name string)) {
+		for name := range s.IDs {
+			if strings.HasPrefix(name, "web") {
+				do(name)
+			}
+		}
+	}
+	backends(func(name string) { s.SetOnline(name, false) })
+	s.WritesNothing("a list", func() { s.pass(7) })
+
+	backends(func(name string) { s.Do(s.label(name, "")) })
+	if s.pass(7); s.Steps(s.IDs["h00"]) != "apply applications lb FAIL" {
+		t.Errorf("without backends, the balancer gets: %s", s.Steps(s.IDs["h00"]))
+	}
+}
+
+func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
+	for name, fields := range map[string]string{
+		"each":   `"files": [{"name": "f", "each": "${backends}", "path": "/etc/${item.name}", "content": "x"}]`,
+		"when":   `"packages": [{"name": "lb", "when": "${backends?has_content}"}]`,
+		"ensure": `"packages": [{"name": "lb", "ensure": "${backends?has_content?then('present', 'absent')}"}]`,
+		"default": `"parameters": [{"key": "backends"}, {"key": "on", "value": "${backends?has_content}"}],
+			"packages": [{"name": "lb", "when": "${on}"}]`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newListSite(t, fields)
+			lb := s.IDs["h00"]
+			expect := func(when string, releases, fails bool) {
+				t.Helper()
+				if steps := s.Steps(lb); strings.Contains(steps, "release") != releases || strings.Contains(steps, "FAIL") != fails {
+					t.Fatalf("%s, the host gets: %s", when, steps)
+				}
+			}
+			s.Do(s.Install(lb, "lb"))
+			expect("before the first backend", false, false)
+			s.enrol("web1", "192.0.2.1")
+			s.pass(7)
+			s.Do(s.list("label.role:none"))
+			expect("while the first change is open", false, true)
+			s.Do(s.list("role:web"))
+			s.Settle()
+			s.Do(s.label("web1", ""))
+			s.pass(7)
+			expect("without the last backend", false, true)
+			s.Finish(lb, 0)
+			s.Do(func(tx *state.Tx) error {
+				return rulestest.Err(orchestrate.UpdateContext(tx, s.Org, lb, "lb", []byte("{}"), orchestrate.Trigger{Force: true}))
+			})
+			expect("when all is applied again", false, true)
+			s.Finish(lb, 0)
+			s.Do(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "backends", "[]"))
+			expect("after a person has written []", name != "ensure", false)
+		})
+	}
+}
+
+func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
+	s := newListSite(t, `"description": "x"`)
+	s.Do(s.create("named", "name:db*", "lb"))
+	s.Do(func(tx *state.Tx) error {
+		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{Name: "rule", Query: "fact.os:debian", Labels: model.Labels{"family": "deb"}}))
+	})
+	for _, selector := range []string{
+		"state:ready", "agent:online", "drift:1", "reason:x", "web*", "web", "fact.os:debian", "address:192.0.2.1", "role:named", "role:rule", "label.family:deb",
+		"app:lb", "-app:l*", "env:Default (app:shop or name:x)",
+	} {
+		s.Refused(model.Invalid, "a list of hosts cannot select by", s.list(selector))
+	}
+	s.enrol("web1", "192.0.2.1")
+	for selector, write := range map[string]rulestest.Write{
+		"app:shop env:default": s.update("named", `{"applications": ["shop"]}`),
+		"role:web":             s.update("web", `{"q": "name:web*"}`),
+		"role:web *":           func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, s.Org, s.role("web").ID) },
+	} {
+		s.Do(s.list(selector))
+		s.ExpectJSON(s.setting(), `"value":[{"name":"web1","environment":"Default","address":"192.0.2.1"}]`)
+		s.Refused(model.Conflict, "settings/backends would no longer work", func(tx *state.Tx) error {
+			s.Must(write(tx))
+			return orchestrate.CheckHostLists(tx, s.Org)
+		})
+	}
+	s.Do(s.list("role:web"))
+	s.Do(s.update("web", `{"q": "name:h*"}`)) // without the check
+	s.pass(7)
+	s.ExpectJSON(s.setting(), `"name":"web1"`, `"problem":"setting \"backends\": hosts: a list of hosts cannot select by name`)
+}
+
+func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
+	s := newListSite(t, `"description": "x"`)
+	s.enrol("web1", "192.0.2.1")
+	other := lookup.OwnerOfOrganizationID(s.OtherOrganization())
+	s.Set(other, model.Setting{Key: "all", Hosts: "*"})
+	s.pass(7)
+	s.ExpectJSON(lookup.OwnSettings(s.DB.Local(), other), `"value":[]`)
+}

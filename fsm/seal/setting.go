@@ -1,0 +1,133 @@
+package seal
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"filippo.io/age"
+)
+
+// A sealed setting is GENERATION.BASE64. The base64 is a file of age with the path of the setting, a zero byte, and the value.
+
+// MaxSetting is the size of the largest value that can be sealed, in bytes.
+const MaxSetting = 64 << 10
+
+// Errors of OpenSetting. They contain nothing of the value.
+var (
+	ErrNotSealed  = errors.New("this is not a sealed value, or it is incomplete")
+	ErrOtherKey   = errors.New("it was sealed for another organization, or it was changed")
+	ErrOtherPlace = errors.New("it was sealed for another level or key")
+)
+
+// SettingRecipient returns the public key to which settings are sealed, for an organization's secret and a generation of its keys.
+func SettingRecipient(secret []byte, generation uint64) (string, error) {
+	id, err := settingIdentity(secret, generation)
+	if err != nil {
+		return "", err
+	}
+	return id.Recipient().String(), nil
+}
+
+func settingIdentity(secret []byte, generation uint64) (*age.X25519Identity, error) {
+	mac := hmac.New(sha256.New, secret)
+	mac.Write(binary.BigEndian.AppendUint64([]byte("key for sealed settings "), generation))
+	id, err := age.ParseX25519Identity(strings.ToUpper(bech32("age-secret-key-", mac.Sum(nil))))
+	if err != nil {
+		return nil, fmt.Errorf("derive the key for sealed settings: %w", err)
+	}
+	return id, nil
+}
+
+// SealSetting encrypts the value of the setting at a path below its organization, such as environments/Prod/settings/password.
+func SealSetting(recipient string, generation uint64, path, value string) (string, error) {
+	to, err := age.ParseX25519Recipient(recipient)
+	if err != nil {
+		return "", fmt.Errorf("read the public key: %w", err)
+	}
+	if len(value) > MaxSetting || !utf8.ValidString(value) {
+		return "", fmt.Errorf("the value must be UTF-8 text of at most %d bytes: encode binary secrets with base64", MaxSetting)
+	}
+	var file bytes.Buffer
+	w, err := age.Encrypt(&file, to)
+	if err == nil {
+		_, err = io.WriteString(w, path+"\x00"+value)
+		err = errors.Join(err, w.Close())
+	}
+	if err != nil {
+		return "", fmt.Errorf("encrypt the value: %w", err)
+	}
+	return strconv.FormatUint(generation, 10) + "." + base64.RawURLEncoding.EncodeToString(file.Bytes()), nil
+}
+
+// OpenSetting decrypts what SealSetting has made for a path, with any of an organization's secrets. White space in text does not count.
+func OpenSetting(secrets [][]byte, path, text string) (string, error) {
+	number, encoded, _ := strings.Cut(strings.Join(strings.Fields(text), ""), ".")
+	generation, errNumber := strconv.ParseUint(number, 10, 64)
+	file, err := base64.RawURLEncoding.DecodeString(encoded)
+	header, _, _ := bytes.Cut(file, []byte("\n---"))
+	if errNumber != nil || err != nil || len(file) > 2*MaxSetting || bytes.Count(header, []byte("\n-> ")) != 1 { // each recipient would cost work
+		return "", ErrNotSealed
+	}
+	var ids []age.Identity
+	for _, secret := range secrets {
+		id, err := settingIdentity(secret, generation)
+		if err != nil {
+			return "", err
+		}
+		ids = append(ids, id)
+	}
+	r, err := age.Decrypt(bytes.NewReader(file), ids...)
+	if err != nil {
+		return "", ErrOtherKey
+	}
+	plain, err := io.ReadAll(r)
+	if err != nil || !utf8.Valid(plain) {
+		return "", ErrNotSealed
+	}
+	value, ok := strings.CutPrefix(string(plain), path+"\x00")
+	if !ok {
+		return "", ErrOtherPlace
+	}
+	return value, nil
+}
+
+// bech32 encodes data as BIP 173 says. age takes private keys only in this form, and does not export its encoder.
+func bech32(prefix string, data []byte) string {
+	var values []byte // of five bits each
+	for _, c := range []byte(prefix) {
+		values = append(values, c>>5)
+	}
+	values = append(values, 0)
+	for _, c := range []byte(prefix) {
+		values = append(values, c&31)
+	}
+	start, padded := len(values), append(bytes.Clone(data), 0)
+	for bit := 0; bit < 8*len(data); bit += 5 {
+		values = append(values, byte(binary.BigEndian.Uint16(padded[bit/8:])>>(11-bit%8)&31))
+	}
+	sum := uint32(1)
+	for _, v := range append(bytes.Clone(values), make([]byte, 6)...) {
+		top := sum >> 25
+		sum = sum&0x1ffffff<<5 ^ uint32(v)
+		for i, generator := range []uint32{0x3b6a57b2, 0x26508e6d, 0x1ea119fa, 0x3d4233dd, 0x2a1462b3} {
+			sum ^= top >> i & 1 * generator
+		}
+	}
+	for shift := 25; shift >= 0; shift -= 5 {
+		values = append(values, byte((sum^1)>>shift&31))
+	}
+	text := []byte(prefix + "1")
+	for _, v := range values[start:] {
+		text = append(text, "qpzry9x8gf2tvdw0s3jn54khce6mua7l"[v])
+	}
+	return string(text)
+}
