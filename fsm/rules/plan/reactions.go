@@ -161,9 +161,39 @@ func (p *planner) addReactions() {
 	ctx, app := p.ctx, p.app
 	for _, x := range p.reacting {
 		p.ctx, p.app = x.ctx, x.app
+		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
 	}
 	p.ctx, p.app = ctx, app
+}
+
+// addRestarts makes the running services of the current application follow its reapplied files, as they do after a correction. A service
+// that is reapplied itself has a task that does this.
+func (p *planner) addRestarts() {
+	own := p.reactions()
+	if len(own.reapplied) == 0 {
+		return
+	}
+	var files []int
+	for _, r := range own.doc.Resources() {
+		if ref := r.Ref(); own.reapplied[resourceKey{ref.Type, ref.Key}] && own.Restarts(r) {
+			files = append(files, p.done[doneKey(&model.Task{Collection: ref.Type, Resource: ref.Key, Verb: VerbApply})])
+		}
+	}
+	for i := range own.doc.Services {
+		s := serviceOn(p.ctx, &own.doc.Services[i])
+		if len(files) == 0 || !mayRun(s) || own.reapplied[resourceKey{model.TypeServices, s.Ref().Key}] {
+			continue
+		}
+		t := p.serviceAction(s, "restart")
+		t.Action, t.Handles, t.IfNotified = ifRunning+"restart", "restart service://"+s.Name, true
+		t.Description += ", if it runs and a file has changed"
+		for _, n := range files {
+			file := &p.draft.Tasks[n]
+			file.Notifies = slices.Compact(slices.Sorted(slices.Values(append(file.Notifies, t.Handles))))
+		}
+		p.act(t)
+	}
 }
 
 // addReactionsOf is addReactions for some reactions of the current application.

@@ -5,8 +5,10 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 const reactingNginx = `{"format": 2, "name": "nginx",
@@ -45,6 +47,31 @@ func TestChangedSettingRestartsServicesOnlyInFormat2(t *testing.T) {
 			"services": [{"name": "postgresql", "enabled": true}],
 			"resources": [{"collection": "ini", "name": "n", "attributes": {"path": "/db.conf", "key": "max_connections", "value": "${n}"}}]}`)
 		w.expectAfter("n", "200", "apply ini /db.conf##max_connections"+restart)
+	}
+}
+
+func TestReappliedFileRestartsServicesUnlessAHandlerNamesIt(t *testing.T) {
+	t.Parallel()
+	w := newAdapting(t, reactingNginx)
+	for _, c := range []struct{ resources, want string }{
+		{"files/main", "apply files /main, act services nginx try-restart if notified"},
+		{"files/site[a]", "apply files /a, act services nginx reload if notified"},
+		{"files/main services/nginx", "apply files /main, apply services nginx restart[0], act services nginx reload if notified"},
+	} {
+		var origins []model.Origin
+		for id := range strings.FieldsSeq(c.resources) {
+			kind, name, _ := strings.Cut(id, "/")
+			origins = append(origins, model.Origin{Application: "nginx", Type: kind, Name: name})
+		}
+		w.Finish(w.HostID)
+		w.Do(func(tx *state.Tx) error {
+			h, _ := state.Get[model.HostRow](tx, w.HostID)
+			_, err := orchestrate.ApplyResources(tx, h, origins)
+			return err
+		})
+		if got := w.Steps(w.HostID); got != c.want {
+			t.Errorf("%s:\n got %s\nwant %s", c.resources, got, c.want)
+		}
 	}
 }
 
