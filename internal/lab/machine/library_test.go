@@ -23,6 +23,7 @@ import (
 type trial struct {
 	OptIn       bool      `yaml:"optIn"` // it runs only with MUSTER_LIBRARY=all
 	Packages    []string  // of Debian, which the guest can install
+	Conflicting []string  // further packages, which cannot be installed together with those
 	Prepare     string    // runs before the installation
 	Settings    yaml.Node // of the host, before the installation
 	Answers     string    // checks the installed application
@@ -30,7 +31,7 @@ type trial struct {
 	Uninstalled string // checks what is left
 }
 
-// trialStep changes the machine or settings.
+// trialStep changes the machine or settings. $SSHKEY in a setting stands for the guest's /root/key.pub.
 type trialStep struct {
 	Run   string    // runs first
 	Drift string    // damages the machine; the drift must be reported, and is then corrected
@@ -55,7 +56,7 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 				return
 			}
 			r := start(t)
-			r.offer(c.Packages...)
+			r.offerSets(c.Packages, c.Conflicting)
 			r.sh(c.Prepare)
 			text, err := os.ReadFile(file)
 			r.must(err)
@@ -102,9 +103,17 @@ func readTrial(t *testing.T, name string) (c trial) {
 // offer makes packages of Debian the only ones that the guest can install.
 func (r *rig) offer(packages ...string) {
 	r.t.Helper()
+	r.offerSets(packages)
+}
+
+// offerSets is offer for sets of packages that conflict with each other.
+func (r *rig) offerSets(sets ...[]string) {
+	r.t.Helper()
 	repo := guest.NewRepo(r.t)
-	if len(packages) > 0 {
-		repo.Fetch(r.t, packages...)
+	for _, packages := range sets {
+		if len(packages) > 0 {
+			repo.Fetch(r.t, packages...)
+		}
 	}
 	repo.Use(r.t, r.guest)
 	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; apt-get -q update")
@@ -135,6 +144,9 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 		value := string(encoded)
 		if strings.Contains(value, "$CERTIFICATE") || strings.Contains(value, "$KEY") {
 			value = r.certificate().Replace(value)
+		}
+		if strings.Contains(value, "$SSHKEY") {
+			value = strings.ReplaceAll(value, "$SSHKEY", strings.TrimSpace(r.sh("cat /root/key.pub")))
 		}
 		args := []string{"setting", "set", settings.Content[i].Value, "--host", host, "--wait", "--", value}
 		if _, ok := decoded.(string); ok {

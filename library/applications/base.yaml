@@ -1,0 +1,162 @@
+# ```yaml
+# settings:
+#   base_admins:
+#     - name: ops
+#       keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f laptop]
+#   base_removed_users: [intern]
+#   base_timezone: Europe/Brussels
+#   base_packages: [curl, rsync]
+# ```
+#
+# * **To revoke access, move the name to `base_removed_users`.** The account goes, and its home stays. That fails while the user has
+#   processes: end them with `loginctl terminate-user`. An administrator whom you only take off the list loses the keys and the sudo rule
+#   that this application gave, but an account that was there before stays.
+# * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
+# * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
+# * The test's guest may not set the clock, so the test shows only that chrony runs and asks the stated servers.
+format: 2
+name: base
+description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronisation and packages
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: base_admins
+    description: people who may log in
+    value: []
+    schema:
+      type: array
+      items:
+        type: object
+        additionalProperties: false
+        required: [name]
+        properties:
+          name: {type: string, pattern: '^[a-z_][a-z0-9_.-]{0,31}$', description: login name}
+          keys: {type: array, items: {type: string}, default: [], description: "public SSH keys, as lines of `authorized_keys`"}
+          sudo:
+            enum: [nopasswd, password, none]
+            default: nopasswd
+            description: whether the user may run everything as root without a password, with the user's password, or not through this rule
+          full_name: {type: string, description: for people}
+          shell: {type: string, pattern: '^/[\w./-]+$', default: /bin/bash, description: login shell}
+          groups: {type: array, items: {type: string}, description: "all further groups; if it is empty, the groups stay as they are"}
+          uid: {type: integer, minimum: 1, description: number of the account; the machine chooses one by default}
+  - key: base_passwords
+    description: hashes of passwords by login name, as `openssl passwd -6` prints them; a new account without one has no password
+    value: {}
+    schema: {type: object, additionalProperties: {type: string, secret: true, pattern: '^(\$[\w$./=,+-]+|!)$'}}
+  - key: base_exclusive_keys
+    description: remove all other keys of the administrators who have `keys`
+    value: false
+    schema: {type: boolean}
+  - key: base_groups
+    description: groups to create
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^[a-z_][a-z0-9_.-]{0,31}$'}}
+  - key: base_sudo_rules
+    description: 'further rules of sudoers(5) by name, such as `{deploy: "deploy ALL=(root) NOPASSWD: /usr/bin/true"}`'
+    value: {}
+    schema: {type: object, propertyNames: {pattern: '^[\w-]+$'}, additionalProperties: {type: string}}
+  - key: base_removed_users
+    description: accounts that must not exist
+    value: []
+    schema: {type: array, items: {type: string, not: {const: root}}}
+  - key: base_timezone
+    description: a zone such as `Europe/Brussels`; empty leaves it as it is
+    value: ""
+    schema: {type: string, pattern: '^[\w/+-]*$'}
+  - key: base_time_sync
+    description: keep the clock right with chrony; true except in containers, which have the clock of their host
+    value: "${!['docker', 'podman', 'lxc', 'lxc-libvirt', 'systemd-nspawn', 'openvz', 'wsl']?seq_contains(_facts.virtualization!'')}"
+    schema: {type: boolean}
+  - key: base_time_servers
+    description: NTP servers
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^[\w:][\w.:-]*$'}}
+  - key: base_time_pools
+    description: pools of NTP servers; Debian's pool if there are no servers
+    value: "${base_time_servers?has_content?then([], ['2.debian.pool.ntp.org'])}"
+    schema: {type: array, items: {type: string, pattern: '^\w[\w.-]*$'}}
+  - key: base_time_clients
+    description: networks that may ask this machine for the time
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^[0-9a-fA-F:.]+(/\d+)?$'}}
+  - key: base_packages
+    description: further packages
+    value: []
+    schema: {type: array, items: {type: string}}
+  - key: base_removed_packages
+    description: packages that must not be installed
+    value: []
+    schema: {type: array, items: {type: string}}
+  - key: base_sysctl
+    description: 'parameters of the kernel, such as `{vm.swappiness: 10}`'
+    value: {}
+    schema: {type: object, additionalProperties: {type: [string, integer]}}
+groups:
+  - {name: "${item}", each: "${base_groups}"}
+users:
+  - name: "${item.name}"
+    each: "${base_admins}"
+    fullName: "${item.full_name!}"
+    shell: "${item.shell!'/bin/bash'}"
+    groups: "${item.groups![]}"
+    uid: "${item.uid!}"
+    password: "${base_passwords[item.name]!}"
+  - {name: "${item}", each: "${base_removed_users}", ensure: absent}
+packages:
+  - {name: "${item}", each: "${base_removed_packages}", ensure: absent}
+  - {name: sudo, when: "${base_admins?has_content || base_sudo_rules?has_content}"}
+  - {name: tzdata, when: "${base_timezone != ''}"}
+  - {name: systemd-timesyncd, when: "${base_time_sync}", ensure: absent}
+  - {name: chrony, when: "${base_time_sync}"}
+  - {name: "${item}", each: "${base_packages}"}
+files:
+  - name: chrony
+    when: "${base_time_sync}"
+    path: /etc/chrony/chrony.conf
+    validate: [chronyd, -p, -f, "%s"]
+    content: |
+      # Managed by Muster.
+      confdir /etc/chrony/conf.d
+      <#list base_time_servers as server>
+      server ${server} iburst
+      </#list>
+      <#list base_time_pools as pool>
+      pool ${pool} iburst
+      </#list>
+      <#if !base_time_servers?has_content>
+      sourcedir /run/chrony-dhcp
+      </#if>
+      sourcedir /etc/chrony/sources.d
+      <#list base_time_clients as network>
+      allow ${network}
+      </#list>
+      driftfile /var/lib/chrony/chrony.drift
+      ntsdumpdir /var/lib/chrony
+      makestep 1 3
+      rtcsync
+services:
+  - {name: chrony, when: "${base_time_sync}", enabled: true}
+resources:
+  - collection: sshkeys
+    name: keys
+    each: "${base_admins}"
+    when: "${item.keys?has_content}"
+    attributes: {user: "${item.name}", keys: "${item.keys}", exclusive: "${base_exclusive_keys}"}
+  - collection: sudoers
+    name: base-admin
+    each: "${base_admins}"
+    when: "${(item.sudo!'nopasswd') != 'none'}"
+    attributes:
+      content: "${item.name} ALL=(ALL:ALL) ${(item.sudo!'nopasswd')?switch('nopasswd', 'NOPASSWD', 'PASSWD')}: ALL"
+  - collection: sudoers
+    name: base-rule
+    each: "${base_sudo_rules}"
+    attributes: {content: "${item.value}"}
+  - collection: timezone
+    name: zone
+    when: "${base_timezone != ''}"
+    attributes: {zone: "${base_timezone}"}
+  - collection: sysctl
+    name: kernel
+    each: "${base_sysctl}"
+    attributes: {key: "${item.key}", value: "${item.value}"}

@@ -1,0 +1,159 @@
+# ```yaml
+# settings:
+#   docker_users: [deploy]
+#   docker_address_pools: [{base: 10.200.0.0/16, size: 24}]
+#   docker_prune_calendar: Sun 04:00
+#   docker_options: {dns: [192.0.2.53]}
+# ```
+#
+# This is Debian's build of Docker. Without settings, logs are rotated and containers keep running while the daemon restarts.
+#
+# * **Published ports pass the [firewall](firewall.md).** With `docker_publish_address: 127.0.0.1`, a container on the default network is
+#   reachable from outside only if you publish it on another address.
+# * `/etc/docker/daemon.json` is written before the first start, so Docker never takes a network that you use elsewhere. A change restarts
+#   the daemon, and is [undone](../../explanation/risky-changes.md) if it does not start or the agent is cut off.
+# * Uninstalling keeps images, containers and volumes. Stop the containers first, or they run on.
+# * The test's guest has no control groups to give away, so the test creates images, networks and containers, but starts no container.
+format: 2
+name: docker
+description: The Docker engine, with rotated logs and containers that survive its restarts
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: docker_compose
+    description: also install `docker-compose`
+    value: false
+    schema: {type: boolean}
+  - key: docker_users
+    description: all members of the group `docker`, **who can become root**; without a setting the group stays as it is
+    schema: {type: array, items: {type: string, pattern: '^[a-z_][a-z0-9_.-]{0,31}$'}}
+  - key: docker_data_root
+    description: directory of images, containers and volumes; a change does not move them
+    value: /var/lib/docker
+    schema: {type: string, pattern: '^/[\w./-]+$'}
+  - key: docker_live_restore
+    description: keep containers running while the daemon restarts; a swarm needs false
+    value: true
+    schema: {type: boolean}
+  - key: docker_log_driver
+    description: where the output of new containers goes
+    value: json-file
+    schema: {type: string, pattern: '^[\w./:-]+$'}
+  - key: docker_log_options
+    description: options of that driver; for `json-file` and `local`, three files of 10 MB
+    value: "${['json-file', 'local']?seq_contains(docker_log_driver)?then({'max-size': '10m', 'max-file': '3'}, {})}"
+    schema: {type: object, additionalProperties: {type: string}}
+  - key: docker_publish_address
+    description: address on which the default network publishes ports unless a container names one
+    value: 0.0.0.0
+    schema: {type: string, pattern: '^[0-9a-fA-F:.]+$'}
+  - key: docker_bridge_address
+    description: address of `docker0` with its network, such as `10.199.0.1/24`; empty lets Docker choose
+    value: ""
+    schema: {type: string, pattern: '^([\d.]+/\d+)?$'}
+  - key: docker_address_pools
+    description: ranges from which networks get their addresses; empty for Docker's
+    value: []
+    schema:
+      type: array
+      items:
+        type: object
+        additionalProperties: false
+        required: [base, size]
+        properties:
+          base: {type: string, pattern: '^[0-9a-fA-F:.]+/\d+$', description: the range}
+          size: {type: integer, minimum: 8, maximum: 126, description: prefix length of each network}
+  - key: docker_registry_mirrors
+    description: URLs of mirrors of Docker Hub
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^https?://'}}
+  - key: docker_insecure_registries
+    description: registries that may be used without verified TLS
+    value: []
+    schema: {type: array, items: {type: string}}
+  - key: docker_options
+    description: further keys of `daemon.json`, which override those above
+    value: {}
+    schema: {type: object}
+  - key: docker_proxy
+    description: URL of an HTTP proxy for pulling images; empty for none
+    value: ""
+    schema: {type: string, secret: true, pattern: '^(https?://[\w.:@%/~+=\[\]-]+)?$'}
+  - key: docker_no_proxy
+    description: hosts and domains that are reached without it
+    value: [localhost, 127.0.0.1]
+    schema: {type: array, items: {type: string, pattern: '^[\w.:/*-]+$'}}
+  - key: docker_prune_calendar
+    description: when to delete images older than a week that no container uses, as in systemd.time(7); empty for never
+    value: ""
+    schema: {type: string}
+packages:
+  - {name: ca-certificates}
+  - {name: apparmor} # without it, no container starts on a kernel with AppArmor
+  - {name: docker.io}
+  - {name: docker-compose, when: "${docker_compose}"}
+files:
+  - name: daemon
+    path: /etc/docker/daemon.json
+    place: before-packages
+    # This version has no --validate, but it reads its configuration before it refuses to run without root.
+    validate:
+      - sh
+      - -ec
+      - |
+        command -v dockerd >/dev/null || exit 0
+        copy=$(mktemp)
+        trap 'rm -f "$copy"' EXIT
+        cat "$1" > "$copy"
+        chown nobody "$copy"
+        said=$(timeout 20 setpriv --reuid nobody --regid nogroup --clear-groups dockerd --config-file "$copy" 2>&1) || true
+        case $said in *"needs to be started with root"*) ;; *) echo "$said"; exit 1;; esac
+      - sh
+      - "%s"
+    risky: {timeout: 300}
+    content: |
+      <#assign stated = {
+        'data-root': docker_data_root, 'live-restore': docker_live_restore, 'log-driver': docker_log_driver, 'log-opts': docker_log_options,
+        'ip': docker_publish_address, 'bip': docker_bridge_address, 'default-address-pools': docker_address_pools,
+        'registry-mirrors': docker_registry_mirrors, 'insecure-registries': docker_insecure_registries
+      } + docker_options>
+      {
+      <#list stated?keys?filter(key -> stated[key]?has_content) as key>
+        ${key?to_json}: ${stated[key]?to_json}<#sep>,</#sep>
+      </#list>
+      }
+  # The unit names a file that only root can read, since systemd shows Environment= to every user.
+  - name: unit
+    path: /etc/systemd/system/docker.service.d/muster.conf
+    place: before-packages
+    content: |
+      # Managed by Muster.
+      [Service]
+      EnvironmentFile=-/etc/docker/proxy.env
+  - name: proxy
+    path: /etc/docker/proxy.env
+    mode: "600"
+    place: before-packages
+    content: |
+      # Managed by Muster.
+      <#if docker_proxy != ''>
+      HTTP_PROXY="${docker_proxy?j_string}"
+      HTTPS_PROXY="${docker_proxy?j_string}"
+      NO_PROXY="${docker_no_proxy?join(',')}"
+      </#if>
+services: [{name: docker, enabled: true}]
+resources:
+  - collection: commands
+    name: docker-users
+    when: "${docker_users??}"
+    attributes:
+      environment: {MEMBERS: "${docker_users?join(',')}"}
+      check: |
+        found=$(getent group docker | cut -d: -f4)
+        [ "$(echo "$found" | tr , '\n' | sort -u)" = "$(echo "$MEMBERS" | tr , '\n' | sort -u)" ] || { echo "the group docker has: $found"; exit 1; }
+      run: gpasswd --members "$MEMBERS" docker
+  - collection: timers
+    name: docker-prune
+    when: "${docker_prune_calendar != ''}"
+    attributes:
+      calendar: "${docker_prune_calendar}"
+      command: [/usr/bin/docker, image, prune, --all, --force, --filter, until=168h]

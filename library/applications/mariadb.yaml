@@ -1,0 +1,231 @@
+# ```yaml
+# settings:
+#   mariadb_bind_address: 0.0.0.0
+#   mariadb_databases: [{name: shop}]
+#   mariadb_users:
+#     - {name: shop, host: "10.0.0.%", grants: {shop: [ALL PRIVILEGES]}}
+#     - {name: backup, authentication: unix_socket, grants: {"*": [SELECT, LOCK TABLES, SHOW VIEW]}}
+# ```
+#
+# Without settings, only the machine itself reaches the server. The machine's root logs in through the socket without a password, as
+# Debian sets it up, and the agent needs that. There are no anonymous accounts and no test database.
+#
+# * **No database is ever dropped**, neither when you take it off the list nor when you uninstall.
+# * An account has exactly the stated privileges. One that you take off the list is locked; the empty role `muster` marks these accounts.
+# * A changed option restarts the server. If it does not start, the old options [return](../../explanation/risky-changes.md).
+format: 2
+name: mariadb
+description: A MariaDB server with databases, accounts and their privileges
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: mariadb_bind_address
+    description: addresses to listen on, separated by commas; `*` for all
+    value: 127.0.0.1
+    schema: {type: string, pattern: '^[\w.:,*-]+$'}
+  - key: mariadb_port
+    description: port to listen on
+    value: 3306
+    schema: {type: integer, minimum: 1024, maximum: 65535}
+  - key: mariadb_max_connections
+    description: most clients at once
+    value: 151
+    schema: {type: integer, minimum: 10, maximum: 100000}
+  - key: mariadb_buffer_pool_size
+    description: memory for InnoDB's cache; give it most of a machine that does nothing else
+    value: 128M
+    schema: {type: string, pattern: '^[1-9]\d*[MG]$'}
+  - key: mariadb_max_allowed_packet
+    description: size of the largest statement or row
+    value: 64M
+    schema: {type: string, pattern: '^[1-9]\d*[KMG]$'}
+  - key: mariadb_slow_query_seconds
+    description: log queries that take longer, in `/var/lib/mysql/slow.log`; 0 for no log
+    value: 0
+    schema: {type: number, minimum: 0}
+  - key: mariadb_binlog_days
+    description: days to keep the binary log, which replicas and recovery to a point in time need; 0 for no log
+    value: 0
+    schema: {type: integer, minimum: 0, maximum: 99}
+  - key: mariadb_server_id
+    description: number that differs between the servers of a replication
+    value: 1
+    schema: {type: integer, minimum: 1}
+  - key: mariadb_options
+    description: 'further options of the server, which override those above, such as `{wait_timeout: 600}`'
+    value: {}
+    schema:
+      type: object
+      propertyNames: {pattern: '^[a-z][\w-]*$'}
+      additionalProperties: {type: [string, number, boolean], pattern: '^[^\x00-\x1f]*$'}
+  - key: mariadb_databases
+    description: databases to create
+    value: []
+    schema:
+      type: array
+      items:
+        type: object
+        additionalProperties: false
+        required: [name]
+        properties:
+          name: {type: string, pattern: '^[\w-]{1,64}$', description: "letters, digits, `_` and `-`"}
+          collation:
+            type: string
+            pattern: '^[a-z0-9_]+$'
+            description: default for new tables, such as `utf8mb4_unicode_ci`, which also names the character set; else that of the server
+  - key: mariadb_users
+    description: accounts
+    value: []
+    schema:
+      type: array
+      items:
+        type: object
+        additionalProperties: false
+        required: [name]
+        properties:
+          name: {type: string, pattern: '^[\w.-]{1,80}$', not: {enum: [root, mysql, mariadb.sys, debian-sys-maint]}, description: user name}
+          host: {type: string, pattern: '^[a-z0-9_.:%/-]+$', default: localhost, description: "from where it connects, such as `10.0.0.%`"}
+          authentication:
+            enum: [password, unix_socket]
+            default: password
+            description: with `unix_socket`, the machine's user of that name logs in without a password
+          grants:
+            type: object
+            default: {}
+            description: lists of privileges in capitals, by `DATABASE`, `DATABASE.TABLE` or `*`
+            propertyNames: {pattern: '^(\*|[\w-]+(\.[\w-]+)?)$'}
+            additionalProperties: {type: array, minItems: 1, items: {type: string, pattern: '^[A-Z]+([ _][A-Z]+){0,2}$'}}
+  - key: mariadb_passwords
+    description: passwords by user name
+    value: {}
+    schema: {type: object, additionalProperties: {type: string, secret: true, minLength: 1}}
+  - key: mariadb_password
+    description: password of the one user whom `mariadb_passwords` lacks; two such users are refused
+    generate: 32
+    schema: {type: string, secret: true, minLength: 1}
+packages: [{name: mariadb-server}]
+files:
+  - name: options
+    path: /etc/mysql/mariadb.conf.d/90-muster.cnf
+    # The server reads all its options before it prints the help. The empty directory keeps it away from the data.
+    validate:
+      - sh
+      - -ec
+      - |
+        empty=$(mktemp -d)
+        trap 'rm -rf "$empty"' EXIT
+        mariadbd --defaults-file="$1" --datadir="$empty" --user=root --help --verbose >/dev/null
+      - sh
+      - "%s"
+    risky: {timeout: 900}
+    content: |
+      # Managed by Muster. The last value of an option counts.
+      [mariadbd]
+      bind_address = ${mariadb_bind_address}
+      port = ${mariadb_port}
+      max_connections = ${mariadb_max_connections}
+      innodb_buffer_pool_size = ${mariadb_buffer_pool_size}
+      max_allowed_packet = ${mariadb_max_allowed_packet}
+      server_id = ${mariadb_server_id}
+      local_infile = OFF
+      <#if mariadb_slow_query_seconds gt 0>
+      slow_query_log = ON
+      slow_query_log_file = slow.log
+      long_query_time = ${mariadb_slow_query_seconds}
+      </#if>
+      <#if mariadb_binlog_days gt 0>
+      log_bin = binlog
+      expire_logs_days = ${mariadb_binlog_days}
+      </#if>
+      <#list mariadb_options as name, value>
+      ${name} = <#if value?is_boolean>${value?then('ON', 'OFF')}<#else>"${value?string?replace('\\', '\\\\')?replace('"', '\\"')}"</#if>
+      </#list>
+services: [{name: mariadb, enabled: true}]
+# Statements go to the client's standard input. The schemas keep quotes out of the names in them, and a password is hashed first.
+resources:
+  - collection: commands
+    name: mariadb-database
+    each: "${mariadb_databases}"
+    place: after-services
+    attributes:
+      environment: {DB: "${item.name}", COLLATION: "${item.collation!''}"}
+      check: |
+        echo "select 1 from information_schema.schemata
+          where binary schema_name = '$DB' and '$COLLATION' in ('', default_collation_name)" | mariadb -N | grep -q 1 ||
+          { echo "the database $DB is missing or has another collation"; exit 1; }
+      run: |
+        {
+          echo "create database if not exists \`$DB\`;"
+          [ -z "$COLLATION" ] || echo "alter database \`$DB\` collate $COLLATION;"
+        } | mariadb
+  - collection: commands
+    name: mariadb-account
+    each: &accounts "${mariadb_users?map(user -> user + {'name': user.name + '@' + (user.host!'localhost'), 'user': user.name, 'host': user.host!'localhost'})}"
+    place: after-services
+    attributes:
+      environment:
+        NAME: "${item.user}"
+        HOST: "${item.host}"
+        PASSWORD: >-
+          <#if (item.authentication!'password') == 'password'><#if !mariadb_passwords[item.user]?? && mariadb_users?filter(other ->
+          other.name != item.user && (other.authentication!'password') == 'password' && !mariadb_passwords[other.name]??)?has_content><#stop
+          'two users would share mariadb_password: add theirs to mariadb_passwords'></#if>${mariadb_passwords[item.user]!mariadb_password}</#if>
+        PLUGIN: "${(item.authentication!'password')?switch('password', 'mysql_native_password', 'unix_socket')}"
+      check: |
+        hash=
+        [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
+        found=$(echo "select concat_ws(' ', json_value(priv, '$.plugin'), ifnull(json_value(priv, '$.authentication_string'), ''),
+            json_extract(priv, '$.auth_or'), nullif(json_extract(priv, '$.account_locked') = 'true', 0))
+          from mysql.global_priv where user = '$NAME' and host = '$HOST'" | mariadb -N)
+        [ "$found" = "$PLUGIN $hash" ] || { echo "the account $NAME@$HOST is missing, is locked or has another password"; exit 1; }
+      run: |
+        hash=
+        [ $PLUGIN = unix_socket ] || hash=*$(printf %s "$PASSWORD" | sha1sum | cut -c-40 | tr a-f A-F | basenc -d --base16 | sha1sum | cut -c-40 | tr a-f A-F)
+        login="identified via $PLUGIN ${hash:+using '$hash'}"
+        echo "create user if not exists '$NAME'@'$HOST' $login; alter user '$NAME'@'$HOST' $login account unlock" | mariadb
+  - collection: commands
+    name: mariadb-grants
+    each: *accounts
+    place: after-services
+    attributes:
+      environment:
+        ACCOUNT: "`${item.user}`@`${item.host}`"
+        # One line for each privilege, as SHOW GRANTS spells it. In the name of a whole database, _ would match any character.
+        GRANTS: |
+          `muster`
+          <#list item.grants!{} as on, privileges><#list privileges as privilege>
+          ${(privilege == 'ALL')?then('ALL PRIVILEGES', privilege)} ON <#if on == '*'>*.*<#elseif on?contains('.')>`${on?replace('.', '`.`')}`<#else>`${on?replace('_', '\\_')}`.*</#if>
+          </#list></#list>
+      check: |
+        found=$(echo "show grants for $ACCOUNT" | mariadb -Nr | awk '/^GRANT / {
+          option = / WITH (GRANT|ADMIN) OPTION/
+          sub(/^GRANT /, ""); sub(/ TO [`\047].*/, "")
+          at = index($0, " ON ")
+          if (!at) { print; next }
+          on = substr($0, at)
+          if (option) print "GRANT OPTION" on
+          for (n = split(substr($0, 1, at - 1), privileges, ", "); n; n--) if (privileges[n] != "USAGE") print privileges[n] on
+        }' | sort -u)
+        [ "$found" = "$(printf %s "$GRANTS" | grep . | sort -u)" ] || { printf '%s has:\n%s\n' "$ACCOUNT" "$found"; exit 1; }
+      # The first pass fails on a wrong privilege before any is revoked.
+      run: |
+        grants() { printf %s "$GRANTS" | grep . | while read -r grant; do printf 'grant %s to %s;\n' "$grant" "$ACCOUNT"; done; }
+        {
+          echo "set sql_mode = 'NO_AUTO_CREATE_USER'; create role if not exists muster;"
+          grants
+          echo "revoke all privileges, grant option from $ACCOUNT;"
+          grants
+        } | mariadb
+  - collection: commands
+    name: mariadb-former-accounts
+    place: after-services
+    attributes:
+      environment:
+        FORMER: >-
+          from mysql.roles_mapping join mysql.global_priv using (user, host)
+          where role = 'muster' and admin_option = 'N' and not json_extract(priv, '$.account_locked') <=> 'true'
+          and concat(user, '@', host) not in (''<#list mariadb_users as user>, '${user.name}@${user.host!'localhost'}'</#list>)
+      check: |
+        found=$(echo "select concat(user, '@', host) $FORMER" | mariadb -N)
+        [ -z "$found" ] || { echo "not on the list, and not locked:" $found; exit 1; }
+      run: |
+        echo "select concat('alter user ', quote(user), '@', quote(host), ' account lock;') $FORMER" | mariadb -Nr | mariadb

@@ -1,0 +1,151 @@
+# ```yaml
+# settings:
+#   redis_bind: [127.0.0.1, 10.0.0.5]
+#   redis_maxmemory: 512mb
+#   redis_maxmemory_policy: allkeys-lru
+#   redis_options: {notify-keyspace-events: Ex}
+# ```
+#
+# Without settings, only the machine itself reaches the server, with a generated password. This application writes all of
+# `/etc/redis/redis.conf`.
+#
+# * A change restarts the server, which keeps its data unless `redis_save` is empty and `redis_appendonly` is false. If it does not start,
+#   the old configuration [returns](../../explanation/risky-changes.md).
+# * You can switch `redis_appendonly` on a server with data: the running server writes the new files first.
+# * Uninstalling keeps `/var/lib/redis`. **With `--purge`, Debian's package deletes it.**
+# * Redis recommends `vm.overcommit_memory: 1`, which you can put into `base_sysctl` of [base](base.md).
+format: 2
+name: redis
+description: A Redis server with a password, as a store, a cache or a replica
+compatibility: [{type: debian, version: "12"}]
+parameters:
+  - key: redis_bind
+    description: addresses to listen on; `*` for all of IPv4. One that begins with `-` may be missing
+    value: [127.0.0.1, "-::1"]
+    schema: {type: array, minItems: 1, items: {type: string, pattern: '^-?[0-9a-fA-F:.*]+$'}}
+  - key: redis_port
+    description: port to listen on; 0 for only the socket `/run/redis/redis-server.sock`, which the group `redis` may use
+    value: 6379
+    schema: {type: integer, minimum: 0, maximum: 65535}
+  - key: redis_password
+    description: password of the default user; with an empty one, only clients on the machine are served
+    generate: 32
+    schema: {type: string, secret: true, pattern: '^[!#-\[\]-~]*$'}
+  - key: redis_maxmemory
+    description: most memory for data, such as `512mb`; `0` for no limit
+    value: "0"
+    schema: {type: string, pattern: '^\d+([kmg]b)?$'}
+  - key: redis_maxmemory_policy
+    description: which keys go at that limit; with `noeviction`, writes fail
+    value: noeviction
+    schema: {enum: [noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl]}
+  - key: redis_save
+    description: 'when to write a snapshot, as `"SECONDS CHANGES"`; empty for never'
+    value: ["3600 1", "300 100", "60 10000"]
+    schema: {type: array, items: {type: string, pattern: '^[1-9]\d* \d+$'}}
+  - key: redis_appendonly
+    description: also log each write, so that a crash loses less
+    value: false
+    schema: {type: boolean}
+  - key: redis_appendfsync
+    description: how often that log is forced to the disk
+    value: everysec
+    schema: {enum: [always, everysec, "no"]}
+  - key: redis_databases
+    description: number of databases
+    value: 16
+    schema: {type: integer, minimum: 1}
+  - key: redis_maxclients
+    description: most clients at once
+    value: 10000
+    schema: {type: integer, minimum: 1}
+  - key: redis_timeout
+    description: seconds after which an idle client is disconnected; 0 for never
+    value: 0
+    schema: {type: integer, minimum: 0}
+  - key: redis_denied_commands
+    description: commands and categories that the default user may not run, such as `flushall` or `@scripting`
+    value: []
+    schema: {type: array, items: {type: string, pattern: '^@?[a-z]+(\|[a-z-]+)?$'}}
+  - key: redis_replica_of
+    description: '`"HOST PORT"` of a primary with the same password. **Its data replaces that of this server**'
+    value: ""
+    schema: {type: string, pattern: '^([\w.:-]+ \d+)?$'}
+  - key: redis_options
+    description: further directives with their arguments, which override those above; a list repeats the directive
+    value: {}
+    schema:
+      type: object
+      propertyNames: {pattern: '^[a-z][a-z0-9-]*$', not: {enum: [appendonly, save, requirepass, unixsocket]}}
+      additionalProperties: {type: [string, integer, boolean, array], pattern: '^[^\x00-\x1f]+$', items: {type: string, pattern: '^[^\x00-\x1f]+$'}}
+packages: [{name: redis-server}]
+files:
+  - name: prepare
+    path: /usr/local/lib/muster/redis-prepare
+    place: before-files
+    verbatim: true
+    content: |
+      # Managed by Muster. Checks the new configuration $1 of Redis, and prepares the running server for it.
+
+      # Redis cannot test a configuration, but stops at the first wrong line. That must be the one which is added here.
+      said=$({ cat "$1"; echo end-of-file; } | setpriv --reuid redis --regid redis --clear-groups redis-server - 2>&1) || true
+      case $said in *">>> 'end-of-file'"*) ;; *) echo "$said"; exit 1;; esac
+
+      # At its start Redis reads either the log or the snapshot, so the running server must write the other one before they are switched.
+      # This is done here, since only validate runs before every write of the file, also before a correction.
+      value() { sed -n "s/^$1 //p" "$2" | tail -n 1 | tr -d '"'; }
+      old=/etc/redis/redis.conf
+      [ -e $old ] && [ "$(value appendonly $old | grep . || echo no)" != "$(value appendonly "$1")" ] || exit 0
+      export REDISCLI_AUTH="$(value requirepass $old)"
+      [ -n "$REDISCLI_AUTH" ] || unset REDISCLI_AUTH
+      socket=$(value unixsocket $old)
+      ask() { if [ -n "$socket" ]; then redis-cli -e -s "$socket" "$@"; else redis-cli -e -p "$(value port $old)" "$@"; fi; }
+      systemctl start redis-server
+      if [ "$(value appendonly "$1")" = no ]; then
+        ask config set save "$(value save "$1")" # with save points, the server writes a snapshot when it stops
+        exit
+      fi
+      ask config set appendonly yes
+      while ask info persistence | grep -qE '^aof_rewrite_(in_progress|scheduled):1'; do sleep 0.2; done
+      ask info persistence | grep -q '^aof_last_bgrewrite_status:ok' || { echo "Redis could not write its log of writes"; exit 1; }
+  - name: config
+    path: /etc/redis/redis.conf
+    owner: redis
+    group: redis
+    mode: "640"
+    validate: [sh, -e, /usr/local/lib/muster/redis-prepare, "%s"]
+    risky: {timeout: 900}
+    content: |
+      # Managed by Muster.
+      bind ${redis_bind?join(' ')}
+      port ${redis_port}
+      protected-mode yes
+      unixsocket /run/redis/redis-server.sock
+      unixsocketperm 770
+      pidfile /run/redis/redis-server.pid
+      logfile /var/log/redis/redis-server.log
+      dir /var/lib/redis
+      <#if redis_password != ''>
+      requirepass "${redis_password?j_string}"
+      masterauth "${redis_password?j_string}"
+      </#if>
+      <#if redis_denied_commands?has_content>
+      user default on ${(redis_password == '')?then('nopass', '">' + redis_password?j_string + '"')} ~* &* +@all -${redis_denied_commands?join(' -')}
+      </#if>
+      maxmemory ${redis_maxmemory}
+      maxmemory-policy ${redis_maxmemory_policy}
+      save ${redis_save?join(' ', '""')}
+      appendonly ${redis_appendonly?then('yes', 'no')}
+      appendfsync ${redis_appendfsync}
+      databases ${redis_databases}
+      maxclients ${redis_maxclients}
+      timeout ${redis_timeout}
+      <#if redis_replica_of != ''>
+      replicaof ${redis_replica_of}
+      </#if>
+      <#list redis_options as name, given>
+      <#list given?is_sequence?then(given, [given]) as value>
+      ${name} ${value?is_boolean?then(value?then('yes', 'no'), value)}
+      </#list>
+      </#list>
+services: [{name: redis-server, enabled: true}]

@@ -1,0 +1,60 @@
+package library_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// The settings exist before the installation, so no write has compared them with the schemas.
+func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
+	for _, c := range []struct{ app, key, value string }{
+		{"base", "base_admins", `[{"name": "ALL"}]`},
+		{"base", "base_admins", `[{"name": "a ALL=(ALL) NOPASSWD: ALL #"}]`},
+		{"base", "base_removed_users", `["root"]`},
+		{"base", "base_time_servers", `["a\nallow all"]`},
+		{"ssh-hardening", "ssh_allow_users", `["a\nPermitRootLogin yes"]`},
+		{"ssh-hardening", "ssh_allow_users", `["********\nPermitRootLogin yes"]`},
+		{"ssh-hardening", "ssh_options", `{"Match": "User a"}`},
+		{"ssh-hardening", "ssh_matches", `[{"criteria": "all", "options": {"Banner": "none\nPermitRootLogin yes"}}]`},
+		{"automatic-updates", "updates_excluded", `["a\";};DPkg::Pre-Invoke{\"id"]`},
+		{"automatic-updates", "updates_calendar", `"daily\nUnit=reboot.target"`},
+		{"firewall", "firewall_ssh_sources", `[]`},
+		{"firewall", "firewall_blocked_sources", `["0.0.0.0/0"]`},
+		{"firewall", "firewall_rules", `[{"port": 80}]`},
+		{"firewall", "firewall_rules", `[{"ports": [80], "sources": []}]`},
+		{"mariadb", "mariadb_databases", `[{"name": "a'; drop database b; -- "}]`},
+		{"mariadb", "mariadb_databases", `[{"name": "********'; drop database b; -- "}]`},
+		{"mariadb", "mariadb_users", `[{"name": "root"}]`},
+		{"mariadb", "mariadb_users", `[{"name": "a", "grants": {"b": ["ALL ON *.* TO c; -- "]}}]`},
+		{"mariadb", "mariadb_options", `{"port": "1\nskip_grant_tables"}`},
+		{"redis", "redis_options", `{"hz": ["1\nloadmodule /tmp/a.so"]}`},
+		{"redis", "redis_options", `{"appendonly": "yes"}`},
+		{"docker", "docker_users", `["a,b"]`},
+	} {
+		app, _ := get(t, c.app)
+		w := rulestest.New(t)
+		host := w.Enrol("a1", "h1")
+		w.Do(func(tx *state.Tx) error {
+			h, _ := state.Get[model.HostRow](tx, host)
+			return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
+		})
+		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting(c.key, c.value))
+		text, err := app.JSON()
+		w.Must(err)
+		w.App(string(text))
+		if err := w.Try(w.Install(host, c.app)); err != nil && strings.Contains(err.Error(), c.key) {
+			continue
+		}
+		if !slices.ContainsFunc(w.Open(host), func(change *model.Change) bool {
+			return len(change.Tasks) == 1 && strings.Contains(change.Tasks[0].Fail, c.key)
+		}) {
+			t.Errorf("%s = %s is not refused", c.key, c.value)
+		}
+	}
+}
