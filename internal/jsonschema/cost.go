@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/muster-hq/muster/internal/pattern"
+	"strings"
 )
 
 // maxSize is the largest size of a schema, as sizeOf counts it.
@@ -62,10 +63,22 @@ const compileWork = 20
 
 // Check validates a value against a schema. The error says where and why, without quoting the value. null is no value, and accepted.
 // Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a command line type both alike. Check also returns an error if the checks so far would take too long with this one.
-func (c *Checker) Check(s *Schema, value json.RawMessage) error { return c.CheckMasked(s, value, "") }
+func (c *Checker) Check(s *Schema, value json.RawMessage) error {
+	return c.CheckMasked(s, value, Mask{})
+}
 
-// CheckMasked is Check for a value in which strings that contain a mask stand for unknown values. It accepts what these may make valid.
-func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask string) error {
+// Mask says which strings of a value stand for unknown values. With the zero Mask, none does.
+type Mask struct {
+	Text   string // such a string
+	Inside bool   // also the strings that contain it
+}
+
+func (m Mask) hides(text string) bool {
+	return text == m.Text || m.Inside && strings.Contains(text, m.Text)
+}
+
+// CheckMasked is Check for a value with masks. It accepts what these may make valid.
+func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask Mask) error {
 	if c.work += s.size * (len(value) + compileWork); c.work > maxWork {
 		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
 	}

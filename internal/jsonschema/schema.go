@@ -204,7 +204,7 @@ func typesOf(v any) []string {
 }
 
 // check validates a value without a bound.
-func (s *Schema) check(value json.RawMessage, mask string) error {
+func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	if s.compiled == nil || len(value) == 0 || string(value) == "null" {
 		return nil
 	}
@@ -224,7 +224,7 @@ func (s *Schema) check(value json.RawMessage, mask string) error {
 		return errors.New("it does not match its schema")
 	}
 	at := leaf(invalid)
-	if mask != "" && bytes.Contains(value, []byte(mask)) {
+	if mask.Text != "" && bytes.Contains(value, []byte(mask.Text)) {
 		if at = certainLeaf(invalid, v, mask); at == nil {
 			return nil
 		}
@@ -261,9 +261,9 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 }
 
 // certainLeaf is leaf for the errors of a value that do not depend on its masked strings. It returns nil if there is none.
-func certainLeaf(e *jsonschema.ValidationError, value any, mask string) (first *jsonschema.ValidationError) {
+func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *jsonschema.ValidationError) {
 	at := valueAt(value, e.InstanceLocation)
-	if text, ok := at.(string); ok && strings.Contains(text, mask) {
+	if text, ok := at.(string); ok && mask.hides(text) {
 		return nil
 	}
 	alternatives := false
@@ -271,7 +271,7 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask string) (first *
 	case *kind.AnyOf, *kind.OneOf:
 		alternatives = true
 	case *kind.UniqueItems, *kind.Const, *kind.Enum, *kind.Not, *kind.Contains, *kind.MinContains, *kind.MaxContains:
-		if strings.Contains(fmt.Sprint(at), mask) {
+		if strings.Contains(fmt.Sprint(at), mask.Text) {
 			return nil
 		}
 	}

@@ -44,7 +44,7 @@ func TestCheck(t *testing.T) {
 			continue
 		}
 		got := ""
-		if err := s.check(json.RawMessage(c.value), ""); err != nil {
+		if err := s.check(json.RawMessage(c.value), Mask{}); err != nil {
 			got = err.Error()
 		}
 		if got != c.want || strings.Contains(got, "s3cret") {
@@ -85,7 +85,7 @@ func FuzzCheck(f *testing.F) {
 			}
 			return
 		}
-		if err := s.check(value, ""); err != nil && err.Error() == "" {
+		if err := s.check(value, Mask{}); err != nil && err.Error() == "" {
 			t.Error("a refusal without a message")
 		}
 	})

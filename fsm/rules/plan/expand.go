@@ -300,7 +300,7 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 	var checker jsonschema.Checker
 	for _, p := range app.Document.Parameters {
 		if s, value := c.schemas[p.Key], vars[p.Key]; s != nil {
-			if err := checker.CheckMasked(s, value, model.MaskText); err != nil {
+			if err := checker.CheckMasked(s, value, c.maskOf(p.Key, vars)); err != nil {
 				return nil, &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("the value does not match the schema: %w", err)}
 			}
 		}
@@ -326,6 +326,18 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 		value, _, err := t.Evaluate(ctx, data)
 		return value, err
 	})
+}
+
+// maskOf returns what stands for secrets in the value of a parameter. Only a default that reads one has it inside a longer string; in a
+// setting, that is ordinary text and must match the schema.
+func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
+	mask := jsonschema.Mask{Text: model.MaskText}
+	if uses, ok := c.defaults[key]; ok {
+		for name, value := range vars {
+			mask.Inside = mask.Inside || name != key && uses.Reads(name) && strings.Contains(string(value), mask.Text)
+		}
+	}
+	return mask
 }
 
 // checkCompatibility returns an error unless the list is empty or has the system. Version 9 stands for 9.4, too.
