@@ -47,8 +47,8 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	return doc.Settings
 }
 
-// plans installs an application on a host with settings, and fails the test unless all tasks can be sent.
-func plans(t *testing.T, app library.Application, settings map[string]json.RawMessage) {
+// debianHost returns a world with a host that has reported its facts, and the id of the host.
+func debianHost(t *testing.T) (*rulestest.World, string) {
 	t.Helper()
 	w := rulestest.New(t)
 	host := w.Enrol("a1", "h1")
@@ -56,6 +56,13 @@ func plans(t *testing.T, app library.Application, settings map[string]json.RawMe
 		h, _ := state.Get[model.HostRow](tx, host)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
 	})
+	return w, host
+}
+
+// plans installs an application on a host with settings, and fails the test unless all tasks can be sent.
+func plans(t *testing.T, app library.Application, settings map[string]json.RawMessage) {
+	t.Helper()
+	w, host := debianHost(t)
 	doc, err := app.Document()
 	w.Must(err)
 	w.App(string(model.ToJSON(doc)))

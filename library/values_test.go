@@ -6,9 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
-	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The settings exist before the installation, so no write has compared them with the schemas.
@@ -37,17 +35,10 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		{"redis", "redis_options", `{"appendonly": "yes"}`},
 		{"docker", "docker_users", `["a,b"]`},
 	} {
-		app, _ := get(t, c.app)
-		w := rulestest.New(t)
-		host := w.Enrol("a1", "h1")
-		w.Do(func(tx *state.Tx) error {
-			h, _ := state.Get[model.HostRow](tx, host)
-			return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
-		})
+		_, doc := get(t, c.app)
+		w, host := debianHost(t)
 		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting(c.key, c.value))
-		text, err := app.JSON()
-		w.Must(err)
-		w.App(string(text))
+		w.App(string(model.ToJSON(doc)))
 		if err := w.Try(w.Install(host, c.app)); err != nil && strings.Contains(err.Error(), c.key) {
 			continue
 		}

@@ -1,7 +1,6 @@
 optIn: true
 packages: [mariadb-server]
 settings:
-  mariadb_password: TEMPORARY
   mariadb_databases: [{name: my_shop}, {name: my-shop, collation: latin1_swedish_ci}]
   mariadb_passwords: {shop: "it's \\ $(a) \"secret\""}
   mariadb_users:
@@ -13,6 +12,7 @@ answers: |
   mariadb -h 127.0.0.1 -u shop my_shop -e 'create table if not exists orders select 42 as id'
   mariadb -u shop my-shop -e 'select 1' 2>&1 | grep 'Access denied'
   MYSQL_PWD=wrong mariadb -u shop -e 'select 1' 2>&1 | grep 'Access denied'
+  MYSQL_PWD= mariadb -h 127.0.0.1 -u report -e 'select 1' 2>&1 | grep 'Access denied'
   runuser -u nobody -- mariadb -e 'select 1'
   ss -Htln | grep 127.0.0.1:3306
 steps:

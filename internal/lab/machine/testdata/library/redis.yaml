@@ -6,7 +6,6 @@ prepare: |
   REDISCLI_AUTH=$(sed -n "s/^requirepass \"\(.*\)\"/\1/p" /etc/redis/redis.conf) exec redis-cli -e "$@"
   END
   chmod +x /usr/local/bin/ask
-settings: {redis_password: TEMPORARY}
 answers: |
   ask ping
   redis-cli ping | grep NOAUTH
