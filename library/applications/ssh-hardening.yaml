@@ -17,6 +17,7 @@
 # * sshd does not answer on its addresses afterwards.
 #
 # To move the port behind a [firewall](firewall.md), set `ssh_ports` to the old and the new port first, and then to the new one.
+# Uninstalling removes the server only if this application had installed it.
 format: 2
 name: ssh-hardening
 description: An OpenSSH server that accepts only keys, and refuses changes that would lock everybody out
@@ -188,6 +189,7 @@ resources:
     attributes:
       check: &count |
         file=/etc/ssh/sshd_config.d/00-muster.conf
+        [ -e $file ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
         effective=$(sshd -T)
         ignored=$(sshd -T -f $file | grep -iE "^($(awk '/^Match / { exit } /^[A-Za-z]/ { print $1 }' $file | paste -sd'|')) " |
           grep -v '^listenaddress ' | grep -vxF "$effective") || exit 0
@@ -201,6 +203,7 @@ resources:
     place: after-services
     attributes:
       check: &remains |
+        [ -e /etc/ssh/sshd_config.d/00-muster.conf ] && [ -d /run/sshd ] || exit 0 # uninstalled or stopped
         set -f
         value() { printf '%s\n' "$config" | sed -n "s/^$1 //p"; }
         # listed KEYWORD NAME...: a pattern of the keyword matches a name.
