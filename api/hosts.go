@@ -133,6 +133,11 @@ func contextEndpoints() map[string]endpoint {
 			switch from := o.Source; {
 			case from.Owner.ID != "" && !see(from.Owner, false):
 				o.Value = nil
+			case from.Owner.ID == "": // a default, which may be a template
+				ctx, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
+				e, err := plan.Explain(r, lookup.OwnerOf(ctx), o.Key, see)
+				o.Value = e.Value
+				return o, err
 			case !from.Secret:
 			case see(from.Owner, true):
 				c.showsSecret = true

@@ -190,7 +190,7 @@ func (c *call) sensorID(view *state.View, at scope, collection, name string) (st
 	if id, ok := plan.EntryID(view, at.host.ID, collection, name); ok {
 		return id, nil
 	}
-	if collection == "lines" || collection == "ini" { // any file could be read without a record in the audit log
+	if collection == "lines" || collection == "blocks" || collection == "ini" { // any file could be read without a record in the audit log
 		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead", collection, name)
 	}
 	return name, nil

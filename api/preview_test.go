@@ -81,3 +81,21 @@ func TestExpansionIsMaskedAndStaysInItsOrganization(t *testing.T) {
 		t.Errorf("a user of no organization gets %v", err)
 	}
 }
+
+func TestTemplatesInTypedFieldsAreReturnedAndDefaultsAreEvaluated(t *testing.T) {
+	s := newSite(t).seed()
+	const doc = `{"format": 2, "name": "x", "parameters": [{"key": "n", "value": 2}, {"key": "uid", "value": "${n * 500}"}],
+		"users": [{"name": "u", "uid": "${uid}", "groups": "${[]}", "drift": "${'report'}", "risky": {"timeout": "${uid}"}}],
+		"services": [{"name": "s", "enabled": "${n > 0}"}]}`
+	s.raw("POST", inAcme+"/applications/", doc)
+	s.raw("POST", web1+"/applications/", `{"application": "x"}`)
+	for path, want := range map[string]string{
+		inAcme + "/applications/x":                   `"uid":"${uid}"`,
+		web1 + "/applications/x/origin-settings/uid": `"value":1000`,
+		web1 + "/applications/x/explanations/":       `"key":"uid","value":1000`,
+	} {
+		if a := s.raw("GET", path, ""); a.status != 200 || !strings.Contains(a.body, want) {
+			t.Errorf("%s: %d %s", path, a.status, a.body)
+		}
+	}
+}

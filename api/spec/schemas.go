@@ -4,6 +4,7 @@ import (
 	"cmp"
 	_ "embed"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"strings"
 	"time"
@@ -108,6 +109,9 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	properties, required := jsonObject{}, []string{}
 	for _, f := range fieldsOf(t) {
 		properties[f.name] = s.property(f, input, preserves)
+		if _, isPart := t.FieldByName("When"); isPart && preserves || t == reflect.TypeFor[model.Risky]() {
+			properties[f.name] = orTemplate(properties[f.name].(jsonObject))
+		}
 		if !f.optional && !preserves || preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]() {
 			required = append(required, f.name)
 		}
@@ -122,6 +126,20 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	}
 	if out["required"] = required; !preserves {
 		out["additionalProperties"] = false
+	}
+	return out
+}
+
+// orTemplate returns the schema of a field that may be a template in an application of format 2.
+func orTemplate(schema jsonObject) jsonObject {
+	kind := fmt.Sprint(schema["type"])
+	if strings.Contains(kind, "string") && schema["enum"] == nil || schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil {
+		return schema
+	}
+	out := jsonObject{"anyOf": []any{schema, jsonObject{"type": "string", "pattern": `\$\{|<#`}}}
+	if doc, ok := schema["description"]; ok {
+		out["description"] = doc
+		delete(schema, "description")
 	}
 	return out
 }

@@ -28,11 +28,17 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 				t.Fatalf("%s lacks %s: %v", text, field, err)
 			}
 			delete(doc, "organization")
+			files, _ := doc["files"].([]any)
+			for _, f := range files { // the client uploads an empty content for an absent file, which ignores it
+				if f := f.(map[string]any); f["ensure"] == "absent" && f["content"] == "" {
+					delete(f, "content")
+				}
+			}
 			return without(doc)
 		}
 		want := shown("first")
 		c.play(once([][2]string{
-			{"applications|export|first|" + name + "|" + name, ""},
+			{"applications|export|first|" + name + "|" + name, "exporting " + name},
 			{"applications|import|second|" + name, ""},
 		}...))
 		if got := shown("second"); !reflect.DeepEqual(got, want) {

@@ -23,7 +23,7 @@ type Entry struct {
 	Attributes json.RawMessage `json:"attributes"` // as `muster application collection show` describes them; their strings are templates
 	Verbatim   bool            `json:"verbatim"`   // use the strings as they are, not as templates; default false
 	Place      Place           `json:"place"`      // `before-packages`, `before-files`, `before-services` or `after-services`; default by collection
-	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, ini, links, archives and git
+	Restart    *bool           `json:"restart"`    // restart the application's services when it changes; default true for lines, blocks, ini, links, archives and git
 	Handling
 	Declaration
 
@@ -103,13 +103,13 @@ func (e *Entry) Restarts() bool {
 	if e.Restart != nil {
 		return *e.Restart
 	}
-	return slices.Contains([]string{"lines", "ini", "links", "archives", "git"}, e.Collection)
+	return slices.Contains([]string{"lines", "blocks", "ini", "links", "archives", "git"}, e.Collection)
 }
 
 // EditedFile returns the path of the file of which the entry describes a part, or "".
 func (e *Entry) EditedFile() string {
 	switch e.Collection {
-	case "lines", "ini":
+	case "lines", "blocks", "ini":
 		return e.path()
 	case "hosts":
 		return cmp.Or(e.path(), "/etc/hosts")

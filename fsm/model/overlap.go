@@ -60,7 +60,9 @@ func (f *Footprint) add(e *Entry) {
 	present := text("ensure") != "absent"
 	switch e.Collection {
 	case "archives", "git":
-		if exclude, known := list("exclude"); present && known {
+		if file := text("file"); present && file != "" { // it leaves the rest of the directory alone
+			f.writes = append(f.writes, write{label: e.Label(), path: path.Join(text("path"), file)})
+		} else if exclude, known := list("exclude"); present && known {
 			f.holders = append(f.holders, holder{e, text("path") + "/", text("source"), exclude})
 		}
 	case "links":
@@ -70,7 +72,7 @@ func (f *Footprint) add(e *Entry) {
 		} else {
 			f.links[text("path")] = path.Join(path.Dir(text("path")), target)
 		}
-	case "lines", "ini":
+	case "lines", "blocks", "ini":
 		f.writes = append(f.writes, write{e.Label(), text("path"), given["create"] != true})
 	case "hosts":
 		aliases, known := list("aliases")

@@ -17,6 +17,8 @@ type Archive struct {
 	Path     string   `json:"path" id:"true"`                         // the directory that receives the members
 	Source   string   `json:"source,omitempty"`                       // a path on the machine, or an http or https URL; required unless absent
 	Checksum string   `json:"checksum,omitempty"`                     // sha256:HEX or sha512:HEX of the archive; required with a URL
+	File     string   `json:"file,omitempty"`                         // the source is not unpacked, but is the content of a file with this name in the directory
+	Mode     string   `json:"mode,omitempty"`                         // the octal mode of that file; 644 by default
 	Strip    int      `json:"strip,omitempty"`                        // how many leading directories are removed from the names of members
 	Owner    string   `json:"owner,omitempty"`                        // of the members; the owner of the directory unless stated
 	Group    string   `json:"group,omitempty"`                        // of the members; the owner's group unless stated
@@ -51,6 +53,8 @@ func Excludes(patterns []string, relative string) bool {
 	return false
 }
 
+var downloadMode = regexp.MustCompile(`^0?[0-7][0145]{2}$`)
+
 var archiveChecksum = regexp.MustCompile(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
 
 // Validate implements Attributes.
@@ -68,6 +72,10 @@ func (a *Archive) Validate(string) error {
 		return errors.New("path must not contain #")
 	case a.Checksum != "" && !archiveChecksum.MatchString(a.Checksum):
 		return errors.New("checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
+	case a.File != "" && (path.Base(a.File) != a.File || !fs.ValidPath(a.File) || a.File == "." || a.Strip != 0 || len(a.Exclude) > 0):
+		return errors.New("file must be a name without a directory, and goes with neither strip nor exclude")
+	case a.Mode != "" && (a.File == "" || !downloadMode.MatchString(a.Mode)):
+		return errors.New("mode needs file, and three octal digits that let only the owner write, such as 755")
 	case a.Strip < 0:
 		return errors.New("strip must not be negative")
 	case a.MaxSize < 0 || a.MaxSize > 1<<20:

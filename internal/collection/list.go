@@ -8,6 +8,7 @@ func List() []Definition {
 		firewall(),
 		links(),
 		lines(),
+		blocks(),
 		ini(),
 		hosts(),
 		sshKeys(),

@@ -78,6 +78,12 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 	case checksum != have.Checksum:
 		d.Add("checksum", checksum, have.Checksum)
 	}
+	if a.File != have.Stated.File {
+		d.Add("file", a.File, have.Stated.File)
+	}
+	if a.Mode != have.Stated.Mode {
+		d.Add("mode", a.Mode, have.Stated.Mode)
+	}
 	if a.Strip != have.Stated.Strip {
 		d.Add("strip", a.Strip, have.Stated.Strip)
 	}

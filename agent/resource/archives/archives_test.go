@@ -159,3 +159,23 @@ func FuzzScan(f *testing.F) {
 		}
 	})
 }
+
+func TestSourceThatIsNoArchiveBecomesOneFile(t *testing.T) {
+	d := start(t)
+	file := func(name, mode string) string {
+		return `{"path":"$D/opt/app","source":"$D/tool","file":"` + name + `","mode":"` + mode + `"}`
+	}
+	d.Sh("echo hi > tool; mkdir -p opt/app; echo mine > opt/app/run")
+	uninstall := d.Install(file("run", "755"))
+	d.Expect("cat opt/app/run; stat -c %a opt/app/run", "hi 755")
+	d.Sh("echo ho > opt/app/run")
+	d.Observes(file("run", "755"), `{"edits":["run (content)"]}`)
+	d.Apply(file("run", "700"))
+	d.Expect("cat opt/app/run; stat -c %a opt/app/run", "hi 700")
+	d.Apply(file("other", "700"))
+	d.Expect("cat opt/app/other opt/app/run", "hi mine")
+	d.Refuses(file("../run", "755"), "without a directory")
+	d.Refuses(file("run", "777"), "only the owner write")
+	uninstall(resource.Removed)
+	d.Expect("ls opt/app", "run")
+}

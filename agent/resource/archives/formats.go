@@ -5,6 +5,7 @@ import (
 	"archive/zip"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/bzip2"
 	"compress/gzip"
 	"context"
@@ -15,11 +16,13 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection"
 )
 
 const (
@@ -51,12 +54,15 @@ func (b *bounded) Read(p []byte) (int, error) {
 }
 
 // walk visits the entries of an archive, whose format it tells by the first bytes. limit bounds the bytes of a decompressed tar.
-func (c *Collection) walk(ctx context.Context, file string, limit int64, visit visitor) error {
+func (c *Collection) walk(ctx context.Context, file string, a collection.Archive, limit int64, visit visitor) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	if a.File != "" {
+		return walkFile(f, a, visit)
+	}
 	in := bufio.NewReader(f)
 	magic, err := in.Peek(6)
 	if err != nil {
@@ -86,6 +92,16 @@ func (c *Collection) walk(ctx context.Context, file string, limit int64, visit v
 		return c.stream(ctx, sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
 	}
 	return untar(in)
+}
+
+// walkFile visits a source that is no archive as its only entry.
+func walkFile(f *os.File, a collection.Archive, visit visitor) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	mode, _ := strconv.ParseInt(cmp.Or(a.Mode, "644"), 8, 64) // it is valid
+	return visit(&tar.Header{Typeflag: tar.TypeReg, Name: a.File, Mode: mode, Size: info.Size(), ModTime: info.ModTime()}, f)
 }
 
 func walkTar(in io.Reader, visit visitor) error {

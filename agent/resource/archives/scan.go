@@ -40,7 +40,7 @@ type scanner struct {
 // scan returns the members by their paths on the machine, with the directories between them and the destination.
 func (c *Collection) scan(ctx context.Context, file string, a collection.Archive, limit int64) (map[string]*member, error) {
 	s := &scanner{Archive: a, left: limit, files: map[string]*member{}, members: map[string]*member{}}
-	err := c.walk(ctx, file, limit, func(h *tar.Header, content io.Reader) error {
+	err := c.walk(ctx, file, a, limit, func(h *tar.Header, content io.Reader) error {
 		if err := s.visit(h, &bounded{ctx, content, h.Size}); err != nil {
 			return fmt.Errorf("member %.200q: %w", h.Name, err)
 		}

@@ -121,7 +121,7 @@ func (ch *change) makeDirectory(name string, m *member) error {
 
 func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error {
 	entry := 0
-	err := ch.walk(ctx, ch.store.path(ch.checksum), maxSize(ch.want), func(_ *tar.Header, content io.Reader) error {
+	err := ch.walk(ctx, ch.store.path(ch.checksum), ch.want, maxSize(ch.want), func(_ *tar.Header, content io.Reader) error {
 		entry++
 		names := files[entry]
 		if len(names) == 0 {

@@ -1,4 +1,4 @@
-// Package entries has the collections whose resources are entries in a file that others edit too: lines, ini, hosts and sshkeys.
+// Package entries has the collections whose resources are entries in a file that others edit too: lines, blocks, ini, hosts and sshkeys.
 package entries
 
 import (
@@ -19,6 +19,7 @@ func New(e *textfile.Editor) []resource.Collection {
 	keys := sshKeys{e}
 	return []resource.Collection{
 		textfile.New(e, lines{e}, textfile.Options{Name: "lines", Access: true}),
+		textfile.New(e, blocks{e}, textfile.Options{Name: "blocks", Access: true}),
 		textfile.New(e, ini{e}, textfile.Options{Name: "ini", Access: true}),
 		textfile.New(e, hosts{e}, textfile.Options{Name: "hosts"}),
 		keyCollection{textfile.New(e, keys, textfile.Options{Name: "sshkeys", Triggers: keys.triggers}), keys},

@@ -65,6 +65,10 @@ func (r rig) expect(t *testing.T, content string) {
 
 type edit struct{ name, collection, want, before, after string }
 
+func block(name, content string) string {
+	return fmt.Sprintf("# BEGIN muster %q\n%s# END muster %[1]q\n", name, content)
+}
+
 func edits() []edit {
 	const key, db = `{"path":"/f","section":"s","key":"k","value":"2"}`, `{"name":"db","addresses":["10.0.0.2"]}`
 	return []edit{
@@ -75,6 +79,11 @@ func edits() []edit {
 		{"after", "lines", `{"path":"/f","after":"^a","line":"x"}`, "a\na\nb\n", "a\na\nx\nb\n"},
 		{"before", "lines", `{"path":"/f","before":"^a","line":"x"}`, "\ufeffa\na\n", "\ufeffx\na\na\n"},
 		{"absent lines", "lines", `{"path":"/f","match":"^x","ensure":"absent"}`, "a\nx1\nb\nx2", "a\nb\n"},
+		{"new block", "blocks", `{"path":"/f","content":"x\n\ny","comment":"<!-- %s -->","before":"^b"}`, "a\nb\n", "a\n<!-- BEGIN muster \"x\" -->\nx\n\ny\n<!-- END muster \"x\" -->\nb\n"},
+		{"changed block", "blocks", `{"path":"/f","content":"\nx\n"}`, "a\n" + block("x", "y\n\n") + "b\n", "a\n" + block("x", "\nx\n") + "b\n"},
+		{"repeated block", "blocks", `{"path":"/f","content":"x"}`, block("x", "x\n") + "a\n" + block("x", ""), block("x", "x\n") + "a\n"},
+		{"anchor in another block", "blocks", `{"path":"/f","after":"^a"}`, block("o", "a\n") + "b\n", block("o", "a\n") + block("x", "") + "b\n"},
+		{"absent block", "blocks", `{"path":"/f","ensure":"absent"}`, "a\n" + block("x", "\nx\n") + block("xx", ""), "a\n" + block("xx", "")},
 		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=1\n", "k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\nk=2\n"},
 		{"new key", "ini", key, "\ufeff[s]\nkk = 1\n\n; t\n[t]\n", "\ufeff[s]\nkk = 1\nk = 2\n\n; t\n[t]\n"},
 		{"new section", "ini", key, "a=1", "a=1\n[s]\nk=2\n"},
@@ -279,4 +288,16 @@ func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
 	if events < 3 {
 		t.Errorf("%d events: the new target is not watched", events)
 	}
+}
+
+func TestBlockWithOneMarkerIsRefusedAndLosesNoOtherLine(t *testing.T) {
+	const want = `{"path":"/f","content":"x"}`
+	r := newRig(t, "a\n")
+	installed := r.Install(t, "blocks", "x", want)
+	r.write(t, "a\n# BEGIN muster \"x\"\nx\nb\n")
+	if _, err := resource.Apply(t.Context(), r.Get("blocks"), "/f#x", []byte(want)); !errors.Is(err, errAmbiguous) {
+		t.Errorf("got %v", err)
+	}
+	installed.Release(t)
+	r.expect(t, "a\nx\nb\n")
 }

@@ -120,7 +120,10 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.RawMessage {
 	switch {
 	case row == nil && app != nil:
-		if p := model.ParameterFor(app, r.key); p != nil {
+		p := model.ParameterFor(app, r.key)
+		if a, ok := app.(*model.ApplicationRow); p != nil && ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
+			r.q.warn("on some hosts the setting has a default that is a template, and counts as not set: select by what that reads")
+		} else if p != nil {
 			return p.Value
 		}
 	case row == nil || !r.visible(row):

@@ -51,7 +51,7 @@ func pathOf(t *model.Task) string {
 	if !path.IsAbs(t.Resource) {
 		return ""
 	}
-	if slices.Contains([]string{"lines", "ini", "archives"}, t.Collection) {
+	if slices.Contains([]string{"lines", "blocks", "ini", "archives"}, t.Collection) {
 		name, _, _ := strings.Cut(t.Resource, "#")
 		return name
 	}
@@ -61,7 +61,7 @@ func pathOf(t *model.Task) string {
 // shareOf returns the same text for resources that may describe the same lines or exclude each other, or "".
 func shareOf(t *model.Task) string {
 	switch t.Collection {
-	case "lines", "ini":
+	case "lines", "blocks", "ini":
 		return pathOf(t)
 	case "sshkeys":
 		user, _, _ := strings.Cut(t.Resource, "#")

@@ -20,6 +20,7 @@ type sampleEntry struct{ attributes, drift string }
 func sampleEntries() map[string]sampleEntry {
 	return map[string]sampleEntry{
 		"archives":     {`{"path": "/srv/cache/site", "source": "/opt/site.tar"}`, "rm /srv/cache/site/page"},
+		"blocks":       {`{"path": "/etc/shop.rules", "content": "allow ${port}\n\ndeny all"}`, "sed -i s/deny/allow/ /etc/shop.rules"},
 		"certificates": {"", "rm /usr/local/share/ca-certificates/*sample*"},
 		"commands":     {`{"check": "test -e /run/made", "run": "touch /run/made", "interval": 1}`, "rm /run/made"},
 		"cron":         {`{"schedule": "@yearly", "command": "echo ${token}", "user": "deploy"}`, "sed -i 's/echo/printf/' /etc/cron.d/*muster*"},

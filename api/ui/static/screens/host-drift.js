@@ -29,7 +29,7 @@ function describe(resource, errors) {
     found,
     notApplied,
     key: `${resource.id ?? "other"}${notApplied ? " not applied" : ""}`,
-    title: (path && ["ini", "lines"].includes(parts.type) ? `${path}: ${parts.name}` : path) || parts.name || "Other resources",
+    title: (path && ["ini", "lines", "blocks"].includes(parts.type) ? `${path}: ${parts.name}` : path) || parts.name || "Other resources",
     short: found?.differences?.join(", ") || resource.message,
   };
 }

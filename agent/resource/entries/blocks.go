@@ -1,0 +1,128 @@
+package entries
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/textfile"
+	"github.com/muster-hq/muster/internal/collection"
+)
+
+type blocks struct{ editor *textfile.Editor }
+
+// findBlock returns the indexes of the lines of a block. Of markers that are no pair it returns only these, also as unpaired: nobody
+// knows which lines belong to them.
+func findBlock(lines []string, name string) (indexes, unpaired []int) {
+	begin := -1
+	for i, line := range lines {
+		switch found, begins := collection.ParseMarker(line); {
+		case found == "":
+		case found == name && !begins && begin >= 0:
+			for ; begin <= i; begin++ {
+				indexes = append(indexes, begin)
+			}
+			begin = -1
+		default:
+			if begin >= 0 {
+				indexes, unpaired, begin = append(indexes, begin), append(unpaired, begin), -1
+			}
+			if found == name && begins {
+				begin = i
+			} else if found == name {
+				indexes, unpaired = append(indexes, i), append(unpaired, i)
+			}
+		}
+	}
+	if begin >= 0 {
+		indexes, unpaired = append(indexes, begin), append(unpaired, begin)
+	}
+	return indexes, unpaired
+}
+
+// placeBlock returns where a block is, or where a new one goes, which is never inside another.
+func placeBlock(lines []string, name string, a *collection.Block) int {
+	if own, _ := findBlock(lines, name); len(own) > 0 {
+		return own[0]
+	}
+	at := placeLine(lines, &collection.Line{After: a.After, Before: a.Before})
+	for i := at; i < len(lines); i++ {
+		if other, begins := collection.ParseMarker(lines[i]); begins {
+			break
+		} else if other != "" && a.Before == "" {
+			return i + 1
+		} else if other != "" {
+			around, _ := findBlock(lines, other)
+			return around[0]
+		}
+	}
+	return at
+}
+
+func (k blocks) part(id string, a *collection.Block) (p textfile.Part, name string) {
+	file, name, _ := strings.Cut(id, "#")
+	return textfile.Part{
+		Path: file, Moves: true, Validate: validator(k.editor, a.Validator, strings.TrimSpace(a.Content)),
+		Select: func(lines []string) []int { indexes, _ := findBlock(lines, name); return indexes },
+		Place:  func(lines []string) (int, string) { return placeBlock(lines, name, a), "" },
+	}, name
+}
+
+func (k blocks) Parts(_ context.Context, id string, a *collection.Block) ([]textfile.Part, error) {
+	p, _ := k.part(id, a)
+	return []textfile.Part{p}, nil
+}
+
+// Read returns no text, which may be secret.
+func (k blocks) Read(_ context.Context, id string) (resource.State, error) {
+	p, _ := k.part(id, new(collection.Block))
+	found, err := k.editor.Lines(p)
+	return resource.State{"present": len(found) > 0}, err
+}
+
+func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resource.Diff, func() error, error) {
+	p, name := k.part(id, a)
+	all, err := k.editor.Lines(textfile.AllLines(p.Path))
+	if err != nil {
+		return resource.Diff{}, nil, err
+	}
+	indexes, unpaired := findBlock(all, name)
+	d, want := textfile.Presence(a.Ensure, len(indexes) > 0), a.Lines(name)
+	switch {
+	case a.Ensure == resource.Absent:
+		want = nil
+	case len(unpaired) > 0:
+		d = textfile.Ineffective(nameLines(p.Path, unpaired) + ": a marker is alone")
+	case len(indexes) > 0:
+		d = compareBlock(all[indexes[0]:indexes[len(indexes)-1]+1], want, a.Content)
+	}
+	return d, func() error {
+		if len(unpaired) > 0 {
+			return fmt.Errorf("%w: in %s a marker of the block is alone: add the other one, or remove it with the lines of the block",
+				errAmbiguous, nameLines(p.Path, unpaired))
+		}
+		if want != nil {
+			if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
+				return err
+			}
+		}
+		// An edit in place would drop empty lines, so all old lines go.
+		return k.editor.Edit(ctx, p, func(old []string) []string { return append(make([]string, len(old)), want...) })
+	}, nil
+}
+
+// compareBlock compares the lines from the first to the last marker of a block with the wanted ones.
+func compareBlock(found, want []string, content string) (d resource.Diff) {
+	inner := found[1 : len(found)-1]
+	switch {
+	case slices.ContainsFunc(inner, func(line string) bool { name, _ := collection.ParseMarker(line); return name != "" }):
+		return textfile.Ineffective("the file has the block more than once")
+	case found[0] != want[0] || found[len(found)-1] != want[len(want)-1]:
+		return textfile.Ineffective("its markers are other comments")
+	case !slices.Equal(found, want):
+		d.Add("content", content, textfile.Clip(strings.Join(append(slices.Clone(inner), ""), "\n")))
+	}
+	return d
+}
