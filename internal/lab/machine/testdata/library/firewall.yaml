@@ -1,4 +1,3 @@
-optIn: true
 packages: [openssh-server, netcat-openbsd, iputils-ping]
 # The namespace "outside" is another machine, with two addresses. The table "foreign" stands for that of Docker.
 prepare: |
