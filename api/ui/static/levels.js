@@ -1,5 +1,6 @@
 // The levels that own settings.
 import { apiPath, withQuery } from "./api.js";
+import { term } from "./query.js";
 import { hostURL, orgURL } from "./router.js";
 import { may } from "./session.js";
 
@@ -13,6 +14,9 @@ import { may } from "./session.js";
  * @property {Record<string, string>} flags name it on the command line
  * @property {boolean} writable
  */
+
+/** Returns the URL of a role in the list of roles. */
+export const roleURL = (org, name) => withQuery(orgURL(org, "roles"), { q: term("role", name) });
 
 /** Returns the level at a path below an organization, given as names. @returns {Level} */
 export function levelAt(org, ...parts) {

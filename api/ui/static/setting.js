@@ -1,4 +1,5 @@
 // Translates between a setting and the value of its form.
+import { isTemplate } from "./format2.js";
 import { formOf, hasSecrets, isSecret, MASK, textField, toText, typeOf } from "./schema.js";
 
 const FORMATS = {
@@ -8,9 +9,9 @@ const FORMATS = {
   JSON: {},
 };
 
-/** Returns the form's value for a setting. A new one begins with the `inherited` value, unless that is masked. */
+/** Returns the form's value for a setting. A new one begins with the `inherited` value, unless that is masked or computed. */
 export function toForm(setting, schema, inherited) {
-  const value = setting ? setting.value : toText(inherited).includes(MASK) ? undefined : inherited;
+  const value = setting ? setting.value : toText(inherited).includes(MASK) || isTemplate(toText(inherited)) ? undefined : inherited;
   return {
     value,
     source: setting?.link ? "Link" : setting?.property ? "Property" : "Value",

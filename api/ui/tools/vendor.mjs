@@ -37,7 +37,7 @@ const bundles = {
     RFB.messages.clientEncodings = (socket, all) => clientEncodings(socket, all.filter((n) => !pictures.includes(n) && !allowsJPEG(n)));
     initLogging("none");
     export { RFB };`,
-  "static/vendor/yaml.js": `export { parse, stringify } from "yaml";`,
+  "static/vendor/yaml.js": `export { parse, parseDocument, stringify } from "yaml";`,
   "static/vendor/diff3.js": `export { merge } from "node-diff3";`,
 };
 

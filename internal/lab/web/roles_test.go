@@ -28,9 +28,15 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	if text := m.read("web5"); !strings.Contains(text, "listen 8080;") {
 		t.Errorf("the file is %s", text)
 	}
+	p.Visit("{O}/hosts/Production/web5/applications")
+	p.See("Roles front", "From role front")
+	p.Screenshot("role-host")
 	p.Visit("{O}/hosts/Production/web5/settings?of=applications:web&key=port")
-	p.See("Role front")
+	p.See("Role front", "set on role front")
 	waitText(p, ".levels .effective", "8080")
+	m.Do("POST", "{O}/roles/", `{"name": "all", "q": "*", "settings": [{"key": "zone", "value": "UTC"}]}`)
+	p.See("port 80 8080 front", "zone UTC all")
+	p.Screenshot("role-setting")
 
 	m.Do("PUT", "{O}/environments/Production/hosts/web5", `{"labels": {}}`)
 	poll.Until(t, "the removal of the file", func() bool { _, err := os.Stat(m.file("web5")); return os.IsNotExist(err) })

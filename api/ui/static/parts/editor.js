@@ -52,20 +52,19 @@ function typeOver(event, view) {
   return true;
 }
 
-function diagnostics(doc, error) {
-  const number = Number(error?.match(/line (\d+)/)?.[1]);
+function diagnostics(doc, error, number = Number(error?.match(/line (\d+)/)?.[1])) {
   if (!number) return [];
   const { from, to } = doc.line(Math.min(number, doc.lines));
   return [{ from, to, severity: "error", message: error }];
 }
 
 /**
- * Edits a text; without `onChange` it only shows it. An `error` that names a line marks that line.
+ * Edits a text; without `onChange` it only shows it. An `error` that names a line marks that line, unless `line` gives another or 0.
  * With `original` it marks the differences from that text.
  * CodeMirror runs in a shadow root, because only there it needs no style element, which the policy forbids.
- * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string, original?: string}} props
+ * @param {{value: string, label: string, onChange?: (text: string) => void, path?: string, error?: string, line?: number, original?: string}} props
  */
-export function Editor({ value, label, onChange, path = "", error, original }) {
+export function Editor({ value, label, onChange, path = "", error, line, original }) {
   const [cm, setLibrary] = useState(null);
   const element = useRef(null);
   const view = useRef(null);
@@ -107,8 +106,8 @@ export function Editor({ value, label, onChange, path = "", error, original }) {
 
   useLayoutEffect(() => {
     const state = view.current?.state;
-    if (state) view.current.dispatch(cm.setDiagnostics(state, diagnostics(state.doc, error)));
-  }, [cm, error]);
+    if (state) view.current.dispatch(cm.setDiagnostics(state, diagnostics(state.doc, error || undefined, line)));
+  }, [cm, error, line]);
 
   return html`<div class="editor" ref=${element}></div>`;
 }

@@ -1,5 +1,6 @@
 // The entries of an application's list "resources", with forms that are made from the schemas of their collections.
 import { html } from "../vendor/preact.js";
+import { conditionColumn } from "../format2.js";
 import { formOf, propertyOf, textField, toText } from "../schema.js";
 import { command, sentence } from "../text.js";
 import { itemActions } from "./application-items.js";
@@ -8,6 +9,8 @@ import { handlingFields } from "./handling.js";
 import { Card } from "./page.js";
 import { Table } from "./table.js";
 import { confirmWrite } from "./write.js";
+
+const TEXTS = ["content", "run", "check", "undo"]; // attributes of several lines
 
 const isTemplate = (value) => typeof value === "string" && /^[$<]|\$\{/.test(value);
 
@@ -27,7 +30,7 @@ function fieldOf(schema, values) {
       ),
     ];
     field.properties = Object.fromEntries(Object.entries(schema.properties).map(part));
-    if (field.properties.content) field.properties.content.multiline = true;
+    for (const key of TEXTS) if (field.properties[key]?.type === "string") field.properties[key].multiline = true;
   }
   return field;
 }
@@ -104,6 +107,7 @@ export function Entries({ definition, collections }) {
     { title: "Name", value: (entry) => entry.name, class: "truncate", width: "22%" },
     { title: "Collection", value: (entry) => entry.collection, class: "truncate", width: "14%" },
     { title: "Attributes", value: summary, class: "mono truncate" },
+    conditionColumn(doc.resources),
     { title: "Handling", value: (entry) => [entry.drift, entry.risky && "risky"].filter(Boolean).join(", "), width: "14%" },
     writable && menuColumn(menu),
   ];

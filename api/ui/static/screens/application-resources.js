@@ -1,6 +1,7 @@
 // The tab Resources: what an application puts on a machine besides its files.
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
+import { conditionColumn } from "../format2.js";
 import { useData } from "../live.js";
 import { formOf, textField, toText } from "../schema.js";
 import { command, sentence } from "../text.js";
@@ -61,13 +62,14 @@ const KINDS = [
 ];
 
 function cellText(field, value = null) {
-  if (field.enum) return field.enumNames[field.enum.indexOf(value)];
+  if (field.enum) return field.enumNames[field.enum.indexOf(value)] ?? toText(value);
   return value === -1 ? "" : [value].flat().map(toText); // -1 is an id that the machine chooses
 }
 
 function Resources({ definition, kind }) {
   const { doc, path, flags, writable } = definition;
   const { edit, menu } = itemActions(definition, kind.list, kind.noun, formOf({ ...kind.fields, ...handlingFields }));
+  const rows = doc[kind.list];
   const shown = Object.entries(kind.fields).filter(([, field]) => !field.advanced);
   const columns = shown.map(([key, field]) => ({
     title: field.pretty,
@@ -84,8 +86,8 @@ function Resources({ definition, kind }) {
   const actions = menuColumn((row) => [kind.list === "trees" && { label: "Upload archive", run: () => uploadTree(row) }, ...menu(row)]);
   const add = writable && html`<button class="btn s" onClick=${() => edit()}>Add ${kind.noun}</button>`;
   return html`
-    <${Card} title=${sentence(kind.list)} note=${doc[kind.list].length} actions=${add}>
-      <${Table} label=${kind.list} rows=${doc[kind.list]} columns=${[...columns, writable && actions]} />
+    <${Card} title=${sentence(kind.list)} note=${rows.length} actions=${add}>
+      <${Table} label=${kind.list} rows=${rows} rowKey=${(row) => rows.indexOf(row)} columns=${[...columns, conditionColumn(rows), writable && actions]} />
     <//>
   `;
 }

@@ -8,7 +8,7 @@ const tabs = {
   parameters: "definition-parameters",
   handlers: "application-handlers",
   hosts: "definition-hosts",
-  definition: "definition-yaml",
+  definition: "application-document",
 };
 
 export default function Application({ org, app, tab }) {

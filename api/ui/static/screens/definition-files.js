@@ -1,9 +1,9 @@
 // The tab Files: the templates of a definition, an editor, and the result on a host.
-import { html, useEffect, useMemo, useState } from "../vendor/preact.js";
-import { apiPath, orgPath, send, withQuery } from "../api.js";
+import { html, useMemo } from "../vendor/preact.js";
+import { apiPath } from "../api.js";
 import { readDraft, useEdit } from "../draft.js";
+import { authored, conditionText, fromPartForm, isFormat2, partForm, written } from "../format2.js";
 import { useData } from "../live.js";
-import { term } from "../query.js";
 import { param, setParams, urlWith } from "../router.js";
 import { formOf, textField } from "../schema.js";
 import { command } from "../text.js";
@@ -13,9 +13,9 @@ import { ErrorMessage } from "../parts/error.js";
 import { handlingFields } from "../parts/handling.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
+import { ResultPane, useHostChoice, usePreview } from "../parts/preview.js";
 import { SaveText } from "../parts/text-edit.js";
 
-const typingMs = 300;
 const filePath = (path, file) => path + apiPath("files", file.name);
 
 function fileSchema(kind) {
@@ -36,59 +36,57 @@ function fileSchema(kind) {
   });
 }
 
-/** Sends null for the fields that are inherited again: the server keeps a field that is left out. */
-function withCleared(file, stored) {
-  const cleared = Object.keys(handlingFields).filter((key) => file[key] === undefined && stored?.[key] !== undefined);
+/** The fields of a file that only format 2 has, besides those of partForm. */
+const contentFields = {
+  verbatim: { type: "boolean", pretty: "Verbatim", advanced: true, description: "Write the content as it is, not as a template." },
+  keepContent: { type: "boolean", pretty: "Keep content", advanced: true, description: "Write the content only if the file is missing." },
+  validate: {
+    type: "array",
+    items: { type: "string" },
+    pretty: "Validate",
+    advanced: true,
+    description: "A program and its arguments, one per line. It must accept the new content, whose file is %s.",
+  },
+};
+
+function fileForm({ kind, doc }, file) {
+  const { properties } = fileSchema(kind);
+  const content = !file && { content: textField("Content", { multiline: true }) };
+  return partForm(doc, "files", { properties: { ...properties, ...(isFormat2(doc) && { ...content, ...contentFields }) } }, file);
+}
+
+/** Sends null for the fields that were emptied: the server keeps a field that is left out. */
+function withCleared(file, stored = {}) {
+  const cleared = Object.keys(authored(stored)).filter((key) => file[key] === undefined);
   return { ...file, ...Object.fromEntries(cleared.map((key) => [key, null])) };
 }
 
-function editFile({ kind, path, flags }, file) {
+function editFile(definition, file) {
+  const { path, flags } = definition;
   openEdit({
     title: file ? `Edit ${file.name}` : "Add file",
     path: file ? filePath(path, file) : `${path}/files/`,
     pick: file && ((doc) => ({ ...doc, version: undefined })),
-    schema: fileSchema(kind),
-    toRequest: (value, stored) => ({ body: withCleared(value, stored) }),
+    schema: fileForm(definition, file),
+    toRequest: (value, stored) => ({ body: withCleared(fromPartForm(value), stored) }),
     command: ({ name, path, owner, group, mode }) => command("file", file ? "update" : "create", name, { path, owner, group, mode }, flags),
     onDone: ({ name }) => setParams({ file: name }),
   });
 }
 
-/** Renders the text of a file for a host, once the user has stopped typing. */
-function usePreview({ kind, name, file, host, text }) {
-  const [result, setResult] = useState({ data: undefined, error: undefined });
-  useEffect(() => {
-    if (!host || text === undefined) return;
+/** Returns the request for the result of a text. In format 2 it is the application with only this file, which may have many instances. */
+function previewBody({ kind, name, doc }, file, template) {
+  if (!isFormat2(doc)) {
     const owner = kind === "application" ? { application: name } : { context: kind };
-    const body = { ...owner, template: text, delimiter: file.template?.delimiter ?? file.delimiter };
-    const request = { method: "POST", path: `${host.path}/_preview`, query: { obfuscate: true }, body };
-    const abort = new AbortController();
-    const render = () =>
-      send({ ...request, as: "text", signal: abort.signal }).then(
-        setResult,
-        (error) => abort.signal.aborted || setResult({ data: result.data, error }),
-      );
-    const timer = setTimeout(render, result.data === undefined && !result.error ? 0 : typingMs);
-    return () => {
-      clearTimeout(timer);
-      abort.abort();
-    };
-  }, [host?.path, text, file.version]);
-  return result;
+    return { ...owner, template, delimiter: file.template?.delimiter ?? file.delimiter };
+  }
+  return { document: written({ format: 2, name, parameters: doc.parameters, files: [{ ...file, content: template }] }) };
 }
 
-/** Returns the host of the preview, and the control that chooses it. Among many hosts the user types a name. */
-function useHostChoice({ org, kind, name }) {
-  const q = `${term(kind, name)} ${param("host") && JSON.stringify(param("host"))}`;
-  const { data } = useData(withQuery(orgPath(org, "hosts", ""), { q, sort: "name", limit: 20 }), { on: ["context"], keep: true });
-  const hosts = data?.items ?? [];
-  const host = hosts.find((other) => other.name === param("host")) ?? hosts[0];
-  const control = html`
-    <input class="in" list="preview-hosts" aria-label="Host of the result" placeholder="Find another host" value=${param("host")}
-      onInput=${(event) => setParams({ host: event.target.value })} />
-    <datalist id="preview-hosts">${hosts.map((other) => html`<option value=${other.name}>${other.environment}</option>`)}</datalist>
-  `;
-  return { host, control, none: data && !host && !param("host") };
+/** Returns the text of a preview. Each instance of a file with `each` follows its path. */
+function resultText(data, file) {
+  if (typeof data !== "object") return data ?? "";
+  return data.files.map(({ path, content = "" }) => (file.each ? `==> ${path} <==\n${content}` : content)).join("\n");
 }
 
 function fileActions(definition, file) {
@@ -115,27 +113,28 @@ function Syntax({ file, parameters }) {
 }
 
 function File({ definition, file }) {
-  const { kind, name, flags, writable } = definition;
+  const { kind, doc, flags, writable } = definition;
   const path = `${filePath(definition.path, file)}/content`;
   const source = useData(path, { as: "text", on: [kind] });
   const binary = /[\0\ufffd]/.test(source.data);
   const edit = useEdit(path, source.data);
   const text = binary ? undefined : edit.value;
   const request = useMemo(() => upload(path, text), [text]);
-  const { host, control, none } = useHostChoice(definition);
-  const preview = usePreview({ kind, name, file, host, text });
+  const absent = file.ensure === "absent";
+  const choice = useHostChoice(definition, isFormat2(doc));
+  const { host, none } = choice;
+  const preview = usePreview(host?.path, text !== undefined && !absent && previewBody(definition, file, text), file.version);
+  const without = (absent && "Hosts must not have this file. Uninstalling puts it back.") || (binary && "This file is no text. It is copied as it is; download or replace it in the menu.");
   const syntax = file.path || file.name;
-  const note = [file.path, [file.owner, file.group].filter(Boolean).join(":"), file.mode].filter(Boolean).join(" · ");
+  const owners = [file.owner, file.group].filter(Boolean).join(":");
+  const note = [file.path, owners, file.mode, conditionText(file), file.keepContent && "written only if missing"].filter(Boolean).join(" · ");
   const menu = html`<${Menu} class="btn quiet s" name="Actions for ${file.name}" items=${fileActions(definition, file)} />`;
   const result = html`
-    <div class="pane">
-      <div class="pane-head">
-        <span class="grow truncate">${host ? `Result on ${host.name}` : "No host matches"}</span>
-        ${control}
-      </div>
+    <${ResultPane} choice=${choice}>
       <${ErrorMessage} error=${preview.error?.message.replace(/^template: /, "")} />
-      <${Editor} label="Result" path=${syntax} value=${(host && preview.data) ?? ""} />
-    </div>
+      ${preview.data?.files?.length === 0 && html`<p class="notice">This host does not get the file.</p>`}
+      <${Editor} label="Result" path=${syntax} value=${resultText(preview.data, file)} />
+    <//>
   `;
   const panes = html`
     <div class="panes">
@@ -152,9 +151,9 @@ function File({ definition, file }) {
   return html`
     <${Card} class="workbench" title=${file.name} note=${note} actions=${menu}>
       <${ErrorMessage} error=${source.error} />
-      ${binary ? html`<${EmptyState} text="This file is no text. It is copied as it is; download or replace it in the menu." />` : panes}
+      ${without ? html`<${EmptyState} text=${without} />` : panes}
       ${writable && html`<${SaveText} edit=${edit} source=${source} request=${request} path=${syntax} command=${command("file", "upload", file.name, "PATH", flags)} />`}
-      ${writable && !binary && !edit.dirty && html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`}
+      ${writable && !without && !file.verbatim && !edit.dirty && html`<div class="save-text"><${Syntax} file=${file} parameters=${definition.doc.parameters} /></div>`}
     <//>
   `;
 }
@@ -171,10 +170,11 @@ export default function Files(definition) {
       <//>
     `;
   }
-  const folders = Map.groupBy(doc.files, (file) => file.path?.replace(/[^/]*$/, "") || "Templates");
+  const folders = Map.groupBy(doc.files, (file) => file.path?.replace(/[^/]*$/, "") || (file.path ? "Computed paths" : "Templates"));
   const link = (file) => html`
     <a href=${urlWith({ file: file.name })} aria-current=${file === selected || undefined} title=${file.path}>
       <span class="truncate">${file.name}</span>
+      ${file.ensure === "absent" && html`<span class="tag end">Absent</span>`}
       ${file !== selected && readDraft(`${filePath(path, file)}/content`) && html`<span class="tag on end">Draft</span>`}
     </a>
   `;

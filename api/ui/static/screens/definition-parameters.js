@@ -1,6 +1,7 @@
 // The tab Parameters: the settings that a definition declares, with a builder for their schemas.
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
+import { allowTemplates, isFormat2 } from "../format2.js";
 import { brief, describe, formOf, textField, typeOf } from "../schema.js";
 import { command } from "../text.js";
 import { menuColumn } from "../parts/definition.js";
@@ -53,7 +54,7 @@ export default function Parameters({ path, doc, flags, writable }) {
       path: pathOf(parameter),
       pick: parameter && (({ key, name, description, schema, value }) => ({ key, name, description, schema, value })),
       initial: { schema: { type: "string" } },
-      schema: parameterForm,
+      schema: (value) => (isFormat2(doc) ? allowTemplates(parameterForm(value), { value: parameter?.value }) : parameterForm(value)),
       toRequest: ({ key, name, description, schema, value }) => ({
         // A secret default is absent for those who may not see it, and stays.
         body: {

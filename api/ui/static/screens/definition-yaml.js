@@ -2,6 +2,7 @@
 import { html, useMemo } from "../vendor/preact.js";
 import { STRICT } from "../api.js";
 import { useEdit } from "../draft.js";
+import { authored } from "../format2.js";
 import { same, typeOf } from "../schema.js";
 import { command, sentence } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
@@ -11,10 +12,7 @@ import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { SaveText } from "../parts/text-edit.js";
 
-const SET_BY_SERVER = ["uuid", "version", "organization", "locked", "canPull", "canPush"];
 const COLLECTIONS = ["files", "parameters", "settings"]; // an update of the document ignores them
-
-const authored = (object) => Object.fromEntries(Object.entries(object).filter(([key]) => !SET_BY_SERVER.includes(key)));
 
 function shownOf(doc) {
   const shown = authored({ name: doc.name, description: doc.description, ...doc });
@@ -38,7 +36,7 @@ function bodyOf(edited, shown) {
 }
 
 /** Reports whether a text may hold a secret: a password, or a change of the settings or parameters. */
-function maySpill(text, shown) {
+export function maySpill(text, shown) {
   const kept = (key) => !shown[key] || text.includes(toYAML({ [key]: shown[key] }));
   return /password: (?!true|""|"\*{8}")/.test(text) || !kept("settings") || !kept("parameters");
 }

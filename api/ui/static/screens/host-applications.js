@@ -1,5 +1,7 @@
 import { html } from "../vendor/preact.js";
-import { orgPath } from "../api.js";
+import { apiPath, orgPath } from "../api.js";
+import { isFormat2 } from "../format2.js";
+import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
 import { orgURL } from "../router.js";
 import { may } from "../session.js";
@@ -7,23 +9,39 @@ import { command, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Menu } from "../parts/menu.js";
 import { Card, EmptyState } from "../parts/page.js";
+import { usePreview } from "../parts/preview.js";
 
 const resourceTypes = ["packages", "files", "trees", "directories", "services", "users", "groups", "repositories"];
 
-function Application({ org, name, hasMachine, act }) {
+/** Returns the resources of an application by their type. Those that must not exist come last. */
+function resourcesOf(app) {
+  const absent = resourceTypes.flatMap((type) => app[type] ?? []).filter(({ ensure }) => ensure === "absent");
+  const lists = resourceTypes.map((type) => [type, app[type]?.filter((resource) => !absent.includes(resource))]);
+  return [...lists, ...Map.groupBy(app.resources ?? [], (entry) => entry.collection), ["absent", absent]].filter(([, list]) => list?.length);
+}
+
+/** Returns the application as the host has it: in format 2, its expansion. */
+function useApplication(org, path, name, reads) {
+  const stored = useData(reads && orgPath(org, "applications", name), { on: ["application"] });
+  const expands = isFormat2(stored.data);
+  const values = useData(expands && path + apiPath("applications", name, "explanations", ""));
+  const expanded = usePreview(path, values.data && { application: name, expand: true }, `${stored.etag} ${values.etag}`);
+  return expands ? expanded : stored;
+}
+
+function Application({ org, path, name, roles, hasMachine, act }) {
   const reads = may("read", org);
-  const { data, error } = useData(reads && orgPath(org, "applications", name), { on: ["application"] });
+  const { data, error } = useApplication(org, path, name, reads);
   const handlers = data?.handlers?.filter((handler) => hasMachine && handler.name) ?? [];
   const runs = handlers.map((handler) => ({
     label: handler.name,
     run: () => act("handler", { application: name, handler: handler.name }),
   }));
+  const origins = roles.map((role) => html`<a class="tag on" href=${roleURL(org, role.name)}>From role ${role.name}</a>`);
   const actions = html`
     <${Menu} class="btn s" label="Run handler" items=${runs} />
     <button class="btn s" aria-label="Uninstall ${name}" onClick=${() => act("remove", { application: name })}>Uninstall</button>
   `;
-  const lists = resourceTypes.filter((type) => data?.[type]?.length).map((type) => [type, data[type]]);
-  lists.push(...Map.groupBy(data?.resources ?? [], (entry) => entry.collection));
   const resources = ([type, list]) => html`
     <div>
       <dt>${sentence(type)}</dt>
@@ -32,16 +50,18 @@ function Application({ org, name, hasMachine, act }) {
   `;
   const title = reads ? html`<a href=${orgURL(org, "applications", name)}>${name}</a>` : name;
   return html`
-    <${Card} title=${title} note=${data?.description} actions=${act && actions}>
+    <${Card} title=${title} note=${data?.description} actions=${html`${origins}${act && actions}`}>
       <${ErrorMessage} error=${error} />
       ${!reads && html`<p class="padded muted">Its definition belongs to the organization, which you may not read.</p>`}
-      ${data && html`<dl class="pairs">${lists.map(resources)}</dl>`}
+      ${data && html`<dl class="pairs">${resourcesOf(data).map(resources)}</dl>`}
     <//>
   `;
 }
 
 /** HostApplications shows what each application installs on a host. */
-export default function HostApplications({ org, env, host, doc, act }) {
+export default function HostApplications({ org, env, host, path, doc, act }) {
+  const roles = useData(doc.roles && may("read", org) && orgPath(org, "roles", ""), { on: ["role"] }).data?.items ?? [];
+  const giving = (name) => roles.filter((role) => doc.roles.includes(role.name) && role.applications.includes(name));
   if (!doc.applications?.length) {
     return html`
       <${Card}>
@@ -52,6 +72,6 @@ export default function HostApplications({ org, env, host, doc, act }) {
       <//>
     `;
   }
-  const card = (name) => html`<${Application} key=${name} org=${org} name=${name} hasMachine=${doc.state !== "DEFINED"} act=${act} />`;
+  const card = (name) => html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} />`;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -68,6 +68,7 @@ function Row({ section, explanation, selected }) {
       <td class=${final ? "final" : ""} data-level=${label}>
         <a class=${candidate.counts ? "effective" : "overridden"} href=${select(level)} tabindex="-1" title="${text} (${level.name})"
           aria-label="${text}, ${role}">${text}</a>
+        ${kind === "role" && section.roles.length > 1 && html`<span class="level-name truncate">${level.name}</span>`}
       </td>
     `;
   };

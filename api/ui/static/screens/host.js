@@ -1,6 +1,7 @@
 import { html, useLayoutEffect } from "../vendor/preact.js";
 import { hostPath } from "../api.js";
 import { fleetPath, hostStates, hostsURL, onHosts, useFleet } from "../fleet.js";
+import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
 import { term } from "../query.js";
@@ -80,7 +81,7 @@ function Actions({ org, doc, summary, act }) {
   `;
 }
 
-function Summary({ org, summary, enforcement }) {
+function Summary({ org, summary, roles = [], enforcement }) {
   const link = (type, name) => name && (may("read", org) ? html`<a href=${orgURL(org, type, name)}>${name}</a>` : name);
   const labels = Object.entries(summary.labels ?? {}).map(
     ([key, value]) => html`<a class="tag" href=${hostsURL(org, term(`label.${key}`, value))}>${key}: ${value}</a>`,
@@ -91,6 +92,7 @@ function Summary({ org, summary, enforcement }) {
     ["Address", summary.address && html`<code>${summary.address}</code>`],
     ["Operating system", sentence(summary.os)],
     ["Platform", link("platforms", summary.platform)],
+    roles.length > 0 && ["Roles", roles.map((name, i) => [i > 0 && ", ", may("read", org) ? html`<a href=${roleURL(org, name)}>${name}</a>` : name])],
     summary.applications?.length > 0 && [
       "Applications",
       summary.applications.map((name, i) => [i > 0 && ", ", link("applications", name)]),
@@ -164,7 +166,7 @@ export default function Host({ org, env, host, tab }) {
       ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} />`}
     <//>
     <${ErrorMessage} error=${error} />
-    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} enforcement=${enforcement} /><${Tabs} tabs=${tabs} current=${tab} />`}
+    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} roles=${doc?.roles} enforcement=${enforcement} /><${Tabs} tabs=${tabs} current=${tab} />`}
     ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} enforcement=${enforcement} tab=${tab} tabURL=${tabURL} />`}
     ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act }} />`}
   `;

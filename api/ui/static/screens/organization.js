@@ -3,7 +3,7 @@ import { orgPath } from "../api.js";
 import { useData } from "../live.js";
 import { textField } from "../schema.js";
 import { account, may } from "../session.js";
-import { command, count, sentence } from "../text.js";
+import { command, sentence } from "../text.js";
 import { button, Option, OrganizationPage } from "../parts/admin.js";
 import { deletion, download, editDocument, openDirectForm } from "../parts/admin-form.js";
 import { editDriftMode } from "../parts/drift-mode.js";
@@ -11,6 +11,7 @@ import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { editQuota, limits, usageOf } from "../parts/quota.js";
 import { Time } from "../parts/time.js";
+import { wavesFields, wavesText } from "../parts/waves.js";
 import { confirmWrite } from "../parts/write.js";
 import { importOrganization } from "./organizations.js";
 
@@ -20,8 +21,7 @@ function edit(org) {
     path: orgPath(org),
     fields: {
       description: textField("Description"),
-      batch: textField("Batch", { description: "How many hosts a rollout reaches at a time: 5 or 10%. Empty for all at once." }),
-      maxFailures: { type: "integer", minimum: 0, pretty: "Stop after failures" },
+      ...wavesFields("Empty for all at once."),
     },
     toForm: ({ description, waves }) => ({ description, ...waves }),
     toDocument: ({ description, ...waves }) => ({ description, waves }),
@@ -80,11 +80,6 @@ function Data({ org }) {
   `;
 }
 
-function rolloutText(waves) {
-  const batches = waves?.batch ? `In batches of ${waves.batch}` : "All hosts at once";
-  return waves?.maxFailures ? `${batches}, until ${count(waves.maxFailures, "failure")}` : batches;
-}
-
 /** Organization shows the defaults, the quota and the data of an organization. */
 export default function Organization({ org }) {
   const { data: doc, error } = useData(orgPath(org), { on: ["organization"] });
@@ -96,7 +91,7 @@ export default function Organization({ org }) {
     <div class="stack">
       <${Card} title=${org} actions=${button(manages && { label: "Edit organization", run: () => edit(org) }, "s")}>
         <${Option} title="Description">${doc && (doc.description || "None")}<//>
-        <${Option} title="Rollout by default">${doc && rolloutText(doc.waves)}<//>
+        <${Option} title="Rollout by default">${doc && wavesText(doc.waves)}<//>
         <${Option} title="On drift" action=${manages && { label: "Drift mode", run: () => editDriftMode(org, orgPath(org), { org }) }}>
           ${doc && sentence(doc.drift ?? "report")}
         <//>

@@ -16,6 +16,7 @@ import { addNamed, namedActions } from "../parts/named.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
 import { onSettings } from "../parts/setting-origin.js";
 import { Table } from "../parts/table.js";
+import { wavesFields, wavesText } from "../parts/waves.js";
 
 const maxOverrides = 200;
 const screenOf = (org, kind) => (name) => withQuery(orgURL(org, "settings"), { [kind === "environment" ? "env" : "group"]: name });
@@ -84,6 +85,17 @@ function editMembers(org, { name, path }) {
   });
 }
 
+function editWaves(org, { name, path }) {
+  openEdit({
+    title: `Waves of ${name}`,
+    path,
+    schema: formOf(wavesFields("Leave both fields empty for the default of the organization.")),
+    pick: ({ waves = {} }) => waves,
+    toRequest: (waves) => ({ body: { waves } }),
+    command: command("environment", "edit", name, { org }),
+  });
+}
+
 function Levels({ org, level, environments, roles, groups }) {
   const link = (other) => html`
     <a href=${other.url} aria-current=${other.path === level?.path ? "page" : undefined}><span class="truncate">${other.name}</span></a>
@@ -124,7 +136,7 @@ export default function Settings({ org }) {
     return html`<${Page} title="Settings" />${all.data && html`<${EmptyState} text="Open a host to see its settings." />`}`;
   }
   const { kind, name } = level;
-  const hosts = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name)?.hosts;
+  const { hosts, waves } = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name) ?? {};
   const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
   const actions = namedActions({
     org,
@@ -134,9 +146,11 @@ export default function Settings({ org }) {
     urlOf: screenOf(org, kind),
     clones: kind === "environment" && may("operate", org),
   });
+  if (kind === "environment") actions.splice(1, 0, { label: "Waves", run: () => editWaves(org, level), refused: "" });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
+    ${waves && html`<span class="tag" title="How a write reaches the hosts of this environment">${wavesText(waves)}</span>`}
     ${kind === "role" && html`<a class="link" href=${hostsURL(org, term(kind, name))}>Its hosts</a>`}
   `;
   return html`

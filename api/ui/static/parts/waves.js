@@ -1,0 +1,15 @@
+// The waves in which writes reach the hosts of an organization or an environment by default.
+import { textField } from "../schema.js";
+import { count } from "../text.js";
+
+/** Returns the fields of a form. `empty` says what happens without a batch. */
+export const wavesFields = (empty) => ({
+  batch: textField("Batch", { description: `How many hosts a rollout reaches at a time: 5 or 10%. ${empty}` }),
+  maxFailures: { type: "integer", minimum: 0, pretty: "Stop after failures" },
+});
+
+/** Describes waves for people. */
+export function wavesText(waves) {
+  const batches = waves?.batch && waves.batch !== "all" ? `In batches of ${waves.batch}` : "All hosts at once";
+  return waves?.maxFailures ? `${batches}, until ${count(waves.maxFailures, "failure")}` : batches;
+}
