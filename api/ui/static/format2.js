@@ -36,7 +36,9 @@ export function written(doc) {
  */
 export function placeOf(message, doc) {
   const indexed = message.match(/\b[a-z]+\[\d+\](\.\w+|\[\d+\])*(?=:)/)?.[0].match(/\w+/g);
-  if (LISTS.includes(indexed?.[0])) return indexed.map((step) => (/^\d+$/.test(step) ? Number(step) : step));
+  const unknown = message.match(/no field "([^"]*)"/)?.slice(1) ?? [];
+  if (LISTS.includes(indexed?.[0])) return [...indexed.map((step) => (/^\d+$/.test(step) ? Number(step) : step)), ...unknown];
+  if (unknown.length > 0) return unknown;
   const text = message.replaceAll('"', "").replace(/^application [^:]*: /, "");
   for (const list of LISTS.filter((key) => Array.isArray(doc[key]))) {
     const noun = list === "resources" ? "[a-zA-Z. ]+" : list.replace(/ies$/, "y").replace(/s$/, "");

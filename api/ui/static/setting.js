@@ -9,12 +9,18 @@ const FORMATS = {
   JSON: {},
 };
 
+const LENGTH = { type: "integer", pretty: "Length", default: 32, minimum: 8, maximum: 256, description: "Random letters and digits." };
+
+/** Reports whether Muster supplies the value of a form. */
+const isSupplied = (form) => ["Generated secret", "List of hosts"].includes(form.source);
+
 /** Returns the form's value for a setting. A new one begins with the `inherited` value, unless that is masked or computed. */
 export function toForm(setting, schema, inherited) {
   const value = setting ? setting.value : toText(inherited).includes(MASK) || isTemplate(toText(inherited)) ? undefined : inherited;
   return {
     value,
-    source: setting?.link ? "Link" : setting?.property ? "Property" : "Value",
+    source: (setting?.link && "Link") || (setting?.property && "Property") || (setting?.hosts && "List of hosts") || "Value",
+    hosts: setting?.hosts,
     link: setting?.link,
     property: setting?.property,
     format: { string: "Text", number: "Number" }[typeOf(value ?? "")] ?? "JSON",
@@ -31,28 +37,36 @@ export function formSchema(form, schema, keys) {
   const value = { ...schema, ...(!typed && FORMATS[form.format]), code: true, advanced: false, secret };
   const required = (pretty, description) => textField(pretty, { required: true, code: true, description });
   const option = (pretty, more) => ({ pretty, advanced: true, ...more });
+  const source = option("Source", { enum: ["Value", "Generated secret", "List of hosts", "Link", "Property"], advanced: !withKey });
+  const hasValue = ["Value", "Link"].includes(form.source);
   return formOf({
-    ...(withKey && { key: { ...required("Key"), examples: keys } }),
+    ...(withKey && { key: { ...required("Key"), examples: keys }, source }),
+    ...(form.source === "Generated secret" && { length: LENGTH }),
+    ...(form.source === "List of hosts" && { hosts: required("Selector", "Muster keeps the value a list of these hosts: role:web env:Prod.") }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
-    ...(form.source !== "Property" && {
+    ...(hasValue && {
       value: { ...value, pretty: form.source === "Link" ? "Value if the link leads nowhere" : "Value" },
     }),
-    source: option("Source", { enum: ["Value", "Link", "Property"] }),
-    ...(!typed && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
-    secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }),
+    source,
+    ...(!typed && hasValue && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
+    ...(!isSupplied(form) && { secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }) }),
     final: option("Final", { type: "boolean", description: "More specific levels cannot override it." }),
   });
 }
 
 /** Returns the setting to send. It has a schema of its own only where that of its parameter would not do. */
 export function fromForm(key, form, schema, existing) {
-  const marksChanged = form.secret !== isSecret(existing?.schema) || form.final !== (existing?.schema?.final === true);
+  const generates = form.source === "Generated secret";
+  const secret = isSupplied(form) ? generates : form.secret;
+  const marksChanged = secret !== isSecret(existing?.schema) || form.final !== (existing?.schema?.final === true);
   const partlySecret = !existing && hasSecrets(schema) && !isSecret(schema);
-  const marks = { secret: form.secret, password: undefined, final: form.final };
+  const marks = { secret, password: undefined, final: form.final };
   return {
     key,
-    value: form.source === "Property" ? null : form.value,
+    value: isSupplied(form) ? undefined : form.source === "Property" ? null : form.value,
+    generate: generates ? (form.length ?? LENGTH.default) : undefined,
+    hosts: form.source === "List of hosts" ? form.hosts : existing?.hosts && "",
     link: form.source === "Link" ? form.link : "",
     property: form.source === "Property" ? form.property : "",
     schema: marksChanged || partlySecret ? { ...(partlySecret ? schema : existing?.schema), ...marks } : undefined,
@@ -61,7 +75,9 @@ export function fromForm(key, form, schema, existing) {
 
 /** Returns the arguments of `muster setting` that write a setting. A secret is never an argument. */
 export function settingArguments(setting, schema, existing) {
-  if (setting.link || setting.property || setting.schema) return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
+  if (setting.generate === LENGTH.default && !setting.schema?.final) return ["set", setting.key, { generate: true }];
+  if (setting.hosts && !setting.schema) return ["set", setting.key, { hosts: setting.hosts }];
+  if (setting.link || setting.property || setting.generate || setting.schema) return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
   const isText = typeof setting.value === "string";
   if (hasSecrets(schema)) return ["set", setting.key, "-", { string: isText, json: !isText }];
   if (isText && /^[^-]/.test(setting.value)) return ["set", setting.key, setting.value, { string: true }];

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"encoding/json"
 	"iter"
 	"maps"
 	"slices"
@@ -66,6 +67,11 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 	doc, err := model.Merge(*f, patch)
 	if err != nil {
 		return model.File{}, err
+	}
+	for _, field := range []*json.RawMessage{&doc.When, &doc.Each} {
+		if string(*field) == "null" { // as for all other fields of a patch, it clears
+			*field = nil
+		}
 	}
 	st := k.State().Files[name]
 	st.Version++

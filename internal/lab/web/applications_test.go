@@ -93,6 +93,7 @@ func TestApplicationIsBuiltInItsTabs(t *testing.T) {
 	p.Click("Add application")
 	p.Fill("Name", "cache")
 	submitDialog(p)
+	s.WaitFor("{O}/applications/cache", `"format":2`)
 	p.Click("Add file")
 	p.Fill("Name", "conf")
 	p.Fill("Path", "/etc/cache.conf")

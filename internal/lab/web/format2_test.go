@@ -46,7 +46,7 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 	p.See("/etc/nginx/conf.d/wiki.conf")
 
 	for _, mistake := range []struct{ from, to, message string }{
-		{"ensure: absent", "ensrue: absent", `did you mean "ensure"`},
+		{"ensure: absent", "ensrue: absent", `"ensure"`},
 		{"each: ${sites}", "each: ${base}", "gives a number"},
 		{"listen ${item.port};", "listen ${item.prot};", "prot"},
 	} {

@@ -125,3 +125,38 @@ func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
 	wantAbsent(t, changes, s.Do("GET", changes, nil), hidden)
 	s.NewUser("onlooker", "{O}/groups/auditors").WaitFor(changes, hidden)
 }
+
+func TestSettingsAreGeneratedOrListHostsAndEnvironmentHasWaves(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, "Supplied")
+	p := s.Open("{O}/settings?env=Production&add=1")
+	p.Fill("Key", "db_password")
+	p.Fill("Source", "Generated secret")
+	p.Fill("Length", "20")
+	p.Click("Save and apply")
+	p.See("db_password ••••••")
+	p.Click("db_password")
+	p.Click("Reveal")
+	p.Wait(`/^[a-zA-Z0-9]{20}$/.test(document.querySelector("pre.boxed")?.textContent ?? "")`)
+
+	p.Click("Add setting")
+	p.Fill("Key", "backends")
+	p.Fill("Source", "List of hosts")
+	p.Fill("Selector", "app:web")
+	p.Click("Save and apply")
+	p.See("2 hosts: app:web")
+	p.Click("Edit as YAML")
+	p.Fill("Settings as YAML", "port: 8443\ndb_password: \"********\"\ntls_key: \"********\"\n")
+	submitDialog(p)
+	p.Gone("upstreams")
+	p.Click("backends")
+	p.See("2 hosts: app:web", "Production/web-02")
+
+	p.Click("More actions")
+	p.Click("Waves")
+	p.Fill("Batch", "25%")
+	p.Fill("Stop after failures", "1")
+	submitDialog(p)
+	p.See("In batches of 25%, until 1 failure")
+	p.Screenshot("settings-supplied")
+}

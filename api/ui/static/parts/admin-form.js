@@ -30,12 +30,12 @@ function PlannedDialog({ fields, initial = {}, request, command, note, onClose, 
     <${WriteDialog} ...${form} request=${built && { ...built, etag: newerTag || built.etag }} command=${built && command?.(value)}
       onClose=${close} onDismiss=${onClose} onError=${onError}>
       ${newerTag && html`<p class="notice drift" role="alert">Somebody else has changed this. Saving replaces only the fields that you edited.</p>`}
-      <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value)}
+      <${SchemaForm} schema=${schema} value=${value} onChange=${setValue} />${note?.(value, setValue)}
     <//>
   `;
 }
 
-/** openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values. */
+/** openForm asks for fields, which are JSON Schemas by name. request, command, note and a field's when are functions of their values; note also gets their setter. */
 export const openForm = (props) => openDialog(PlannedDialog, props);
 
 /** editDocument edits the document at a path, and sends the fields that changed. toForm and toDocument convert between both forms. */

@@ -19,8 +19,8 @@ import { confirmWrite } from "./write.js";
 /** Returns the URL of the hosts that have an application, platform, environment or the like. */
 export const usageURL = (org, key, name, screen = "hosts") => withQuery(orgURL(org, screen), { q: term(key, name) });
 
-/** Lists the definitions of a kind. `adding` overrides the form that adds one. */
-export function DefinitionList({ org, kind, purpose, columns, adding }) {
+/** Lists the definitions of a kind. `adding` overrides the form that adds one, and `onAdd` replaces it. */
+export function DefinitionList({ org, kind, purpose, columns, adding, onAdd }) {
   const source = useData(orgPath(org, `${kind}s`, ""), { on: [kind] });
   const usage = useData(withQuery(orgPath(org, "hosts", ""), { group: kind, limit: 1 }), { on: ["host"] });
   const hosts = (row) => usage.data?.groups?.find((group) => group.value === row.name)?.count ?? 0;
@@ -46,7 +46,7 @@ export function DefinitionList({ org, kind, purpose, columns, adding }) {
     },
   ];
   const add =
-    may("design", org) && html`<button class="btn primary" onClick=${() => addNamed(org, kind, urlOf, adding)}>Add ${kind}</button>`;
+    may("design", org) && html`<button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>`;
   const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
   return html`
     <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>
@@ -90,9 +90,9 @@ function actionsOf({ org, kind, name, path, doc }) {
 
 /**
  * The page of a definition. `tabs` maps each tab to its file in screens/, which gets org, kind, name, the API's path, the document as
- * doc and source, the flags that name it on the command line, and whether it is writable.
+ * doc and source, the flags that name it on the command line, and whether it is writable. So does `Note`, beside the title.
  */
-export function DefinitionPage({ org, kind, name, tab, tabs }) {
+export function DefinitionPage({ org, kind, name, tab, tabs, Note }) {
   const path = orgPath(org, `${kind}s`, name);
   const source = useDocument(path, { on: [kind, "setting"] });
   const doc = source.data;
@@ -105,6 +105,7 @@ export function DefinitionPage({ org, kind, name, tab, tabs }) {
     : command(kind, ["images", "machines"].includes(current) ? current : "show", name, { org });
   const note = html`
     ${doc?.driver?.name && html`<span class="tag">${doc.driver.name}</span>`} ${doc?.locked && html`<span class="tag">Locked</span>`}
+    ${doc && Note && html`<${Note} ...${props} />`}
   `;
   return html`
     <${Page} title=${name} note=${note} siblings=${html`<${Siblings} ...${props} />`}

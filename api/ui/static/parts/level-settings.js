@@ -1,7 +1,7 @@
 import { html } from "../vendor/preact.js";
 import { param, urlWith } from "../router.js";
 import { brief, hasSecrets, MASK } from "../schema.js";
-import { command } from "../text.js";
+import { command, count } from "../text.js";
 import { useDocument } from "./edit-form.js";
 import { Icon } from "./icon.js";
 import { List } from "./list.js";
@@ -11,7 +11,7 @@ import { closed, SettingForm } from "./setting-form.js";
 import { onSettings } from "./setting-origin.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
-export const settingText = (setting) => setting.link || setting.property || brief(setting.value);
+export const settingText = (setting) => setting.link || setting.property || (setting.hosts ? `${count(setting.value?.length ?? 0, "host")}: ${setting.hosts}` : brief(setting.value));
 
 const about = (parameter) => [parameter?.name !== parameter?.key && parameter.name, parameter?.description].filter(Boolean).join(" · ");
 
@@ -38,7 +38,9 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
   const name = param("key");
   const keyCell = (row) => html`
     <a class="name" href=${urlWith({ ...closed, key: row.key })} aria-current=${row.key === name || undefined}>${row.key}</a>
-    <${Marks} secret=${hasSecrets(row.schema)} linked=${row.link || row.property} /> ${row.schema?.final && html`<span class="tag">Final</span>`}
+    <${Marks} secret=${hasSecrets(row.schema)} linked=${row.link || row.property || row.hosts} /> ${row.schema?.final && html`<span class="tag">Final</span>`}
+    ${row.sealed && html`<span class="tag">Sealed</span>`} ${row.generated && html`<span class="tag">Generated</span>`}
+    ${row.problem && html`<span class="tag error" title=${row.problem}>Out of date</span>`}
   `;
   const valueCell = (row) => {
     if (!unset.includes(row)) return html`<span class="effective">${settingText(row)}</span>`;

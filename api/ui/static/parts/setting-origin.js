@@ -24,6 +24,14 @@ function Author({ level, name }) {
   return record && html` by ${record.username}, <${Time} value=${record.timestamp} />`;
 }
 
+const maxHosts = 20;
+
+/** Returns the first hosts of a list, one per line. */
+function hostLines(hosts) {
+  const lines = hosts.slice(0, maxHosts).map(({ environment, name, address }) => `${environment}/${name} ${address}`);
+  return [...lines, ...(hosts.length > maxHosts ? [`and ${hosts.length - maxHosts} more`] : [])].join("\n");
+}
+
 /** Says what a level has, and reveals a secret on request. */
 export function Origin({ level, setting, verb }) {
   const [revealed, setRevealed] = useState({ data: undefined, error: undefined });
@@ -39,6 +47,10 @@ export function Origin({ level, setting, verb }) {
       <a href=${withQuery(level.url, { key: setting.key })}>${level.label.split(" (")[0].toLowerCase()} ${level.name}</a>
       <${Author} level=${level} name=${setting.key} />. ${mayReveal && html`<button type="button" class="link" onClick=${reveal}>Reveal</button>`}
     </p>
+    ${setting.sealed && html`<p class="origin">It is sealed in a site folder. A new value ends that, and <code>muster apply</code> puts the sealed one back.</p>`}
+    ${setting.generated && html`<p class="origin">Muster generated it for this host.</p>`}
+    ${setting.hosts && setting.value?.length > 0 && html`<pre class="code boxed">${hostLines(setting.value)}</pre>`}
+    <${ErrorMessage} error=${setting.problem} />
     ${revealed.data && html`<pre class="code boxed">${toText(revealed.data.value)}</pre>`}
     <${ErrorMessage} error=${revealed.error} />
   `;

@@ -52,7 +52,7 @@ function Document({ definition, source }) {
   };
   const refused = ((refusal.text === edit.value && refusal.error) || (preview.current && preview.error))?.messages?.[0];
   const line = fault || !refused ? undefined : errorLine(refused, edit.value, parsed.value);
-  const repeated = refusal.text === edit.value && refusal.error?.message === preview.error?.message;
+  const repeated = refusal.text === edit.value && refusal.error?.status === 400; // the plan says it
   const request = fault ? null : { method: "PUT", path, query: { parts: true }, headers: STRICT, body: parsed.value };
   return html`
     <${Card} class="workbench" title="${name}.yaml" actions=${html`<${CopyButton} text=${edit.value} />`}>

@@ -2,8 +2,10 @@
 import { html } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { useData } from "../live.js";
+import { navigate, orgURL } from "../router.js";
 import { count } from "../text.js";
 import { DefinitionList, usageURL } from "../parts/definition.js";
+import { openScreenDialog } from "../parts/screen.js";
 import { Status } from "../parts/status.js";
 
 /** @param {import("../../types.js").Application} app */
@@ -15,10 +17,15 @@ function contents(app) {
     .join(", ");
 }
 
+const originText = (copy) => (copy ? (copy.canPull && "Update available") || (copy.edited ? "Edited" : "Up to date") : "");
+
 export default function Applications({ org }) {
   const { data } = useData(`${orgPath(org, "drift", "")}?limit=1000`, { on: ["host"] });
   const drifted = (app) => data?.items.filter((resource) => resource.application === app.name).length ?? 0;
+  const copies = useData(orgPath(org, "purchased", "applications", ""), { on: ["application"] }).data?.items ?? [];
+  const origin = (app) => originText(copies.find(({ name }) => name === app.name));
   const columns = [
+    copies.length > 0 && { title: "Library", value: origin, class: "muted truncate optional", width: 150 },
     { title: "Contents", value: contents, class: "muted truncate optional", width: "24%" },
     {
       title: "Drift",
@@ -28,6 +35,7 @@ export default function Applications({ org }) {
       href: (app) => usageURL(org, "application", app.name, "drift"),
     },
   ];
-  const purpose = "An application describes packages, files and services. Install it on hosts, and Muster keeps them that way.";
-  return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} />`;
+  const add = () => openScreenDialog("application-add", { org, onDone: (name) => navigate(orgURL(org, "applications", name)) });
+  const purpose = "An application describes packages, files and services, and Muster keeps hosts that way. Take one from the library, or write your own.";
+  return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} />`;
 }

@@ -2,10 +2,11 @@
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
 import { allowTemplates, isFormat2 } from "../format2.js";
-import { brief, describe, formOf, textField, typeOf } from "../schema.js";
+import { describe, formOf, textField, typeOf } from "../schema.js";
 import { command } from "../text.js";
 import { menuColumn } from "../parts/definition.js";
 import { confirmDelete, openEdit } from "../parts/edit-form.js";
+import { defaultText } from "../parts/library.js";
 import { List } from "../parts/list.js";
 import { EmptyState } from "../parts/page.js";
 
@@ -34,7 +35,15 @@ function tidy(schema) {
   return { ...schema, enum: schema.enum?.length ? schema.enum : undefined, pattern: schema.pattern || undefined };
 }
 
-function parameterForm({ schema, raw, key }) {
+const generateField = {
+  type: "integer",
+  pretty: "Generate",
+  minimum: 8,
+  maximum: 256,
+  description: "In place of a default: each host without a setting gets a secret of so many characters.",
+};
+
+function parameterForm({ schema, raw, key }, generates) {
   const unknown = schema?.$unparsed !== undefined && { secret: true }; // it may be that of a secret
   return formOf({
     key: textField("Key", { required: true, half: true, code: true, description: `Templates read it as \${${key || "key"}}.` }),
@@ -43,6 +52,7 @@ function parameterForm({ schema, raw, key }) {
     schema: raw ? { pretty: "Schema", description: "JSON Schema, draft 2020-12." } : builder(tidy(schema)),
     raw: { type: "boolean", pretty: "Edit the schema as JSON" },
     value: { ...tidy(schema), ...unknown, pretty: "Default", code: true, advanced: false, required: false },
+    ...(generates && { generate: generateField }),
   });
 }
 
@@ -52,10 +62,10 @@ export default function Parameters({ path, doc, flags, writable }) {
     openEdit({
       title: parameter ? `Edit ${parameter.name}` : "Add parameter",
       path: pathOf(parameter),
-      pick: parameter && (({ key, name, description, schema, value }) => ({ key, name, description, schema, value })),
+      pick: parameter && (({ key, name, description, schema, value, generate }) => ({ key, name, description, schema, value, generate })),
       initial: { schema: { type: "string" } },
-      schema: (value) => (isFormat2(doc) ? allowTemplates(parameterForm(value), { value: parameter?.value }) : parameterForm(value)),
-      toRequest: ({ key, name, description, schema, value }) => ({
+      schema: (value) => (isFormat2(doc) ? allowTemplates(parameterForm(value, true), { value: parameter?.value }) : parameterForm(value)),
+      toRequest: ({ key, name, description, schema, value, generate }) => ({
         // A secret default is absent for those who may not see it, and stays.
         body: {
           key,
@@ -63,6 +73,7 @@ export default function Parameters({ path, doc, flags, writable }) {
           description,
           schema: tidy(schema),
           value: value ?? (parameter?.value === undefined ? undefined : null),
+          generate: generate ?? (parameter?.generate && 0),
         },
       }),
       command: ({ name, key }) => command("parameter", parameter ? "update" : "create", name || key, { f: "parameter.yaml" }, flags),
@@ -77,7 +88,7 @@ export default function Parameters({ path, doc, flags, writable }) {
   const columns = [
     { title: "Key", value: (row) => row.key, cell: keyCell, class: "truncate", width: "20%" },
     { title: "Type", value: (row) => describe(row.schema), class: "muted truncate", width: "18%" },
-    { title: "Default", value: (row) => brief(row.value), class: "mono truncate", width: "20%" },
+    { title: "Default", value: defaultText, class: "mono truncate", width: "20%" },
     { title: "Description", value: (row) => row.description || (row.name === row.key ? "" : row.name), class: "muted truncate" },
     writable &&
       menuColumn((row) => [

@@ -11,14 +11,15 @@ import { button, menuColumn, textColumn } from "../parts/admin.js";
 import { deletion, editDocument, openForm } from "../parts/admin-form.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
+import { openScreenDialog } from "../parts/screen.js";
 
 const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
 const fields = {
   name: textField("Name", { required: true }),
   description: textField("Description"),
   q: textField("Selector", { required: true, code: true, description: "Which hosts, now and later: label.role:web env:Prod." }),
-  applications: lines("Applications", "One per line, in the order of installation."),
   labels: lines("Labels", "That the hosts get. One per line, as KEY=VALUE.", { pattern: "^[^=]+=" }),
+  applications: lines("Applications", "One per line, in the order of installation."),
 };
 
 const labelsOf = (role) => Object.entries(role.labels ?? {}).map((pair) => pair.join("="));
@@ -29,11 +30,19 @@ const toDocument = ({ labels = [], applications = [], ...value }) => ({
   labels: Object.fromEntries(labels.map((line) => line.split(/=(.*)/, 2))),
 });
 
+/** Returns the note of a role's form: the button that adds an application to the organization, and to the form. */
+const addingApplication = (org) => (value, setValue) => {
+  const onDone = (name) => setValue({ ...value, applications: [...(value.applications ?? []), name] });
+  const run = () => openScreenDialog("application-add", { org, onDone });
+  return may("design", org) && html`<p><button type="button" class="link" onClick=${run}>Add application from the library</button></p>`;
+};
+
 function addRole(org) {
   openForm({
     title: "Add role",
     verb: "Add role",
     fields,
+    note: addingApplication(org),
     request: (value) => ({ method: "POST", path: orgPath(org, "roles", ""), body: toDocument(value) }),
     command: ({ name, q, applications = [], labels = [], description }) =>
       command("host", "role", "create", name, ...applications.map((install) => ({ install })), ...labels.map((label) => ({ label })), {
@@ -48,7 +57,7 @@ function actionsOf(org, { name }) {
   const path = orgPath(org, "roles", name);
   const line = (verb) => command("host", "role", verb, name, { org });
   return [
-    { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields, toForm, toDocument, command: () => line("edit") }) },
+    { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields, note: addingApplication(org), toForm, toDocument, command: () => line("edit") }) },
     deletion({ what: `role ${name}`, text: "Its hosts lose the applications that only this role gives.", path, command: line("delete") }),
   ];
 }

@@ -16,7 +16,7 @@ export default function SettingsYAML({ level, onClose }) {
   const path = `${level.path}/settings/`;
   const source = useDocument(path, onSettings);
   const settings = source.data?.items ?? [];
-  const indirect = settings.filter((setting) => setting.link || setting.property);
+  const indirect = settings.filter((setting) => setting.link || setting.property || setting.hosts);
   const values = Object.fromEntries(
     settings.filter((setting) => !indirect.includes(setting)).map(({ key, value }) => [key, value ?? null]),
   );
@@ -27,7 +27,7 @@ export default function SettingsYAML({ level, onClose }) {
   const error = parsed.error ?? (typeOf(wanted) === "object" ? "" : "Write one setting per line, as key: value.");
   const kept = indirect
     .filter(({ key }) => !Object.hasOwn(wanted, key))
-    .map(({ key, value, link, property }) => ({ key, value, link, property }));
+    .map(({ key, value, link, property, hosts }) => (hosts ? { key, hosts } : { key, value, link, property }));
   const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(([key, value]) => ({ key, value }))] };
   const deletes = may("secrets", level.flags.org, level.flags.env, level.flags.host);
   const request = error ? null : { method: "PUT", path, query: { no_delete: !deletes }, body };
@@ -38,7 +38,7 @@ export default function SettingsYAML({ level, onClose }) {
   return html`
     <${Dialog} title="Settings of ${level.name}" wide onClose=${onClose}>
       <div class="form">
-        <p class="muted">One setting per line, as key: value. ${deletes && "Removing a line deletes its setting."} Links and masked secrets stay.</p>
+        <p class="muted">One setting per line, as key: value. ${deletes && "Removing a line deletes its setting."} Links, lists of hosts and masked secrets stay.</p>
         <div class="entry tall">
           ${source.data && html`<${Editor} label="Settings as YAML" path="settings.yaml" value=${edit.value} onChange=${edit.set} error=${error} />`}
         </div>

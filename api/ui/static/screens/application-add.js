@@ -1,0 +1,58 @@
+// The dialog that adds an application: an empty one, or a copy from the library.
+import { html, useState } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { formOf } from "../schema.js";
+import { command } from "../text.js";
+import { Dialog } from "../parts/dialog.js";
+import { ErrorMessage } from "../parts/error.js";
+import { SchemaForm } from "../parts/form.js";
+import { LibraryEntry, useLibrary } from "../parts/library.js";
+import { namedFields } from "../parts/named.js";
+import { WriteForm } from "../parts/write.js";
+
+function writeOf(org, entry, { name, description }) {
+  if (!entry) {
+    const request = { method: "POST", path: orgPath(org, "applications", ""), body: { format: 2, name, description } };
+    return { request, line: command("application", "create", { f: `${name}.yaml`, org }) };
+  }
+  const request = { method: "POST", path: orgPath(org, "purchased", "applications", ""), body: { published: entry.uuid, name } };
+  return { request, line: command("library", "add", entry.name, { name: name !== entry.name && name, org }) };
+}
+
+/** AddApplication calls onDone with the name of the new application. */
+export default function AddApplication({ org, onDone, onClose }) {
+  const library = useLibrary();
+  const [entry, setEntry] = useState(undefined);
+  const [value, setValue] = useState({ name: "", description: undefined });
+  const { request, line } = writeOf(org, entry, value);
+  const choose = (other) => {
+    setEntry(other);
+    if (value.name === (entry?.name ?? "")) setValue({ ...value, name: other?.name ?? "" });
+  };
+  const choice = (other, title, text) => html`
+    <button type="button" aria-label=${title} aria-pressed=${other?.name === entry?.name} title=${text} onClick=${() => choose(other)}>
+      <b>${title}</b><small class="muted truncate">${text}</small>
+    </button>
+  `;
+  const fields = (errors) => html`
+    <${SchemaForm} schema=${formOf(entry ? { name: namedFields.name } : namedFields)} value=${value} onChange=${setValue} errors=${errors} />
+    ${entry && html`<${LibraryEntry} entry=${entry} />`}
+  `;
+  const done = () => {
+    onClose();
+    onDone(value.name);
+  };
+  return html`
+    <${Dialog} title="Add application" wide onClose=${onClose}>
+      <div class="library">
+        <div class="library-choices" role="group" aria-label="Begin with">
+          ${choice(undefined, "Empty application", "Write your own")}
+          <h3>Library</h3>
+          <${ErrorMessage} error=${library.error} />
+          ${library.data?.items.map((other) => choice(other, other.name, other.description))}
+        </div>
+        <${WriteForm} request=${value.name ? request : null} verb="Add" command=${line} fields=${fields} onDone=${done} onCancel=${onClose} />
+      </div>
+    <//>
+  `;
+}

@@ -1,0 +1,36 @@
+// The dialog that replaces a copy with the library's version.
+import { html, useState } from "../vendor/preact.js";
+import { apiPath, orgPath, withQuery } from "../api.js";
+import { written } from "../format2.js";
+import { command } from "../text.js";
+import { toYAML } from "../yaml.js";
+import { useDocument } from "../parts/edit-form.js";
+import { Editor } from "../parts/editor.js";
+import { ErrorMessage } from "../parts/error.js";
+import { Field } from "../parts/field.js";
+import { WriteDialog } from "../parts/write.js";
+
+const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"]; // an update does not change them, or they are no edit
+
+const compared = (doc) => toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
+
+export default function UpdateApplication({ org, name, onClose }) {
+  const path = orgPath(org, "purchased", "applications", name);
+  const copy = useDocument(path, { on: ["application"] });
+  const ours = useDocument(withQuery(orgPath(org, "applications", name), { contents: true }), { on: ["application"] });
+  const theirs = useDocument(copy.data && apiPath("store", "applications", copy.data.published), { on: [] });
+  const [force, setForce] = useState(false);
+  const loaded = ours.data && theirs.data;
+  const request = loaded && (force || !copy.data?.edited) ? { method: "PUT", path, body: { forceUpdate: force } } : null;
+  return html`
+    <${WriteDialog} title="Update ${name} from the library" verb="Update" wide request=${request} danger=${force} onClose=${onClose}
+      command=${command("library", "update", name, { force, org })}>
+      <${ErrorMessage} error=${copy.error ?? ours.error ?? theirs.error} />
+      <p class="muted">Red lines go, green lines come. Settings, the name and the drift mode stay.</p>
+      <div class="entry tall">
+        ${loaded && html`<${Editor} label="Difference" path="application.yaml" original=${compared(ours.data)} value=${compared(theirs.data.definition)} />`}
+      </div>
+      ${copy.data?.edited && html`<${Field} type="checkbox" label="Overwrite the edits of this copy" value=${force} onInput=${setForce} />`}
+    <//>
+  `;
+}

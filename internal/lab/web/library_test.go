@@ -1,0 +1,61 @@
+//go:build lab
+
+package web
+
+import "testing"
+
+func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Library")
+	s.Do("POST", "{E}/hosts/", `{"name": "web-01"}`)
+	p := s.Open("{O}/applications")
+	p.Click("Add application")
+	p.Click("nginx")
+	p.See("sites", "workers", "Plan:")
+	inspect(p, "library")
+	p.Fill("Name", "front")
+	submitDialog(p)
+	p.See("front Library: nginx")
+
+	p.Visit("{O}/hosts/Production/web-01/applications")
+	p.Click("Install application")
+	p.Fill("Application", "node-exporter (from the library)")
+	p.Wait(`document.querySelector(".library-entry dt")`)
+	p.See("Plan:")
+	p.Screenshot("library-install")
+	submitDialog(p)
+	s.WaitFor("{E}/hosts/web-01", `"applications":["node-exporter"]`)
+
+	p.Visit("{O}/roles")
+	p.Click("Add role")
+	p.Fill("Name", "web")
+	p.Fill("Selector", "label.role:web")
+	p.Click("Add application from the library")
+	p.Click("nginx")
+	p.Click("css:.library .primary")
+	p.Wait(`probe.field("Applications")?.value === "nginx"`)
+	p.Screenshot("library-role")
+	submit(p)
+	s.WaitFor("{O}/roles/web", `"applications":["nginx"]`)
+}
+
+func TestUpdateFromLibraryShowsItsDifferenceAndAsksBeforeItOverwrites(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Outdated")
+	s.Do("POST", "{O}/purchased/applications/", `{"published": "node-exporter"}`)
+	s.Do("PUT", "{O}/applications/node-exporter", `{"copyOf": "node-exporter@0", "description": "An earlier version"}`)
+	p := s.Open("{O}/applications")
+	p.See("Update available")
+	p.Click("node-exporter")
+	p.Click("Review update")
+	p.Wait(`probe.field("Difference")?.querySelector(".cm-deletedChunk")?.textContent.includes("An earlier version")`)
+	p.Wait(`probe.field("Difference").querySelectorAll(".cm-changedLine").length === 1`)
+	p.Wait(`document.querySelector("dialog .primary").ariaDisabled === "true"`)
+	p.Click("Overwrite the edits")
+	p.See("Plan:")
+	p.Axe()
+	p.Screenshot("library-update")
+	submitDialog(p)
+	p.Gone("Update available")
+	s.WaitFor("{O}/purchased/applications/node-exporter", `"canPull":false,"edited":false`)
+}
