@@ -49,8 +49,8 @@ func (c *call) hasCurrent(response reply) bool {
 }
 
 // checkConditions refuses a write if the object has changed since its sender read it (If-Match), or if there is one that must not
-// be (If-None-Match, mostly *). It compares with the response to a GET of the same path, without a query or with masked secrets (obfuscate). The
-// transaction reads it, so it still holds when the write is committed.
+// be (If-None-Match, mostly *). It compares with the response to a GET of the same path, with or without masked secrets (obfuscate) and
+// contents. The transaction reads it, so it still holds when the write is committed.
 func (c *call) checkConditions(tx *state.Tx) error {
 	want, unwanted := tags(c.req.Header, "If-Match"), tags(c.req.Header, "If-None-Match")
 	if c.isRead() { // a GET that writes compares with its own response
@@ -65,7 +65,11 @@ func (c *call) checkConditions(tx *state.Tx) error {
 		return model.Errorf(model.Invalid, "this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
 	}
 	text := "it has changed since you read it"
-	for _, query := range []url.Values{nil, {"obfuscate": {"true"}}} {
+	queries := []url.Values{nil, {"obfuscate": {"true"}}}
+	if route.HasQuery("contents") {
+		queries = append(queries, url.Values{"contents": {"true"}}, url.Values{"contents": {"true"}, "obfuscate": {"true"}})
+	}
+	for _, query := range queries {
 		got := *c
 		got.route, got.endpoint, got.params, got.query, got.body = route, end, params, query, nil
 		at, err := got.scope(tx)

@@ -53,3 +53,19 @@ func TestVersionsOfAllEntities(t *testing.T) {
 		}
 	}
 }
+
+func TestTagOfApplicationWithContentsGuardsItsWrite(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	const app = "/organizations/acme/applications/v"
+	s.raw("POST", "/organizations/acme/applications/", `{"format": 2, "name": "v", "files": [{"name": "f", "path": "/f", "when": true, "content": "a"}]}`)
+	tag := s.raw("GET", app+"?contents=true", "").header.Get("ETag")
+	for _, want := range []int{200, 412} {
+		if a := s.raw("PUT", app+"?parts=true", `{"description": "changed"}`, "If-Match", tag); a.status != want {
+			t.Errorf("%d %s, want %d", a.status, a.body, want)
+		}
+	}
+	if a := s.raw("PUT", app+"/files/f", `{"when": null}`); a.status != 200 || strings.Contains(a.body, "when") {
+		t.Errorf("clearing the condition: %d %s", a.status, a.body)
+	}
+}

@@ -42,7 +42,9 @@ export function formSchema(form, schema, keys) {
   return formOf({
     ...(withKey && { key: { ...required("Key"), examples: keys }, source }),
     ...(form.source === "Generated secret" && { length: LENGTH }),
-    ...(form.source === "List of hosts" && { hosts: required("Selector", "Muster keeps the value a list of these hosts: role:web env:Prod.") }),
+    ...(form.source === "List of hosts" && {
+      hosts: required("Selector", "Muster keeps the value a list of these hosts: role:web env:Prod."),
+    }),
     ...(form.source === "Link" && { link: required("Link", "The path of another setting: organizations/NAME/settings/KEY.") }),
     ...(form.source === "Property" && { property: required("Property", "A property of the machine, like ip.eth0.") }),
     ...(hasValue && {
@@ -50,7 +52,9 @@ export function formSchema(form, schema, keys) {
     }),
     source,
     ...(!typed && hasValue && { format: option("Type", { enum: Object.keys(FORMATS) }) }),
-    ...(!isSupplied(form) && { secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }) }),
+    ...(!isSupplied(form) && {
+      secret: option("Secret", { type: "boolean", description: "Masked on screens, in plans and in logs.", advanced: !withKey }),
+    }),
     final: option("Final", { type: "boolean", description: "More specific levels cannot override it." }),
   });
 }
@@ -77,7 +81,8 @@ export function fromForm(key, form, schema, existing) {
 export function settingArguments(setting, schema, existing) {
   if (setting.generate === LENGTH.default && !setting.schema?.final) return ["set", setting.key, { generate: true }];
   if (setting.hosts && !setting.schema) return ["set", setting.key, { hosts: setting.hosts }];
-  if (setting.link || setting.property || setting.generate || setting.schema) return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
+  if (setting.link || setting.property || setting.generate || setting.schema)
+    return [existing ? "update" : "create", setting.key, { f: "setting.yaml" }];
   const isText = typeof setting.value === "string";
   if (hasSecrets(schema)) return ["set", setting.key, "-", { string: isText, json: !isText }];
   if (isText && /^[^-]/.test(setting.value)) return ["set", setting.key, setting.value, { string: true }];

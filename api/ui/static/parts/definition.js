@@ -46,7 +46,8 @@ export function DefinitionList({ org, kind, purpose, columns, adding, onAdd }) {
     },
   ];
   const add =
-    may("design", org) && html`<button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>`;
+    may("design", org) &&
+    html`<button class="btn primary" onClick=${onAdd ?? (() => addNamed(org, kind, urlOf, adding))}>Add ${kind}</button>`;
   const empty = html`<${EmptyState} title="No ${kind}s yet" text=${purpose} command=${command(kind, "create", { f: `${kind}.yaml`, org })}>${add}<//>`;
   return html`
     <${Page} title=${sentence(`${kind}s`)} command=${command(kind, "list", { org })}>${source.data?.items.length > 0 && add}<//>

@@ -11,7 +11,10 @@ import { closed, SettingForm } from "./setting-form.js";
 import { onSettings } from "./setting-origin.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
-export const settingText = (setting) => setting.link || setting.property || (setting.hosts ? `${count(setting.value?.length ?? 0, "host")}: ${setting.hosts}` : brief(setting.value));
+export const settingText = (setting) =>
+  setting.link ||
+  setting.property ||
+  (setting.hosts ? `${count(setting.value?.length ?? 0, "host")}: ${setting.hosts}` : brief(setting.value));
 
 const about = (parameter) => [parameter?.name !== parameter?.key && parameter.name, parameter?.description].filter(Boolean).join(" · ");
 

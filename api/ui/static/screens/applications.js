@@ -36,6 +36,7 @@ export default function Applications({ org }) {
     },
   ];
   const add = () => openScreenDialog("application-add", { org, onDone: (name) => navigate(orgURL(org, "applications", name)) });
-  const purpose = "An application describes packages, files and services, and Muster keeps hosts that way. Take one from the library, or write your own.";
+  const purpose =
+    "An application describes packages, files and services, and Muster keeps hosts that way. Take one from the library, or write your own.";
   return html`<${DefinitionList} org=${org} kind="application" purpose=${purpose} columns=${columns} onAdd=${add} />`;
 }

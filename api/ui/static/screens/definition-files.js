@@ -124,10 +124,14 @@ function File({ definition, file }) {
   const choice = useHostChoice(definition, isFormat2(doc));
   const { host, none } = choice;
   const preview = usePreview(host?.path, text !== undefined && !absent && previewBody(definition, file, text), file.version);
-  const without = (absent && "Hosts must not have this file. Uninstalling puts it back.") || (binary && "This file is no text. It is copied as it is; download or replace it in the menu.");
+  const without =
+    (absent && "Hosts must not have this file. Uninstalling puts it back.") ||
+    (binary && "This file is no text. It is copied as it is; download or replace it in the menu.");
   const syntax = file.path || file.name;
   const owners = [file.owner, file.group].filter(Boolean).join(":");
-  const note = [file.path, owners, file.mode, conditionText(file), file.keepContent && "written only if missing"].filter(Boolean).join(" · ");
+  const note = [file.path, owners, file.mode, conditionText(file), file.keepContent && "written only if missing"]
+    .filter(Boolean)
+    .join(" · ");
   const menu = html`<${Menu} class="btn quiet s" name="Actions for ${file.name}" items=${fileActions(definition, file)} />`;
   const result = html`
     <${ResultPane} choice=${choice}>

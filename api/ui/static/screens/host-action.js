@@ -217,11 +217,23 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const library = offered.filter(({ name }) => !applications?.some((app) => app.name === name));
   const entry = library.find(({ name }) => name === values.application);
   const fields =
-    fieldsOf?.({ values, applications, library, installed, secret, environments: environments.filter((env) => may("operate", org, env)) }) ?? [];
+    fieldsOf?.({
+      values,
+      applications,
+      library,
+      installed,
+      secret,
+      environments: environments.filter((env) => may("operate", org, env)),
+    }) ?? [];
 
   const complete = fields.every((field) => field.optional || values[field.name]);
   const request = complete
-    ? { method: "POST", path: orgPath(org, "rollouts", "_start"), query: { library: entry && true }, body: { q, yes: true, action, ...body(values) } }
+    ? {
+        method: "POST",
+        path: orgPath(org, "rollouts", "_start"),
+        query: { library: entry && true },
+        body: { q, yes: true, action, ...body(values) },
+      }
     : null;
   const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);

@@ -17,7 +17,9 @@ const resourceTypes = ["packages", "files", "trees", "directories", "services", 
 function resourcesOf(app) {
   const absent = resourceTypes.flatMap((type) => app[type] ?? []).filter(({ ensure }) => ensure === "absent");
   const lists = resourceTypes.map((type) => [type, app[type]?.filter((resource) => !absent.includes(resource))]);
-  return [...lists, ...Map.groupBy(app.resources ?? [], (entry) => entry.collection), ["absent", absent]].filter(([, list]) => list?.length);
+  return [...lists, ...Map.groupBy(app.resources ?? [], (entry) => entry.collection), ["absent", absent]].filter(
+    ([, list]) => list?.length,
+  );
 }
 
 /** Returns the application as the host has it: in format 2, its expansion. */
@@ -72,6 +74,7 @@ export default function HostApplications({ org, env, host, path, doc, act }) {
       <//>
     `;
   }
-  const card = (name) => html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} />`;
+  const card = (name) =>
+    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} />`;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -92,7 +92,10 @@ function Summary({ org, summary, roles = [], enforcement }) {
     ["Address", summary.address && html`<code>${summary.address}</code>`],
     ["Operating system", sentence(summary.os)],
     ["Platform", link("platforms", summary.platform)],
-    roles.length > 0 && ["Roles", roles.map((name, i) => [i > 0 && ", ", may("read", org) ? html`<a href=${roleURL(org, name)}>${name}</a>` : name])],
+    roles.length > 0 && [
+      "Roles",
+      roles.map((name, i) => [i > 0 && ", ", may("read", org) ? html`<a href=${roleURL(org, name)}>${name}</a>` : name]),
+    ],
     summary.applications?.length > 0 && [
       "Applications",
       summary.applications.map((name, i) => [i > 0 && ", ", link("applications", name)]),

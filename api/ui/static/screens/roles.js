@@ -57,7 +57,19 @@ function actionsOf(org, { name }) {
   const path = orgPath(org, "roles", name);
   const line = (verb) => command("host", "role", verb, name, { org });
   return [
-    { label: "Edit", run: () => editDocument({ title: `Edit ${name}`, path, fields, note: addingApplication(org), toForm, toDocument, command: () => line("edit") }) },
+    {
+      label: "Edit",
+      run: () =>
+        editDocument({
+          title: `Edit ${name}`,
+          path,
+          fields,
+          note: addingApplication(org),
+          toForm,
+          toDocument,
+          command: () => line("edit"),
+        }),
+    },
     deletion({ what: `role ${name}`, text: "Its hosts lose the applications that only this role gives.", path, command: line("delete") }),
   ];
 }
