@@ -69,6 +69,9 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 	s.WaitFor("{O}/applications/proxy?reveal=true", "default-secret")
 	s.WaitFor("{O}/applications/proxy?reveal=true", "$6$hash-of-proxy")
 	p.Resize(1440, 900)
+	p.Fill("Host of the result", "")
+	p.See("Result on web-01")
+	p.Eval("document.activeElement.blur()")
 	p.Screenshots("application-document")
 }
 

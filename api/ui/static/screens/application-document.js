@@ -60,6 +60,7 @@ function Document({ definition, source }) {
         <div class="pane">
           <div class="pane-head">
             Application ${edit.dirty && html`<span class="tag on">Draft</span>`}
+            ${line > 0 && html`<span class="tag error">Error in line ${line}</span>`}
             ${choice.none && html`<span class="end truncate">The result appears once there is a host.</span>`}
           </div>
           <${Editor} label="Definition" path="definition.yaml" value=${edit.value} onChange=${writable && edit.set} error=${fault || refused} line=${line} />

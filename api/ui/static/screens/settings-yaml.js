@@ -1,7 +1,7 @@
 // The dialog that edits all settings of a level at once.
 import { html } from "../vendor/preact.js";
 import { useEdit } from "../draft.js";
-import { same, typeOf } from "../schema.js";
+import { MASK, same, typeOf } from "../schema.js";
 import { may } from "../session.js";
 import { command } from "../text.js";
 import { fromYAML, toYAML } from "../yaml.js";
@@ -28,7 +28,8 @@ export default function SettingsYAML({ level, onClose }) {
   const kept = indirect
     .filter(({ key }) => !Object.hasOwn(wanted, key))
     .map(({ key, value, link, property, hosts }) => (hosts ? { key, hosts } : { key, value, link, property }));
-  const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(([key, value]) => ({ key, value }))] };
+  const toSetting = ([key, value]) => ({ key, value, sealed: value === MASK ? settings.find((old) => old.key === key)?.sealed : undefined });
+  const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(toSetting)] };
   const deletes = may("secrets", level.flags.org, level.flags.env, level.flags.host);
   const request = error ? null : { method: "PUT", path, query: { no_delete: !deletes }, body };
   const done = () => {
