@@ -19,10 +19,10 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 
 	p.Visit("{O}/hosts/Production/web-01/applications")
 	p.Click("Install application")
-	p.Fill("Application", "node-exporter (from the library)")
-	p.Wait(`document.querySelector(".library-entry dt")`)
-	p.See("Plan:")
-	p.Screenshot("library-install")
+	p.Click("Add application from the library")
+	p.Click("node-exporter")
+	p.Click("css:.library .primary")
+	p.Wait(`!document.querySelector(".library") && probe.field("Application")?.value === "node-exporter"`)
 	submitDialog(p)
 	s.WaitFor("{E}/hosts/web-01", `"applications":["node-exporter"]`)
 
@@ -33,7 +33,7 @@ func TestLibraryIsOfferedForOrganizationHostAndRole(t *testing.T) {
 	p.Click("Add application from the library")
 	p.Click("nginx")
 	p.Click("css:.library .primary")
-	p.Wait(`probe.field("Applications")?.value === "nginx"`)
+	p.Wait(`!document.querySelector(".library") && probe.field("Applications")?.value === "nginx"`)
 	p.Screenshot("library-role")
 	submit(p)
 	s.WaitFor("{O}/roles/web", `"applications":["nginx"]`)

@@ -2,13 +2,31 @@
 import { html, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
 import { formOf } from "../schema.js";
-import { command } from "../text.js";
+import { command, sentence } from "../text.js";
 import { Dialog } from "../parts/dialog.js";
+import { useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { SchemaForm } from "../parts/form.js";
-import { LibraryEntry, useLibrary } from "../parts/library.js";
+import { defaultText } from "../parts/library.js";
 import { namedFields } from "../parts/named.js";
 import { WriteForm } from "../parts/write.js";
+
+/** Describes an application of the library, with its parameters. */
+function LibraryEntry({ entry: { name, description, definition } }) {
+  const systems = (definition.compatibility ?? []).map(({ type, version }) => `${sentence(type)} ${version ?? ""}`.trim());
+  const row = (parameter) => html`
+    <div>
+      <dt><code>${parameter.key}</code><code class="muted truncate">${defaultText(parameter)}</code></dt>
+      <dd class="muted">${sentence(parameter.description).replaceAll("`", "")}</dd>
+    </div>
+  `;
+  return html`
+    <div class="library-entry">
+      <p>${sentence(description)}${systems.length > 0 && html`<span class="muted"> · ${systems.join(", ")}</span>`}</p>
+      ${definition.parameters?.length > 0 && html`<dl tabindex="0" aria-label="Parameters of ${name}">${definition.parameters.map(row)}</dl>`}
+    </div>
+  `;
+}
 
 function writeOf(org, entry, { name, description }) {
   if (!entry) {
@@ -21,7 +39,7 @@ function writeOf(org, entry, { name, description }) {
 
 /** AddApplication calls onDone with the name of the new application. */
 export default function AddApplication({ org, onDone, onClose }) {
-  const library = useLibrary();
+  const library = useDocument("/store/applications/", { on: [] });
   const [entry, setEntry] = useState(undefined);
   const [value, setValue] = useState({ name: "", description: undefined });
   const { request, line } = writeOf(org, entry, value);
@@ -30,8 +48,8 @@ export default function AddApplication({ org, onDone, onClose }) {
     if (value.name === (entry?.name ?? "")) setValue({ ...value, name: other?.name ?? "" });
   };
   const choice = (other, title, text) => html`
-    <button type="button" aria-label=${title} aria-pressed=${other?.name === entry?.name} title=${text} onClick=${() => choose(other)}>
-      <b>${title}</b><small class="muted truncate">${text}</small>
+    <button type="button" aria-pressed=${other?.name === entry?.name} title=${text} onClick=${() => choose(other)}>
+      <b>${title}</b> <small class="muted truncate">${text}</small>
     </button>
   `;
   const fields = (errors) => html`

@@ -2,6 +2,7 @@
 import { html, useState } from "../vendor/preact.js";
 import { apiPath, orgPath, withQuery } from "../api.js";
 import { written } from "../format2.js";
+import { MASK, toText } from "../schema.js";
 import { command } from "../text.js";
 import { toYAML } from "../yaml.js";
 import { useDocument } from "../parts/edit-form.js";
@@ -13,6 +14,13 @@ import { WriteDialog } from "../parts/write.js";
 const KEPT = ["name", "copyOf", "drift", "driftAttempts", "driftWait"]; // an update does not change them, or they are no edit
 
 const compared = (doc) => toYAML(Object.fromEntries(Object.entries(written(doc)).filter(([key]) => !KEPT.includes(key))));
+
+/** Returns a copy with the library's defaults in place of those that are masked, since they cannot be compared. */
+function withDefaults(copy, { parameters = [] }) {
+  const theirs = ({ key }) => parameters.find((other) => other.key === key);
+  const shown = (own) => (toText(own.value).includes(MASK) && theirs(own) ? { ...own, value: theirs(own).value } : own);
+  return { ...copy, parameters: copy.parameters.map(shown) };
+}
 
 export default function UpdateApplication({ org, name, onClose }) {
   const path = orgPath(org, "purchased", "applications", name);
@@ -26,9 +34,9 @@ export default function UpdateApplication({ org, name, onClose }) {
     <${WriteDialog} title="Update ${name} from the library" verb="Update" wide request=${request} danger=${force} onClose=${onClose}
       command=${command("library", "update", name, { force, org })}>
       <${ErrorMessage} error=${copy.error ?? ours.error ?? theirs.error} />
-      <p class="muted">Red lines go, green lines come. Settings, the name and the drift mode stay.</p>
+      <p class="muted">Red lines are removed, green lines are added. Settings, the name and the drift mode stay.</p>
       <div class="entry tall">
-        ${loaded && html`<${Editor} label="Difference" path="application.yaml" original=${compared(ours.data)} value=${compared(theirs.data.definition)} />`}
+        ${loaded && html`<${Editor} label="Difference" path="application.yaml" original=${compared(withDefaults(ours.data, theirs.data.definition))} value=${compared(theirs.data.definition)} />`}
       </div>
       ${copy.data?.edited && html`<${Field} type="checkbox" label="Overwrite the edits of this copy" value=${force} onInput=${setForce} />`}
     <//>

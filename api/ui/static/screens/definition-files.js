@@ -145,7 +145,7 @@ function File({ definition, file }) {
       <div class="pane">
         <div class="pane-head">
           Template ${edit.dirty && html`<span class="tag on">Draft</span>`}
-          ${none && html`<span class="end truncate">The result appears once a host has this ${kind}.</span>`}
+          ${none && html`<span class="end truncate">The result appears once ${isFormat2(doc) ? "there is a host" : `a host has this ${kind}`}.</span>`}
         </div>
         ${text !== undefined && html`<${Editor} label="Template" path=${syntax} value=${text} onChange=${writable && edit.set} error=${preview.error?.message} />`}
       </div>

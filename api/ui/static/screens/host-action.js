@@ -8,7 +8,7 @@ import { hasSecrets } from "../schema.js";
 import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { Field } from "../parts/field.js";
-import { LibraryEntry, useLibrary } from "../parts/library.js";
+import { AddFromLibrary } from "../parts/library.js";
 import { WriteDialog } from "../parts/write.js";
 
 const maxQueryInURL = 6000;
@@ -36,7 +36,7 @@ export function settingValue(text) {
 
 /**
  * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes the body of its
- * request from their values. Fields are made of {values, applications, library, installed, environments, secret}.
+ * request from their values. Fields are made of {values, applications, installed, environments, secret}.
  */
 const actions = {
   "reapply-drift": {
@@ -77,10 +77,7 @@ const actions = {
   install: {
     verb: "Install",
     title: "Install application",
-    fields: ({ applications, library }) => {
-      const offered = library.map(({ name }) => ({ value: name, label: `${name} (from the library)` }));
-      return [{ name: "application", label: "Application", options: applications && [...applications.map((app) => app.name), ...offered] }];
-    },
+    fields: ({ applications }) => [{ name: "application", label: "Application", options: applications?.map((app) => app.name) }],
     words: ({ application }) => ["host", "install", application],
   },
   remove: {
@@ -213,27 +210,12 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const environments = useData(action === "move" && orgPath(org), { on: ["environment"] }).data?.environments ?? [];
   const installed = targets.installed ?? applications?.map((app) => app.name);
   const secret = useSecretKeys(action === "set" && reads && org, applications).includes(values.key);
-  const offered = useLibrary(action === "install" && may("design", org)).data?.items ?? [];
-  const library = offered.filter(({ name }) => !applications?.some((app) => app.name === name));
-  const entry = library.find(({ name }) => name === values.application);
   const fields =
-    fieldsOf?.({
-      values,
-      applications,
-      library,
-      installed,
-      secret,
-      environments: environments.filter((env) => may("operate", org, env)),
-    }) ?? [];
+    fieldsOf?.({ values, applications, installed, secret, environments: environments.filter((env) => may("operate", org, env)) }) ?? [];
 
   const complete = fields.every((field) => field.optional || values[field.name]);
   const request = complete
-    ? {
-        method: "POST",
-        path: orgPath(org, "rollouts", "_start"),
-        query: { library: entry && true },
-        body: { q, yes: true, action, ...body(values) },
-      }
+    ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
   const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);
@@ -247,7 +229,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
     <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
       command=${command(...words(values, secret), { q, org })} typeName=${needsName && targets.name} onDone=${onDone} onClose=${onClose}>
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
-      ${entry && html`<${LibraryEntry} entry=${entry} />`}
+      ${action === "install" && html`<${AddFromLibrary} org=${org} onDone=${(application) => setValues({ application })} />`}
       ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}
       ${needsAgent && targets.offline > 0 && html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`}
     <//>

@@ -9,9 +9,9 @@ import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { button, menuColumn, textColumn } from "../parts/admin.js";
 import { deletion, editDocument, openForm } from "../parts/admin-form.js";
+import { AddFromLibrary } from "../parts/library.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
-import { openScreenDialog } from "../parts/screen.js";
 
 const lines = (pretty, description, items = {}) => ({ type: "array", items: { type: "string", ...items }, pretty, description });
 const fields = {
@@ -33,8 +33,7 @@ const toDocument = ({ labels = [], applications = [], ...value }) => ({
 /** Returns the note of a role's form: the button that adds an application to the organization, and to the form. */
 const addingApplication = (org) => (value, setValue) => {
   const onDone = (name) => setValue({ ...value, applications: [...(value.applications ?? []), name] });
-  const run = () => openScreenDialog("application-add", { org, onDone });
-  return may("design", org) && html`<p><button type="button" class="link" onClick=${run}>Add application from the library</button></p>`;
+  return html`<${AddFromLibrary} org=${org} onDone=${onDone} />`;
 };
 
 function addRole(org) {

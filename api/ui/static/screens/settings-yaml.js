@@ -28,7 +28,11 @@ export default function SettingsYAML({ level, onClose }) {
   const kept = indirect
     .filter(({ key }) => !Object.hasOwn(wanted, key))
     .map(({ key, value, link, property, hosts }) => (hosts ? { key, hosts } : { key, value, link, property }));
-  const toSetting = ([key, value]) => ({ key, value, sealed: value === MASK ? settings.find((old) => old.key === key)?.sealed : undefined });
+  const toSetting = ([key, value]) => ({
+    key,
+    value,
+    sealed: value === MASK ? settings.find((old) => old.key === key)?.sealed : undefined,
+  });
   const body = { newOrUpdatedSettings: [...kept, ...Object.entries(wanted).map(toSetting)] };
   const deletes = may("secrets", level.flags.org, level.flags.env, level.flags.host);
   const request = error ? null : { method: "PUT", path, query: { no_delete: !deletes }, body };
