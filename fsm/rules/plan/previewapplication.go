@@ -72,6 +72,7 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 	if stored, err := lookup.ByName[model.ApplicationRow](r, orgID, cmp.Or(name, draft.Name)); err == nil {
 		app.ID = stored.ID
 		maps.Copy(app.Files, stored.Files)
+		app.Document.Parameters = withEmptyDefaults(draft.Parameters, &stored.Document)
 	}
 	for _, f := range draft.Files {
 		if f.Content != nil {
@@ -82,6 +83,18 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 		return nil, err
 	}
 	return app, CheckApplication(r, app)
+}
+
+// withEmptyDefaults returns the parameters of a draft with "" for the masks that stand for it, since conditions can see that a secret is
+// empty. Other masks stay, so a draft reveals no secret.
+func withEmptyDefaults(parameters []model.Parameter, stored *model.Application) []model.Parameter {
+	parameters = slices.Clone(parameters)
+	for i, p := range parameters {
+		if old := stored.Parameter(p.Key); old != nil && string(p.Value) == lookup.Mask && string(old.Value) == `""` {
+			parameters[i].Value = old.Value
+		}
+	}
+	return parameters
 }
 
 // inlineContent sets the content of a file to its rendering, or to nil if it is binary.

@@ -57,5 +57,13 @@ func TestUpdateFromLibraryShowsItsDifferenceAndAsksBeforeItOverwrites(t *testing
 	p.Screenshot("library-update")
 	submitDialog(p)
 	p.Gone("Update available")
+
+	// Saving the document as the editor shows it is no edit.
+	p.Click("Definition")
+	p.See("name: node-exporter")
+	p.Wait(`(probe.field("Definition").focus(), true)`)
+	p.Press("#\r")
+	p.Click("Save and apply")
+	p.Gone("Draft")
 	s.WaitFor("{O}/purchased/applications/node-exporter", `"canPull":false,"edited":false`)
 }
