@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,7 +30,9 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 	s.App(databaseApp)
 	a, b := s.IDs["h00"], s.IDs["h01"]
 	s.ExpectJSON(s.DryRun(s.Install(a, "db")), "+"+model.MaskText)
-	if password(s.World, a) != "" {
+	preview, err := plan.PreviewApplication(s.DB.Local(), s.HostRow(a), "db", nil, plan.SeeAll)
+	s.Must(err)
+	if s.ExpectJSON(preview, `"content":`+lookup.Mask); password(s.World, a) != "" {
 		t.Error("a dry run stored a secret")
 	}
 	s.Do(s.Install(a, "db"))

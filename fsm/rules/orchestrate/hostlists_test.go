@@ -173,3 +173,33 @@ func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
 	s.pass(7)
 	s.ExpectJSON(lookup.OwnSettings(s.DB.Local(), other), `"value":[]`)
 }
+
+func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
+	s := newListSite(t, `"parameters": [{"key": "backends", "schema": {"type": "array", "minItems": 1}}],
+		"files": [{"name": "conf", "path": "/etc/lb", "content": "${backends[0].name}"}]`)
+	s.Names, s.IDs["h01"] = append(s.Names, "h01"), s.Enrol("h01", "h01")
+	s.enrol("web1", "192.0.2.1")
+	s.pass(7)
+	s.Do(s.Install(s.IDs["h00"], "lb"))
+	s.Do(s.Install(s.IDs["h01"], "lb"))
+	s.Do(func(tx *state.Tx) error {
+		org, _ := state.Edit[model.OrganizationRow](tx, s.Org)
+		org.Waves.Batch = "1"
+		return state.Put(tx, org)
+	})
+	s.Settle()
+	s.TakeWaves()
+	s.Do(s.label("web1", ""))
+	s.pass(7)
+	s.Failing = s.Names
+	s.Settle()
+	s.ExpectWaves(1)
+	s.Failing = nil
+	s.enrol("web2", "192.0.2.2")
+	s.pass(7)
+	s.Settle()
+	for _, name := range s.Names {
+		s.ExpectFiles(name, "web1", "web2")
+		s.ExpectSync(name, model.InSync)
+	}
+}

@@ -30,6 +30,7 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 	}
 	chain, expanded := listedChain(r, owner), app
 	if chain.Templated = app; app.Document.IsTemplate() {
+		chain.assumeGenerated(r, host)
 		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
 			return model.Application{}, err
 		}

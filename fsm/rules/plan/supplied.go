@@ -24,6 +24,16 @@ func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Para
 	return missing
 }
 
+// assumeGenerated adds to a listed chain a mask for each secret that installing its application would generate.
+func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
+	for _, p := range *c.Templated.ParameterList() {
+		if p.Generate > 0 && ActiveSetting(r, c, p.Key) == nil {
+			row := &model.SettingRow{Owner: lookup.OwnerOf(host), Name: p.Key, Value: []byte(lookup.Mask), Schema: model.SecretSchema(nil)}
+			c.listed[row.Key()] = row
+		}
+	}
+}
+
 // checkEmptyLists returns Invalid if an empty list of hosts decides what an application declares, and the machine has a resource that the
 // expansion lacks or makes absent. As a failed expansion, this holds for every way to plan, and ends when the list has a host again.
 func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain Chain) error {

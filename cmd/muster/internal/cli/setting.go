@@ -263,6 +263,13 @@ func (s *session) shownSetting(bulk client.Op) string {
 	if err := s.cl.Call(s.ctx, s.showOp(bulk), &doc); err != nil {
 		return map[bool]string{true: noSetting, false: "(hidden)"}[model.CodeOf(err) == model.NotFound]
 	}
+	var list struct {
+		Hosts string
+		Value []model.ListedHost
+	}
+	if json.Unmarshal(doc, &list) == nil && list.Hosts != "" {
+		return fmt.Sprintf("%d host(s) of %s", len(list.Value), list.Hosts)
+	}
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
 }
 

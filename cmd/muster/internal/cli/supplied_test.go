@@ -121,7 +121,8 @@ files: [{name: lb, path: /lb, content: "${backends[0].address} ${shared?length} 
 	}
 	exported := exported{e.shell, e.folder + "2"}
 	e.ok("export --site " + exported.folder)
-	exported.edit("muster.yaml", "role:web env:Dev", "role:web env:Dev")
+	exported.edit("muster.yaml", "role:web env:Dev", "role:web env:Dev") // it has the selector
+	exported.unchanged()
 	e.edit("muster.yaml", "{hosts: label.role:web}", "{hosts: name:h01}")
 	e.refuses("", exitConflict, "would no longer work")
 }
