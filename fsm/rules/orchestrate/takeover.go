@@ -88,7 +88,7 @@ func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Ch
 			i--
 		}
 		return slices.DeleteFunc(earlier[i:], func(e *model.Change) bool { // a paused restart has nothing that could be out of date
-			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool { return t.Monitor != nil || t.Content != "" })
+			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool { return t.Monitor != nil || t.Content+t.Fail != "" })
 		})
 	}
 	return nil
