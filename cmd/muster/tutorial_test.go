@@ -4,7 +4,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -21,7 +23,7 @@ func steps(t *testing.T, page string) (out []step) {
 	t.Helper()
 	for _, b := range pages.Written(t, repository) {
 		switch {
-		case b.Page != page:
+		case b.Page != page, b.Kind == "yaml":
 		case b.Kind == "sh":
 			out = append(out, step{commands: b.Text})
 		case len(out) == 0 || out[len(out)-1].want != "":
@@ -64,15 +66,19 @@ func runPage(t *testing.T, page string, least int) {
 	}
 }
 
-// The README's example is its only block with output. Its last command is repeated until the drift is reported.
+// The README's example is its only block with output, and follows the agent's line that muster dev prints. Its last command is repeated until the drift is reported.
 func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 	t.Parallel()
+	if words := len(strings.Fields(mustRead(t, filepath.Join(repository, "README.md")))); words > 500 {
+		t.Errorf("README.md has %d words, which is more than 500", words)
+	}
 	all := slices.DeleteFunc(steps(t, "README.md"), func(s step) bool { return s.want == "" })
 	if len(all) != 1 {
 		t.Fatalf("README.md has %d examples with output", len(all))
 	}
 	commands := strings.Split(strings.TrimSpace(all[0].commands), "\n")
-	shell := devShell(t)
+	shell, instructions := devShellWith(t)
+	startPrintedAgent(t, shell, instructions)
 	printed := shell(all[0].commands)
 	poll.Until(t, "the drift", func() bool {
 		printed = shell(commands[len(commands)-1])
@@ -83,6 +89,21 @@ func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 			t.Errorf("the example prints\n%s\nand not %q", printed, line)
 		}
 	}
+}
+
+// startPrintedAgent runs the agent's line of muster dev until the test ends, and waits for its host.
+func startPrintedAgent(t *testing.T, shell func(string) string, instructions string) {
+	line := regexp.MustCompile(`(?m)^.* run --bus .*&$`).FindString(instructions)
+	pid, err := strconv.Atoi(strings.TrimSpace(shell("exec 3>&1 >agent.log 2>&1; " + strings.TrimSuffix(line, "&") + "3>&- & echo $! >&3")))
+	if err != nil {
+		t.Fatalf("%v: the instructions are\n%s", err, instructions)
+	}
+	agent, err := os.FindProcess(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = agent.Kill() })
+	poll.Until(t, "the host", func() bool { return strings.Contains(shell("muster host list"), "web1") })
 }
 
 // The lab tests create machines from the driver's templates, so they cover the example only while it has the same.
@@ -97,12 +118,18 @@ func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
 // devShell starts muster dev --simulate. It returns a function that runs commands beside it and a copy of examples, and returns their
 // output.
 func devShell(t *testing.T) func(commands string) string {
+	shell, _ := devShellWith(t, "--simulate")
+	return shell
+}
+
+// devShellWith is devShell with other flags. It also returns what muster dev has printed.
+func devShellWith(t *testing.T, flags ...string) (run func(commands string) string, instructions string) {
 	bin := musterProgram(t)
 	dir := t.TempDir()
 	if err := os.CopyFS(filepath.Join(dir, "examples"), os.DirFS(filepath.Join(repository, "examples"))); err != nil {
 		t.Fatal(err)
 	}
-	_, info := startDev(t, filepath.Join(dir, "muster-dev"), "--http", testPorts(t, 1)[0], "--simulate")
+	dev, info := startDev(t, filepath.Join(dir, "muster-dev"), append(flags, "--http", testPorts(t, 1)[0])...)
 	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir, "MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
 		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization, "MUSTER_ENVIRONMENT="+info.Environment)
 	return func(commands string) string {
@@ -114,5 +141,5 @@ func devShell(t *testing.T) func(commands string) string {
 			t.Fatalf("%v\n%s\nprints\n%s", err, commands, printed)
 		}
 		return string(printed)
-	}
+	}, dev.stdout.String()
 }

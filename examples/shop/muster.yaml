@@ -1,16 +1,35 @@
+# nginx on any number of hosts, HAProxy before them, and an administrator on all.
+#
+#   muster enrol-token create -O acme -E Prod --label role=web    # paste its line on the web servers
+#   muster enrol-token create -O acme -E Prod --label role=lb     # and this one on the balancer
+#   muster apply -f examples/shop --wait
 site: shop
 organization: acme
+library: [base, nginx, haproxy]
+
 settings:
-  admins: [anna]
+  base_admins:
+    - name: ops
+      keys: [] # the public SSH keys of this user
+  # haproxy_key: !sealed ...    made by: muster setting seal haproxy_key < site.key
+
 environments:
   Prod:
-    settings: {domain: shop.example.org}
     drift: enforce
     waves: {batch: 25%, maxFailures: 1}
+
 roles:
   all: {hosts: "*", applications: [base]}
-  web: {hosts: "label.role:web", applications: [nginx]}
+  web:
+    hosts: label.role:web
+    applications: [nginx]
+    settings:
+      sites: [{name: shop, domains: [shop.example.org], port: 8080}]
   balancer:
     hosts: label.role:lb
     applications: [haproxy]
-    settings: {backends: {web1: 192.0.2.11, web2: 192.0.2.12, web3: 192.0.2.13}}
+    settings:
+      backends: !hosts "role:web env:Prod"
+
+hosts: # only those that need something of their own
+  Prod/web1: {settings: {workers: 8}}

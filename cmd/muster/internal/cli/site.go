@@ -55,12 +55,20 @@ settings:
 #     drift: enforce
 #     waves: {batch: 25%%, maxFailures: 1}
 
-# Applications are in applications/. A host has the applications and settings of its roles, now and later.
+# Applications that come with Muster: see muster library list. Your own are in applications/.
+library: [nginx]
+
+# A host has the applications and settings of its roles, now and later.
 # To try it: muster host label HOST role=example
 roles:
   example:
     hosts: label.role:example # or "*" for all hosts; see muster help selectors
     applications: [motd]
+  web:
+    hosts: label.role:web
+    applications: [nginx]
+    settings:
+      sites: [{name: www}] # see muster library show nginx
 
 # Only hosts that need something of their own.
 # hosts:

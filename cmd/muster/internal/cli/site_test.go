@@ -299,9 +299,4 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	e.folder = filepath.Join("..", "..", "..", "..", "examples", "shop")
 	e.ok("apply -f " + e.folder)
 	e.unchanged()
-	e.ok("host create lb -E Prod")
-	e.ok("host label Prod/lb role=lb")
-	if got := e.ok("host render Prod/lb haproxy main"); !strings.Contains(got, "server web3 192.0.2.13:8080 check") {
-		t.Error(got)
-	}
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/library"
 )
 
-// largeSite returns the files of a site with 20 roles, 10 applications and 50 hosts that have settings.
+// largeSite returns the files of a site with the whole library, 20 roles, 10 applications and 50 hosts that have settings.
 func largeSite(version int) []string {
 	var files []string
 	var roles, hosts strings.Builder
@@ -27,7 +28,7 @@ func largeSite(version int) []string {
 	for i := range 50 {
 		fmt.Fprintf(&hosts, "Dev/new%d: {settings: {port: %d}}\n", i, version)
 	}
-	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "muster.yaml", strings.Split(shopFile, "hosts:")[0])
+	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "library.yaml", "["+strings.Join(library.Names(), ", ")+"]", "muster.yaml", strings.Split(shopFile, "hosts:")[0])
 }
 
 func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
