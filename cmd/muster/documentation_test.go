@@ -33,7 +33,16 @@ func TestDocumentationIsChecked(t *testing.T) {
 	commands, sites := 0, t.TempDir()
 	for _, b := range pages.Written(t, repository) {
 		switch b.Kind {
-		case "text": // output and drawings
+		case "text": // output and drawings, and the jobs of CI systems
+			if !strings.Contains(b.Text, "MUSTER_API: ") {
+				continue
+			}
+			if err := yaml.Unmarshal([]byte(b.Text), new(any)); err != nil {
+				t.Errorf("%s is not YAML: %v", b, err)
+			}
+			for _, line := range musterCommands(regexp.MustCompile(`(?m)^ *(- )?(run: )?`).ReplaceAllString(b.Text, "")) {
+				checkLine(t, root, b.String(), line)
+			}
 		case "sh":
 			if out, err := exec.Command("bash", "-n", "-c", b.Text).CombinedOutput(); err != nil {
 				t.Errorf("%s is not a shell script: %v: %s", b, err, out)

@@ -31,5 +31,6 @@ roles:
     settings:
       backends: !hosts "role:web env:Prod"
 
-hosts: # only those that need something of their own
+# Only hosts that need something of their own. If you apply this first, enrol the machine with a token for --host web1.
+hosts:
   Prod/web1: {settings: {workers: 8}}

@@ -19,6 +19,7 @@ import (
 type SiteComparison struct {
 	Differences []Difference
 	Warnings    []string // what only the server has, and --prune would leave
+	Added       []string // ids of the settings among these that are no secrets
 	forget      []string
 	site        string
 }
@@ -57,6 +58,9 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 			generated := foreign && f.list == "settings" && items(d.server.Doc, f.list)[f.item].Get("generated") == true
 			if foreign && !generated && described[d.Path] != nil {
 				c.Warnings = append(c.Warnings, fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
+				if setting := items(d.server.Doc, f.list)[f.item]; f.list == "settings" && !holdsSecret(setting) {
+					c.Added = append(c.Added, idIn(setting))
+				}
 			}
 			return foreign
 		})

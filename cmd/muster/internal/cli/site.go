@@ -177,17 +177,20 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 
 // compareSite compares a site with the server, whose tree is nil if the organization does not exist.
 func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteComparison, error) {
-	var created []string
+	var created, ofAnySite []string
 	if server != nil {
 		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{Name: "sites.list", Params: map[string]string{"org": local.Organization}})
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(sites, func(site model.Site) bool { return site.Name == local.Site }); i >= 0 {
-			created = sites[i].Objects
+		for _, site := range sites {
+			if ofAnySite = append(ofAnySite, site.Objects...); site.Name == local.Site {
+				created = site.Objects
+			}
 		}
 	}
 	c := folder.CompareSite(local, server, created)
+	c.Added = slices.DeleteFunc(c.Added, func(id string) bool { return slices.Contains(ofAnySite, id) })
 	s.noteWarnings(c.Warnings)
 	return &c, nil
 }

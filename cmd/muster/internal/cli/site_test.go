@@ -110,6 +110,8 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 		e.ok("apply -f " + e.folder)
 		e.unchanged()
 	}
+	e.ok("setting set greeting nearer -E Dev") // no apply removes it
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "settings/greeting of environment Dev is not in the site")
 	e.edit("applications/web.yaml", "v1", "```")
 	if got := e.ok("diff -o markdown " + e.folder); !strings.Contains(got, "````text\n~ application web") || !strings.Contains(got, "### Hosts") || !strings.Contains(got, "Dev/h00") {
 		t.Error(got)
