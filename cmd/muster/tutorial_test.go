@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // step is a block of commands in the tutorial, with lines that they must print.
@@ -93,16 +93,16 @@ func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 
 // startPrintedAgent runs the agent's line of muster dev until the test ends, and waits for its host.
 func startPrintedAgent(t *testing.T, shell func(string) string, instructions string) {
-	line := regexp.MustCompile(`(?m)^.* run --bus .*&$`).FindString(instructions)
-	pid, err := strconv.Atoi(strings.TrimSpace(shell("exec 3>&1 >agent.log 2>&1; " + strings.TrimSuffix(line, "&") + "3>&- & echo $! >&3")))
-	if err != nil {
-		t.Fatalf("%v: the instructions are\n%s", err, instructions)
+	line := regexp.MustCompile(`(?m)^(.* run --bus .*)&$`).FindStringSubmatch(instructions)
+	if line == nil {
+		t.Fatalf("the agent's line is missing in\n%s", instructions)
 	}
-	agent, err := os.FindProcess(pid)
-	if err != nil {
+	agent := exec.CommandContext(t.Context(), "sh", "-c", "exec "+line[1])
+	agent.Dir, agent.Env = strings.TrimSpace(shell("pwd")), []string{"PATH=" + testenv.Programs(t)}
+	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = agent.Kill() })
+	t.Cleanup(func() { _ = agent.Wait() })
 	poll.Until(t, "the host", func() bool { return strings.Contains(shell("muster host list"), "web1") })
 }
 
