@@ -45,7 +45,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	r.muster("apply", "-f", "shop", "--wait")
 	lb.expect("grep -c 'server Prod:web' /etc/haproxy/haproxy.cfg", "3")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
-	lb.expect("su ops -c 'sudo -n id -u'", "0")
+	lb.expect("su ops -c 'sudo -n id -u' 2>/dev/null", "0")
 	if out := r.muster("apply", "-f", "shop", "--wait") + r.muster("diff", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
 		t.Errorf("the second apply wrote: %s", out)
 	}

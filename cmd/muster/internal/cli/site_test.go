@@ -299,6 +299,6 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	e.ok("apply -f " + e.folder)
 	e.unchanged()
 	e.folder = filepath.Join("..", "..", "..", "..", "examples", "shop")
-	e.ok("apply -f " + e.folder)
-	e.unchanged()
+	e.ok("apply -O shop -f " + e.folder)
+	e.ok("diff -O shop --detailed-exitcode " + e.folder)
 }
