@@ -5,6 +5,9 @@ package web
 import (
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/seal"
 )
 
 func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
@@ -129,6 +132,10 @@ func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
 func TestSettingsAreGeneratedOrListHostsAndEnvironmentHasWaves(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Supplied")
+	key := decodeAs[model.SealingKey](t, s.Do("GET", "{O}/sealing-key", nil))
+	sealed, err := seal.SealSetting(key.Recipient, key.Generation, "environments/Production/settings/tls_key", shopSecret)
+	must(t, err)
+	s.Do("PUT", "{E}/settings/tls_key", map[string]string{"sealed": sealed})
 	p := s.Open("{O}/settings?env=Production&add=1")
 	p.Fill("Key", "db_password")
 	p.Fill("Source", "Generated secret")
@@ -150,7 +157,7 @@ func TestSettingsAreGeneratedOrListHostsAndEnvironmentHasWaves(t *testing.T) {
 	submitDialog(p)
 	p.Gone("upstreams")
 	p.Click("backends")
-	p.See("2 hosts: app:web", "Production/web-02")
+	p.See("2 hosts: app:web", "Production/web-02", "tls_key Sealed")
 
 	p.Click("More actions")
 	p.Click("Waves")
