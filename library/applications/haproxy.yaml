@@ -127,7 +127,7 @@ files:
       - |
         conf=$(mktemp)
         trap 'rm "$conf"' EXIT
-        printf 'frontend test\n timeout client 1s\n bind :443 ssl crt %s\n' "$1" >"$conf"
+        { echo "frontend test"; echo " timeout client 1s"; echo " bind :443 ssl crt $1"; } >"$conf"
         haproxy -c -f "$conf"
       - sh
       - "%s"
