@@ -116,7 +116,8 @@ func (r *rig) offerSets(sets ...[]string) {
 		}
 	}
 	repo.Use(r.t, r.guest)
-	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; apt-get -q update")
+	// Syncing files and compiling Python's would take most of the time.
+	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg-divert --no-rename /usr/bin/py3compile; ln -sf true /usr/bin/py3compile; apt-get -q update")
 }
 
 func (r *rig) take(s trialStep) {

@@ -14,7 +14,7 @@ steps:
       export PGPASSWORD="pl'anted \$x"
       psql -At -h localhost -U shop shop -c "select current_setting('work_mem'), similarity('a', 'a'), current_setting('log_line_prefix')" | grep -xF "8MB|1|it's \\ "
       head -1 /var/lib/postgresql/15/main/postmaster.pid | cmp - /root/pid
-      if grep -r anted /var/log/postgresql; then exit 1; fi
+      if grep -rF 'anted $x' /var/log/postgresql; then exit 1; fi
   - drift: su - postgres -c "psql -c \"alter role shop password 'another'\""; systemctl restart muster-agent
   - set:
       postgresql_users: [{name: shop}]
