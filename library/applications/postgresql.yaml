@@ -180,6 +180,7 @@ resources:
       user: postgres
       environment:
         PGCLUSTER: ${postgresql_version}/main
+        PGPORT: "${postgresql_port?c}"
         NAME: "${item.name}"
         ATTRIBUTES: "${((item.attributes![]) + (item.login!true)?then(['login'], []))?join(' ')}"
         ROLES: "${(item.roles![])?join(' ')}"
