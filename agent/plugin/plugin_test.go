@@ -130,6 +130,13 @@ func TestDryRunDoesNotChangeWhatIsUninstalled(t *testing.T) {
 	d.Expect("cat given", "1")
 }
 
+func TestUninstallLeavesResourcesOfAPluginThatKeepsThem(t *testing.T) {
+	d := start(t)
+	write(d, CollectionDir, `,"keep":true`, readSize, applySize)
+	d.Install(`{"size":1}`)(resource.Stays)
+	d.Expect("cat data/a", "1")
+}
+
 func TestPluginRunsOnlyIfProtected(t *testing.T) {
 	d := start(t)
 	d.Refuses(`{}`, "is not installed")

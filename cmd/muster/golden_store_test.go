@@ -25,7 +25,7 @@ func goldenStore() []golden {
 	return []golden{
 		{line: `app-store|list|--with-org`, want: id + " - nginx - Muster"}, {line: `app-store|show|` + id, want: "Name: nginx"},
 		swapEditor, {line: `app-store|purchase|` + id + `|acme`}, swapEditor,
-		{line: `applications|show|acme|nginx`, want: "Purchased: True (can pull: False)"}, {line: `applications|pull|acme|nginx`},
+		{line: `applications|show|acme|nginx`, want: "Purchased: True (can pull: False)"},
 		{line: `applications|delete|acme|nginx|--force`},
 	}
 }

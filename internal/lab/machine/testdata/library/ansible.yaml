@@ -1,3 +1,4 @@
+optIn: true # TestAdaptingApplicationsOnAGuest always runs a module
 packages: [ansible-core]
 settings:
   ansible_interval: 5
