@@ -109,7 +109,7 @@ func page(t *testing.T, name string) string {
 			t.Fatalf("%s: the schema of %s: %v", name, p.Key, err)
 		}
 		value := ""
-		if strings.Contains(string(model.ToJSON(p)), `"generate":`) {
+		if p.Generate > 0 {
 			value = "generated"
 		} else if len(p.Value) > 0 {
 			value = code(p.Value)
