@@ -32,6 +32,10 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
 	for i, n := range c.Nodes() {
+		large := putWide(fmt.Sprint("large", i), state.MaxLargeCommit-1024)
+		if err := n.Update(t.Context(), func(tx *state.Tx) error { tx.AllowLarge(); return large(tx) }); err != nil {
+			t.Errorf("a large commit on node %d: %v", i, err)
+		}
 		if err := n.Update(t.Context(), putWide(fmt.Sprint("fits", i), state.MaxCommit-1024)); err != nil {
 			t.Errorf("the largest commit on %s: %v", n.Name(), err)
 		}

@@ -14,7 +14,7 @@ const (
 )
 
 // compact takes a snapshot whenever the log has grown by Timing.SnapshotBytes, until ctx ends. Raft itself
-// counts entries, but entries have between a hundred bytes and 256 KiB.
+// counts entries, but entries have between a hundred bytes and 768 KiB.
 func (n *Node) compact(ctx context.Context) {
 	tick := time.NewTicker(compactCheck)
 	defer tick.Stop()

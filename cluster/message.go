@@ -31,7 +31,7 @@ const (
 )
 
 const (
-	maxBody   = 1 << 20 // a commit may have 256 KiB, plus its reads
+	maxBody   = 1 << 20 // a commit may have state.MaxLargeCommit
 	frameHead = 4 + 8 + 4 + 1
 	frameSum  = 4
 )

@@ -9,6 +9,9 @@ import (
 // StageContent.
 const MaxCommit = 256 << 10
 
+// MaxLargeCommit replaces MaxCommit after Tx.AllowLarge. It must fit a message between nodes.
+const MaxLargeCommit = 768 << 10
+
 // ID identifies a commit. A commit that is proposed again with the same ID is applied only once.
 type ID [16]byte
 

@@ -30,6 +30,7 @@ type Tx struct {
 	appends  []LogAppend
 	cached   map[any]any // results of Cached
 	dryRun   bool
+	limit    int          // of the commit in bytes; 0 for MaxCommit
 	contents []newContent // that PutContent added or keeps
 }
 
@@ -82,6 +83,9 @@ func (tx *Tx) Size() int {
 	}
 	return n
 }
+
+// AllowLarge raises the limit of the commit to MaxLargeCommit, for a rare write that cannot be split.
+func (tx *Tx) AllowLarge() { tx.limit = MaxLargeCommit }
 
 // Schema returns the cluster's schema.
 func (tx *Tx) Schema() uint32 { return tx.base.pub.schema }
@@ -216,13 +220,14 @@ func (tx *Tx) assemble() (*Commit, error) {
 		c.Reads = append(c.Reads, r)
 	}
 	slices.SortFunc(c.Reads, compareReads)
-	if size > MaxCommit && size-ofContents <= MaxCommit && !tx.dryRun {
+	limit := cmp.Or(tx.limit, MaxCommit)
+	if size > limit && size-ofContents <= limit && !tx.dryRun {
 		return nil, &contentsError{tx.contents}
 	}
-	if size-ofContents > MaxCommit {
-		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change", size-ofContents, MaxCommit)
+	if size-ofContents > limit {
+		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change", size-ofContents, limit)
 	}
-	fitPaths(c.Events, MaxCommit-size)
+	fitPaths(c.Events, limit-size)
 	if _, err := rand.Read(c.ID[:]); err != nil {
 		return nil, fmt.Errorf("create the ID of a commit: %w", err)
 	}

@@ -44,6 +44,7 @@ func collect(tx *state.Tx, p model.DeferredPlan) bool {
 // Together runs the writes of a site, and plans their changes from the state before the transaction to the state after the last write. So no
 // host gets a state in between. The rollout of the transaction must have the Site, so that it merges the changes of each host.
 func Together(tx *state.Tx, orgID, site string, writes func() error) error {
+	tx.AllowLarge()
 	c := collectedBy(tx)
 	*c = collected{active: true, plan: model.DeferredPlan{OrgID: orgID, Kind: model.DeferredSite, Site: site}}
 	err := writes()
