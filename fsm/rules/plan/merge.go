@@ -134,10 +134,8 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 	byApp := map[string][][]model.Task{}
 	for _, list := range lists {
 		for from, to := 0, 0; from < len(list); from = to {
-			name := list[from].Origin.Application
-			for to < len(list) && list[to].Origin.Application == name {
-				to++
-			}
+			var name string
+			name, to = partAt(list, from)
 			if byApp[name] == nil {
 				names = append(names, name)
 			}
@@ -153,6 +151,24 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 		out = append(out, movedTasks(tasks, len(out), len(out))...)
 	}
 	return out
+}
+
+// partAt returns the application whose tasks begin at a position of a list, and where they end. They include the tasks that hand its
+// resources over to other applications: these come between its releases, or restart services for them.
+func partAt(list []model.Task, from int) (name string, to int) {
+	name, to = list[from].Origin.Application, from+1
+	for i := to; i < len(list); i++ {
+		t := &list[i]
+		own := t.Origin.Application == name && (i == to || t.Verb == VerbRelease)
+		if !own && !slices.ContainsFunc(t.Restart, func(n int) bool { return from <= n && n < to }) {
+			continue
+		}
+		if at := slices.IndexFunc(list[to:i+1], func(t model.Task) bool { return t.Verb == VerbRelease }); at >= 0 {
+			name = list[to+at].Origin.Application // the part may have begun with a file that is handed over
+		}
+		to = i + 1
+	}
+	return name, to
 }
 
 // movedTasks returns pending copies of tasks that are numbered from first. Their references to other tasks move by an offset.

@@ -50,3 +50,40 @@ func TestMergeTasksKeepsTheOrderOfEntries(t *testing.T) {
 		t.Errorf("the order is %s", got)
 	}
 }
+
+func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
+	t.Parallel()
+	task := func(app, verb, collection, resource string, restart ...int) model.Task {
+		out := model.Task{Verb: verb, Collection: collection, Resource: resource, Restart: restart}
+		out.Origin.Application = app
+		return out
+	}
+	stop := task("a", VerbRelease, model.TypeServices, "own")
+	stop.Action = actionStop
+	file, shared := task("a", VerbRelease, model.TypeFiles, "/a"), task("b", VerbApply, model.TypeFiles, "/shared")
+	web := func(restart ...int) model.Task { return task("b", VerbApply, model.TypeServices, "web", restart...) }
+	other := []model.Task{task("c", VerbApply, model.TypeFiles, "/c")}
+	next := []model.Task{task("b", VerbRelease, model.TypeFiles, "/b"), task("b", VerbRelease, model.TypeServices, "web", 0)}
+	line := func(lists ...[]model.Task) (out []string) {
+		for _, list := range lists {
+			for _, t := range list {
+				text := t.Verb + " " + t.Action + " " + t.Resource
+				for _, n := range t.Restart {
+					text += " for " + list[n].Resource
+				}
+				out = append(out, text)
+			}
+		}
+		return out
+	}
+	for name, removal := range map[string][]model.Task{
+		"service at the end": {file, web(0)},
+		"between releases":   {stop, shared, file, web(1, 2), task("a", VerbRelease, model.TypeServices, "own", 1, 2)},
+		"file at the start":  {shared, file, web(0, 1)},
+	} {
+		want := line(other, removal, next)
+		if got := line(JoinTasks(JoinTasks(other, removal), next)); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
