@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -224,6 +225,24 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 	if got := s.readings(); len(got) != 0 {
 		t.Errorf("refused reads were recorded: %v", got)
 	}
+}
+
+func TestDryRunKeepsTheReasonOfAFailedExpansion(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *api.Config) { c.Agents = refusingAgents{&fakeAgents{}} }).seed()
+	s.play([]exchange{
+		{"POST", inAcme + "/applications/", `{"format": 2, "name": "bad", "packages": [{"name": "${item}", "each": "${1}"}]}`, 201, ""},
+		{"POST", inAcme + "/_apply?dry_run=true", `{"site": "s", "writes": [
+			{"method": "POST", "path": "` + web1 + `/applications/", "body": {"application": "web"}},
+			{"method": "POST", "path": "` + web1 + `/applications/", "body": {"application": "bad"}}]}`, 200, `gives a number, not a list`},
+	})
+}
+
+// refusingAgents predicts an error for each task.
+type refusingAgents struct{ *fakeAgents }
+
+func (refusingAgents) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
+	return slices.Repeat([]api.Prediction{{Error: "no such collection"}}, len(tasks)), nil
 }
 
 func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {

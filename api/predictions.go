@@ -104,7 +104,7 @@ func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks
 	}
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {
-		t.Effect, t.Detail, t.Error = model.PlainText(all[i].Effect), texts[2*i], cmp.Or(texts[2*i+1], t.Error)
+		t.Effect, t.Detail, t.Error = model.PlainText(all[i].Effect), texts[2*i], cmp.Or(t.Error, texts[2*i+1]) // the agent does not try a task that is known to fail
 	}
 	return nil
 }
