@@ -224,6 +224,9 @@ func (e *Entry) checkFields() error {
 			return fmt.Errorf("there is no field %.40q: move it into \"attributes\", or use one of %s", name, strings.Join(known, ", "))
 		}
 	}
+	if e.Place == AfterServices && e.Restart != nil && *e.Restart {
+		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
+	}
 	return nil
 }
 

@@ -54,6 +54,7 @@ func TestInvalidEntriesAreRefused(t *testing.T) {
 		`add "verbatim": true`:         entry("links", "l", `"path": "/l", "target": "${X:-y}"`),
 		`write it in quotes`:           entry("links", "l", `"path": "/l", "target": 1`),
 		`move it into "attributes"`:    entry("links", "l", link, `"ensure": "absent"`),
+		`restart has no effect`:        entry("links", "l", link, `"place": "after-services", "restart": true`),
 		`place is "soon"`:              entry("links", "l", link, `"place": "soon"`),
 		`put it into a secret setting`: entry("git", "l", `"path": "/l", "url": "https://a/b", "username": "u", "password": "p"`),
 		`_secret is reserved`:          entry("plugin.a", "l", `"_secret": {}`),
