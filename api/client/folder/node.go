@@ -88,6 +88,16 @@ func (n *node) find(text string) *node {
 	return nil
 }
 
+// entry returns the item of a list of resources that is called COLLECTION/NAME, or nil.
+func (n *node) entry(label string) *node {
+	for _, item := range n.items {
+		if collection, name := item.fields["collection"], item.fields["name"]; collection != nil && name != nil && collection.text()+"/"+name.text() == label {
+			return item
+		}
+	}
+	return nil
+}
+
 // locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode, or else of what it
 // quotes.
 func (n *node) locate(message string) *node {
@@ -102,7 +112,11 @@ func (n *node) locate(message string) *node {
 	}
 	within := at
 	for _, quoted := range regexp.MustCompile(`"([^"]+)"`).FindAllStringSubmatch(message, 2) {
-		if found := within.find(quoted[1]); found != nil {
+		found := within.find(quoted[1])
+		if found == nil && within.fields["resources"] != nil {
+			found = within.fields["resources"].entry(quoted[1])
+		}
+		if found != nil {
 			at = found
 		}
 	}

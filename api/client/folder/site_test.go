@@ -32,6 +32,15 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 	}
 }
 
+func TestMistakeInAResourceNamesItsLine(t *testing.T) {
+	t.Parallel()
+	var m mistakes
+	doc := m.parse("a.yaml", []byte("format: 2\nresources:\n  - {collection: links, name: x}\n  - {collection: lines, name: x}\n"))
+	if got := doc.locate(`resource "lines/x": path is missing`).at(); got != "a.yaml:4" {
+		t.Errorf("the mistake is at %s", got)
+	}
+}
+
 func validateWithSchema(t *testing.T, of string, text []byte) error {
 	t.Helper()
 	must := func(v any, err error) any {
