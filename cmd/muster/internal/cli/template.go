@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freemarker"
+	"github.com/muster-hq/muster/internal/ordered"
 )
 
 func delimiterFlags(f *pflag.FlagSet) {
@@ -143,7 +144,16 @@ func printExpansion(s *session, op client.Op) error {
 		return err
 	}
 	if s.form == "" || s.form == "table" {
-		s.form = "yaml"
+		fields, err := ordered.DecodeObject(doc)
+		if err != nil {
+			return err
+		}
+		for key, value := range fields.Map() {
+			if list, ok := value.([]any); ok && len(list) == 0 || value == "" || value == false {
+				fields.RemoveValueForKey(key)
+			}
+		}
+		s.form, doc = "yaml", model.ToJSON(fields)
 	}
 	return s.printDocument(doc)
 }

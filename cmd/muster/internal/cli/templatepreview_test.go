@@ -46,6 +46,9 @@ files:
 		}
 	}
 	expands("--application motd", "team[a]", "a on web1")
+	if got := sh.ok("template expand web1 -E Dev --application motd"); strings.Contains(got, "canPull") || strings.Contains(got, "[]") {
+		t.Errorf("empty fields are printed:\n%s", got)
+	}
 	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+"  - {name: new, path: /new, content: fresh}\n")
 	expands("-f "+v2, "b on web1", "fresh")
 	sh.ok("application update -f " + v2)
