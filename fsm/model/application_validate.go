@@ -306,6 +306,6 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 	case kind == "file" && do.Action == "execute" && a.File(name).Ensure == Absent:
 		c.fail("%s executes the file %q, which is absent: remove the action, or use when", label, name)
 	case kind == "service" && a.Service(name) == nil:
-		c.fail("%s names the service %q, which the application does not have: add the service or correct the name", label, name)
+		c.fail("%s names the service %q, which the application does not have: add it to services, without enabled if another application runs it, or correct the name", label, name)
 	}
 }

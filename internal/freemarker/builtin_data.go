@@ -37,6 +37,8 @@ func dataBuiltin(name string) (builtin, bool) {
 			}
 			return c.merge(c.v, other, 0)
 		}}, true
+	case "version_at_least":
+		return builtin{min: 1, max: 1, fn: (*call).versionAtLeast}, true
 	case "unique":
 		return builtin{fn: (*call).unique}, true
 	case "flatten":
@@ -199,4 +201,29 @@ func (c *call) flatten(to []*Value, list *Value, depth int) []*Value {
 	}
 	c.r.tooMany(c.x.start, int64(len(to)))
 	return to
+}
+
+// versionAtLeast compares the numbers of two versions from the left. A missing number counts as 0.
+func (c *call) versionAtLeast() *Value {
+	have, least := c.version(c.text()), c.version(c.textArg(0))
+	for have != "" || least != "" {
+		var a, b string
+		a, have, _ = strings.Cut(have, ".")
+		b, least, _ = strings.Cut(least, ".")
+		if a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0"); a != b {
+			return Bool(len(a) > len(b) || len(a) == len(b) && a > b)
+		}
+	}
+	return Bool(true)
+}
+
+// version returns the digits and dots with which a version begins, after an optional v.
+func (c *call) version(s string) string {
+	c.r.charge(c.x.start, len(s))
+	s = strings.TrimPrefix(s, "v")
+	rest := strings.TrimLeft(s, "0123456789.")
+	if rest == s || s[0] == '.' || strings.HasPrefix(rest, ":") {
+		c.fail(Type, "?version_at_least needs versions that begin with a number and have no epoch, such as 8.2")
+	}
+	return s[:len(s)-len(rest)]
 }

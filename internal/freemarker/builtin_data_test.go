@@ -47,3 +47,19 @@ func TestDataBuiltinsStopAtTheLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionsAreComparedByTheirNumbers(t *testing.T) {
+	for _, c := range [][3]string{
+		{"8.10", "8.9", "true"}, {"8.9", "8.10", "false"}, {"12", "12.0.0", "true"}, {"12", "12.0.1", "false"}, {"22.04", "22.4", "true"},
+		{"v1.2.3-rc1", "1.2.3", "true"}, {"9", "10", "false"},
+	} {
+		if got, err := renderText(t, `${"`+c[0]+`"?version_at_least("`+c[1]+`")?c}`, `{}`, Options{}); err != nil || got != c[2] {
+			t.Errorf("%q gives %s, %v", c, got, err)
+		}
+	}
+	for _, version := range []string{"", "sid", ".1", "1:2.4"} {
+		if e := failure(t, `${"`+version+`"?version_at_least("1")?c}`, `{}`); e.Kind != Type {
+			t.Errorf("%q fails with %v", version, e)
+		}
+	}
+}
