@@ -1,13 +1,12 @@
 // The first-run guide. Each step completes itself when the server reports its result.
 import { html, useEffect, useState } from "../vendor/preact.js";
-import { hostPath, orgPath, send } from "../api.js";
+import { hostPath, orgPath } from "../api.js";
 import { onHosts, useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { setPreference } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
 import { command, sentence } from "../text.js";
 import { CommandLine } from "../parts/copy.js";
-import { ErrorMessage } from "../parts/error.js";
 import { Icon } from "../parts/icon.js";
 import { Page } from "../parts/page.js";
 import { FileDiff } from "../parts/resource.js";
@@ -17,18 +16,20 @@ import { Enrol } from "./add-hosts.js";
 
 const greeting = "/etc/muster-example/greeting";
 const example = {
+  format: 2,
   name: "example",
   description: "A greeting, and a script that edits it to show drift",
-  parameters: [{ name: "Greeting", key: "greeting", value: "Hello", schema: { type: "string" } }],
+  parameters: [{ key: "greeting", value: "Hello", schema: { type: "string" } }],
   files: [
-    { name: "greeting", path: greeting, mode: "644", template: { name: "greeting" } },
-    { name: "edit", path: "/etc/muster-example/edit", mode: "755", template: { name: "edit" } },
+    { name: "greeting", path: greeting, mode: "644", content: "${greeting} from ${_host.name}.\nMuster keeps this file as it is.\n" },
+    {
+      name: "edit",
+      path: "/etc/muster-example/edit",
+      mode: "755",
+      content: '#!/bin/sh\necho "Somebody added this line." >> "$(dirname "$0")/greeting"\n',
+    },
   ],
-  handlers: [{ name: "edit", on: ["edit"], do: [{ action: "execute", resource: "file://edit" }] }],
-};
-const templates = {
-  greeting: "${greeting} from ${_host.name}.\nMuster keeps this file as it is.\n",
-  edit: '#!/bin/sh\necho "Somebody added this line." >> "$(dirname "$0")/greeting"\n',
+  handlers: [{ name: "edit", do: [{ action: "execute", resource: "file://edit" }] }],
 };
 
 function Step({ position, title, done, active, result, children }) {
@@ -46,26 +47,9 @@ function Step({ position, title, done, active, result, children }) {
   `;
 }
 
-/** useTemplates uploads those templates of the example that are still empty, and returns {ready, error}. */
-function useTemplates(org, exists) {
-  const [state, setState] = useState({});
-  async function upload() {
-    for (const [name, template] of Object.entries(templates)) {
-      const path = orgPath(org, "applications", example.name, "files", name, "content");
-      const body = new FormData();
-      body.append("file", new Blob([template]), name);
-      if ((await send({ path, as: "text" })).data === "") await send({ method: "POST", path, body });
-    }
-    setState({ ready: true });
-  }
-  useEffect(() => void (exists && upload().catch((error) => setState({ error }))), [exists]);
-  return state;
-}
-
 function Configure({ org, host }) {
   const applications = useData(orgPath(org, "applications", ""), { on: ["application"] }).data?.items;
   const exists = applications?.some((app) => app.name === example.name);
-  const { ready, error } = useTemplates(org, exists);
   if (host.applications.includes(example.name)) {
     return html`<p class="padded"><${HostStatus} status=${host.status} /> ${sentence(host.reason)}</p>`;
   }
@@ -82,8 +66,7 @@ function Configure({ org, host }) {
     body: { application: example.name },
   };
   return html`
-    <${ErrorMessage} error=${error} />
-    <${WriteForm} key="install" verb="Install example" request=${ready ? request : null}
+    <${WriteForm} key="install" verb="Install example" request=${exists ? request : null}
       command=${command("host", "install", host.name, example.name, { org, env: host.environment })}>
       <p>Every write shows its plan first. This one puts the example on ${host.name}.</p>
     <//>
