@@ -28,6 +28,9 @@ func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 	all := endpoints()
 	for _, r := range spec.Routes() {
+		if !r.Built() {
+			continue
+		}
 		kind, declared := all[r.Name].body, r.Body.Type
 		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
 		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice) {

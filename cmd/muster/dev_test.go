@@ -163,7 +163,7 @@ func agentLine(t *testing.T, printed string) string {
 func startAgent(t *testing.T, printed, bin, name string) {
 	t.Helper()
 	line := strings.Replace(agentLine(t, printed), "--name web1", "--name "+name, 1)
-	line = regexp.MustCompile(`^ *\S*muster-agent`).ReplaceAllString(line, "exec muster-agent")
+	line = regexp.MustCompile(`^ *\S*muster-agent`).ReplaceAllString(strings.TrimSuffix(line, " &"), "exec muster-agent")
 	cmd := exec.Command("sh", "-c", line)
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))

@@ -26,7 +26,7 @@ func TestExamplesAreValid(t *testing.T) {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
 		for line := range strings.Lines(cmd.Example) {
-			for _, end := range []string{"#", " > ", " | ", " || ", " && ", " 3< ", "..."} {
+			for _, end := range []string{"#", " > ", " < ", " | ", " || ", " && ", " 3< ", "..."} {
 				line, _, _ = strings.Cut(line, end)
 			}
 			if strings.HasPrefix(strings.TrimSpace(line), "muster ") {

@@ -93,7 +93,7 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 		{"setting create domain -f " + sh.file("domain.json", `{"value": "example.org"}`) + " -o name", "domain\n"},
 		{"setting set port 8080", ""},
 		{"setting set text 8080 --string -E Dev", ""},
-		{"setting list", "KEY     VALUE        LINK  PROPERTY\ndomain  example.org\nport    8080\n"},
+		{"setting list", "KEY     VALUE        LINK  PROPERTY  HOSTS  PROBLEM\ndomain  example.org\nport    8080\n"},
 		{"setting show text -E Dev -o json", "{\n"},
 		{"group list -o name", ""},
 		{"user create anna --new-password-file " + sh.file("anna", "anna's password") + " -o name", "anna\n"},
