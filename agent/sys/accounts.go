@@ -229,7 +229,12 @@ func (m *Machine) GroupName(gid int) string {
 }
 
 // PasswordHash returns the password hash of a user from /etc/shadow, or "" if there is none.
-func (m *Machine) PasswordHash(name string) (string, error) {
+func (m *Machine) PasswordHash(name string) (string, error) { return m.shadowField(name, 1) }
+
+// AccountExpiry returns the day since 1970 from which a user cannot log in, as /etc/shadow has it, or "".
+func (m *Machine) AccountExpiry(name string) (string, error) { return m.shadowField(name, 7) }
+
+func (m *Machine) shadowField(name string, index int) (string, error) {
 	f, err := m.Open("/etc/shadow")
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -244,8 +249,8 @@ func (m *Machine) PasswordHash(name string) (string, error) {
 	}
 	for line := range bytes.Lines(text) {
 		f := strings.Split(string(line), ":")
-		if len(f) > 1 && f[0] == name {
-			return f[1], nil
+		if len(f) > index && f[0] == name {
+			return f[index], nil
 		}
 	}
 	return "", nil

@@ -8,9 +8,10 @@
 #   base_packages: [curl, rsync]
 # ```
 #
-# * **To revoke access, move the name to `base_removed_users`.** The account goes, and its home stays. That fails while the user has
-#   processes: end them with `loginctl terminate-user`. An administrator whom you only take off the list loses the keys and the sudo rule
-#   that this application gave, but an account that was there before stays.
+# * **To revoke access, move the name to `base_removed_users`.** The account goes, and its home stays. While the user has processes,
+#   it is only locked and the change fails: end them with `loginctl terminate-user`.
+#   An administrator whom you only take off the list loses the keys and the sudo rule that this application gave, but an account that was
+#   there before stays.
 # * **Uninstalling takes these keys and sudo rules away**, and brings removed users back. Keep another way in.
 # * chrony replaces systemd-timesyncd. With another time service, set `base_time_sync` to false.
 # * The test's guest may not set the clock, so the test shows only that chrony runs and asks the stated servers.

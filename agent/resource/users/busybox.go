@@ -19,6 +19,8 @@ type tools interface {
 	add(ctx context.Context, id string, p plan) error
 	modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error
 	delete(ctx context.Context, u sys.User) error
+	// setExpiry sets the day since 1970 from which the user cannot log in.
+	setExpiry(ctx context.Context, id, day string) error
 	// ensureGroup creates a group unless one has that name.
 	ensureGroup(ctx context.Context, name string, gid int) error
 }
@@ -159,6 +161,10 @@ func (b busyBox) delete(ctx context.Context, u sys.User) error {
 		}
 	}
 	return b.tool(ctx, nil, "deluser", u.Name)
+}
+
+func (busyBox) setExpiry(context.Context, string, string) error {
+	return accounts.NeedsShadow("change when an account expires")
 }
 
 func (b busyBox) ensureGroup(ctx context.Context, name string, gid int) error {

@@ -9,9 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/groups"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/resource/users"
@@ -100,7 +102,44 @@ func TestShadowTools(t *testing.T) {
 		}
 	})
 	t.Run("a change waits for the lock of another program", waitsForLock)
+	t.Run("an absent user with a process is locked", func(t *testing.T) { locksUserWithProcess(t, c, m) })
 	t.Run("watch", func(t *testing.T) { watches(t, c) })
+}
+
+func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
+	ctx, absent := t.Context(), json.RawMessage(`{"ensure":"absent"}`)
+	if out, err := exec.Command("useradd", "--uid", "4400", "--expiredate", "30000", "busy").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	process := exec.CommandContext(ctx, "sleep", "600")
+	process.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 4400, Gid: 4400}}
+	original, err := c.Record(ctx, "busy", absent, nil)
+	if err = errors.Join(err, process.Start()); err != nil {
+		t.Fatal(err)
+	}
+	logsIn := func() bool { return exec.Command("su", "busy", "-c", "true").Run() == nil }
+	if !logsIn() {
+		t.Fatal("the user cannot log in")
+	}
+	for _, name := range []string{"busy", "root"} {
+		if _, err := c.Apply(ctx, name, absent); err == nil || strings.Contains(err.Error(), "is locked") != (name == "busy") {
+			t.Errorf("Apply(%s) = %v", name, err)
+		}
+	}
+	if d, err := c.Check(ctx, "busy", absent); err != nil || d.Empty() || logsIn() {
+		t.Errorf("Check = %v, %v; the user can log in: %t", d, err, logsIn())
+	}
+	_, _ = process.Process.Kill(), process.Wait() // Apply fails if it still runs
+	if _, err := c.Apply(ctx, "busy", absent); err != nil {
+		t.Fatal(err)
+	}
+	plan, err := c.Restore(ctx, "busy", resource.Release{History: resource.History{Original: original}, Applied: absent})
+	if err == nil && plan.Do != nil {
+		err = plan.Do(ctx)
+	}
+	if day, _ := m.AccountExpiry("busy"); err != nil || day != "30000" || !logsIn() {
+		t.Errorf("after uninstalling, the account expires on day %q: %v", day, err)
+	}
 }
 
 func waitsForLock(t *testing.T) {

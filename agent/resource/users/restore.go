@@ -21,6 +21,7 @@ type account struct {
 	Group    string // name of the primary group, or its number
 	Groups   []string
 	Hash     string
+	Expiry   string
 	HasHome  bool // the home directory exists
 	HasGroup bool // a group with the user's name exists
 }
@@ -48,13 +49,14 @@ func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage,
 func (c *Collection) account(ctx context.Context, id string) (a account, exists bool, err error) {
 	o, err := c.observe(id)
 	hash, hashErr := c.sys.PasswordHash(id)
+	expiry, expiryErr := c.sys.AccountExpiry(id)
 	_, hasGroup, groupErr := c.sys.LookupGroup(ctx, id)
-	a = account{User: o.user, Group: o.group, Groups: o.groups, Hash: hash, HasGroup: hasGroup}
+	a = account{User: o.user, Group: o.group, Groups: o.groups, Hash: hash, Expiry: expiry, HasGroup: hasGroup}
 	if sys.CheckPath(a.Home) == nil {
 		_, err := c.sys.Lstat(a.Home)
 		a.HasHome = err == nil
 	}
-	return a, o.exists, errors.Join(err, hashErr, groupErr)
+	return a, o.exists, errors.Join(err, hashErr, expiryErr, groupErr)
 }
 
 // Restore implements resource.Restorer. A user that was there is never removed. One that was added stays while it owns data, unless it is
@@ -84,7 +86,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 	keepGroup := was.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
 	return resource.Plan{Effect: resource.Removed, Do: func(ctx context.Context) error {
-		if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`)); err != nil || !keepGroup || !is.HasGroup {
+		if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`), false); err != nil || !keepGroup || !is.HasGroup {
 			return err
 		}
 		tools, err := c.tools()
@@ -124,6 +126,9 @@ func (c *Collection) putBack(ctx context.Context, id string, was account) error 
 		}
 		p.System = was.UID < firstPersonalID
 		err = tools.add(ctx, id, p)
+	}
+	if err == nil && was.Expiry != "" { // before the password, so that an expired account is never open
+		err = tools.setExpiry(ctx, id, was.Expiry)
 	}
 	if err != nil || was.Hash == "" {
 		return err

@@ -19,6 +19,10 @@ func (c shadow) delete(ctx context.Context, u sys.User) error {
 	return c.tool(ctx, nil, "userdel", "--", u.Name)
 }
 
+func (c shadow) setExpiry(ctx context.Context, id, day string) error {
+	return c.tool(ctx, nil, "usermod", "--expiredate", day, "--", id)
+}
+
 func (c shadow) ensureGroup(ctx context.Context, name string, gid int) error {
 	return c.tool(ctx, nil, "groupadd", "--force", "--gid", strconv.Itoa(gid), "--", name)
 }

@@ -23,6 +23,7 @@ type System interface {
 	Groups() ([]sys.Group, error)
 	LookupGroup(ctx context.Context, name string) (sys.Group, bool, error)
 	PasswordHash(name string) (string, error)
+	AccountExpiry(name string) (string, error)
 	Lstat(name string) (sys.Info, error)
 	CheckProtected(dir string) error
 	MkdirAll(name string) error
@@ -286,16 +287,16 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 	return d, o, nil
 }
 
-// Apply creates, changes or removes the account.
+// Apply creates, changes or removes the account. If it cannot remove one, it locks it and fails.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
-	d, err := c.apply(ctx, id, raw)
+	d, err := c.apply(ctx, id, raw, id != "root")
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
 	return d, nil
 }
 
-func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
+func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, orLock bool) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
 	if err != nil {
 		return resource.Diff{}, err
@@ -315,7 +316,9 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage) 
 	}
 	switch {
 	case p.Ensure == resource.Absent:
-		err = tools.delete(ctx, o.user)
+		if err = tools.delete(ctx, o.user); err != nil && orLock {
+			err = c.lockInstead(ctx, tools, id, err)
+		}
 	case !o.exists:
 		if err = tools.add(ctx, id, p); err == nil && p.PasswordHash != "" {
 			err = c.setHash(ctx, id, p.PasswordHash)
@@ -324,6 +327,22 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage) 
 		err = tools.modify(ctx, id, p, o.user, d)
 	}
 	return d, err
+}
+
+// expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys.
+const expired = "1"
+
+// lockInstead locks an account whose removal has failed, and adds the result to that error. A user could otherwise keep access by keeping
+// a process.
+func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failure error) error {
+	day, err := c.sys.AccountExpiry(id)
+	if err == nil && day != expired {
+		err = t.setExpiry(ctx, id, expired)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; the account could not be locked either: %w", failure, err)
+	}
+	return fmt.Errorf("%w; the account is locked, but its processes still run: end them and retry, or unlock it with usermod --expiredate '' %s", failure, id)
 }
 
 // accountFiles returns the files that the tools replace.

@@ -39,7 +39,8 @@ func (m machine) LookupGroup(_ context.Context, name string) (sys.Group, bool, e
 	}
 	return sys.Group{}, false, nil
 }
-func (machine) PasswordHash(string) (string, error) { return "$6$a$b", nil }
+func (machine) PasswordHash(string) (string, error)  { return "$6$a$b", nil }
+func (machine) AccountExpiry(string) (string, error) { return "", nil }
 func (m machine) LockAccounts(context.Context) (func(), error) {
 	return func() {}, nil
 }
