@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // The settings exist before the installation, so no write has compared them with the schemas.
@@ -48,4 +50,33 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 			t.Errorf("%s = %s is not refused", c.key, c.value)
 		}
 	}
+}
+
+func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
+	_, doc := get(t, "haproxy")
+	w, host := debianHost(t)
+	w.App(string(model.ToJSON(doc)))
+	expect := func(when, failure string, write rulestest.Write) {
+		t.Helper()
+		w.Do(write)
+		got := ""
+		for _, change := range w.Open(host) {
+			for _, task := range change.Tasks {
+				got += task.Fail
+			}
+		}
+		if (got == "") != (failure == "") || !strings.Contains(got, failure) {
+			t.Fatalf("%s, the failure is %q, want %q", when, got, failure)
+		}
+	}
+	set := func(s model.Setting) rulestest.Write {
+		return func(tx *state.Tx) error {
+			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+		}
+	}
+	none := set(model.Setting{Key: "backends", Hosts: "label.role:web"})
+	w.Do(none)
+	expect("before the first backend", "", w.Install(host, "haproxy"))
+	expect("with a backend", "", set(rulestest.PlainSetting("backends", `[{"name": "web1", "address": "192.0.2.1"}]`)))
+	expect("without the last backend", "is empty", none)
 }

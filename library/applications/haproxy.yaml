@@ -9,7 +9,8 @@
 # ```
 #
 # Let Muster keep the list: `muster setting set backends --hosts 'role:web env:Prod'`, or `backends: !hosts "role:web env:Prod"` in a site.
-# Without the setting, HAProxy answers 503. An empty list fails, and HAProxy keeps the backends that it has.
+# Until there is a backend, HAProxy answers 503. If such a list loses its last host, the change fails, and HAProxy keeps the backends that it
+# has. To remove them all, set the value `[]`.
 #
 # `haproxy -c` must accept the configuration before it is written. A change reloads HAProxy, which keeps open connections, and fails unless
 # HAProxy takes it. The statistics are at `/stats`, and the metrics for Prometheus at `/metrics`; both are read-only and have no password.
@@ -134,6 +135,14 @@ files:
     content: |
       ${haproxy_certificate}
       ${haproxy_key}
+  # An empty list of hosts may not remove a resource, so this file also keeps such a list from emptying a balancer that has backends.
+  - name: backends
+    when: "${backends?has_content}"
+    path: /etc/haproxy/backends.txt
+    content: |
+      <#list backends as server>
+      ${server.address}
+      </#list>
   - name: main
     path: /etc/haproxy/haproxy.cfg
     validate: [haproxy, -c, -f, "%s"]
@@ -143,7 +152,6 @@ files:
       ${indent}${line}
       </#list>
       </#macro>
-      <#if backends?? && !backends?has_content><#stop "backends is empty, so the configuration stays as it is"></#if>
       <#assign http = haproxy_mode == "http" tls = haproxy_certificate != "" both = (haproxy_address == "::")?then(" v4v6", "")>
       <#if haproxy_cookie != "" && !http><#stop "haproxy_cookie needs haproxy_mode http"></#if>
       # Managed by Muster.
@@ -233,5 +241,5 @@ resources:
         journalctl -o cat -n 8 -u haproxy >&2
         exit 1
 handlers:
-  - "on": ["file://main", "file://certificate"]
+  - "on": ["file://main", "file://certificate", "file://backends"]
     do: [{action: execute, resource: "resource://commands/reload"}]

@@ -14,7 +14,7 @@ steps:
       curl -fsS localhost | grep -x hello
       curl -fsS 'localhost:8404/stats;csv' | grep '^servers,down,.*,DOWN'
   - set: {backends: []}
-    fails: backends is empty
+    check: curl -s localhost | grep 503
   - set: {backends: [{name: web1, address: 127.0.0.1}], haproxy_cookie: server, haproxy_key: $KEY, haproxy_certificate: $CERTIFICATE}
     check: |
       curl -fsSLi --cacert /root/certificate.pem localhost:80/a?b | grep -c '^location: https://localhost/a?b\|server=web1\|^hello' | grep -x 3
