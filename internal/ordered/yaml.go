@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -16,7 +17,7 @@ import (
 const maxYAMLNodes = 1_000_000
 
 // DecodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It refuses
-// duplicate keys and a second document. Errors name the line.
+// duplicate keys, unknown tags and a second document. Errors name the line.
 func DecodeYAML(text []byte) (any, error) {
 	var doc yaml.Node
 	if err := UnmarshalYAML(bytes.NewReader(text), &doc); err != nil || doc.IsZero() {
@@ -71,6 +72,9 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	if *left--; *left < 0 || depth > 100 {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
+	if UnknownTag(n) != "" {
+		return nil, fmt.Errorf("line %d: only a site has tags like !env: write the value itself, and quote one that begins with !", n.Line)
+	}
 	switch n.Kind {
 	case yaml.DocumentNode:
 		return fromYAML(n.Content[0], left, depth)
@@ -89,7 +93,19 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	case yaml.MappingNode:
 		return objectFromYAML(n, left, depth)
 	}
-	return ScalarFromYAML(n)
+	v, err := ScalarFromYAML(n)
+	if err != nil {
+		return nil, fmt.Errorf("line %d: %w", n.Line, err)
+	}
+	return v, nil
+}
+
+// UnknownTag returns the tag that is written before a value, or "" if there is none or it names a type of JSON.
+func UnknownTag(n *yaml.Node) string {
+	if n.Style&yaml.TaggedStyle == 0 || slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"}, n.ShortTag()) {
+		return ""
+	}
+	return n.ShortTag()
 }
 
 func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
@@ -98,7 +114,11 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		if key.ShortTag() == "!!merge" {
-			merged = append(merged, value)
+			if value.Kind == yaml.SequenceNode {
+				merged = append(merged, value.Content...)
+			} else {
+				merged = append(merged, value)
+			}
 			continue
 		}
 		if key.Kind != yaml.ScalarNode {
@@ -131,31 +151,39 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	return o, nil
 }
 
-// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string.
+// plainNumber matches the numbers that templates print as they are written.
+func plainNumber() *regexp.Regexp { return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?$`) }
+
+// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string. It refuses a number that would lose its form, such
+// as the version 1.10 or the mode 0o640, unless its tag says that it is a number.
 func ScalarFromYAML(n *yaml.Node) (any, error) {
 	switch n.ShortTag() {
 	case "!!null":
 		return nil, nil
 	case "!!bool":
 		var b bool
-		err := n.Decode(&b)
-		return b, err
-	case "!!int", "!!float":
-		if jsonNumber().MatchString(n.Value) {
-			return json.Number(n.Value), nil
+		if n.Decode(&b) != nil {
+			return nil, errors.New("this is neither true nor false: remove its tag")
 		}
-		if strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob") {
+		return b, nil
+	case "!!int", "!!float":
+		isJSON := jsonNumber().MatchString(n.Value)
+		switch {
+		case plainNumber().MatchString(n.Value), isJSON && n.Style&yaml.TaggedStyle != 0:
+			return json.Number(n.Value), nil
+		case !isJSON && strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob"):
 			return n.Value, nil // 0644 is no number of JSON, and other programs read different numbers
 		}
-		var v any // 0x1f, 1_000
-		if err := n.Decode(&v); err != nil {
-			return nil, err
-		}
-		b, err := json.Marshal(v)
-		if err != nil {
-			return nil, fmt.Errorf("line %d: %s is not a JSON number", n.Line, n.Value)
-		}
-		return json.Number(b), nil
+		return nil, errors.New("this number would be printed in another form, as 1.10 becomes 1.1: quote it if it is a string, or write it in its shortest decimal form")
 	}
 	return n.Value, nil
+}
+
+// NumberToYAML returns a JSON number as ScalarFromYAML accepts it.
+func NumberToYAML(number json.Number) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.ScalarNode, Value: number.String()}
+	if !plainNumber().MatchString(n.Value) {
+		n.Tag, n.Style = "!!float", yaml.TaggedStyle
+	}
+	return n
 }

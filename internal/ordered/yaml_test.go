@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
 )
 
 // TestSecondDocumentIsRefused checks that a file with several documents is refused, since only the first would be used.
@@ -25,10 +27,11 @@ func TestSecondDocumentIsRefused(t *testing.T) {
 
 func TestDecodeYAML(t *testing.T) {
 	for text, want := range map[string]string{
-		"a: 9007199254740993\nb: 1.50\nc: 0x10\nd: 644\n":    `{"a":9007199254740993,"b":1.50,"c":16,"d":644}`,
-		"z: 1\na: [x, null, true, ~]\n":                      `{"z":1,"a":["x",null,true,null]}`,
-		"on: [a]\nyes: no\nmode: '0644'\nwhen: 2020-01-01\n": `{"on":["a"],"yes":"no","mode":"0644","when":"2020-01-01"}`,
-		"base: &b {x: 1, y: 2}\nd: {<<: *b, y: 3}\ne: *b\n":  `{"base":{"x":1,"y":2},"d":{"y":3,"x":1},"e":{"x":1,"y":2}}`,
+		"a: 9007199254740993\nb: !!float 1.50\nc: 0.5\nd: 644\ne: 0640\n": `{"a":9007199254740993,"b":1.50,"c":0.5,"d":644,"e":"0640"}`,
+		"a: &a {x: 1}\nb: &b {x: 2, y: 2}\nc: {<<: [*a, *b]}\n":           `{"a":{"x":1},"b":{"x":2,"y":2},"c":{"x":1,"y":2}}`,
+		"z: 1\na: [x, null, true, ~]\n":                                   `{"z":1,"a":["x",null,true,null]}`,
+		"on: [a]\nyes: no\nmode: '0644'\nwhen: 2020-01-01\n":              `{"on":["a"],"yes":"no","mode":"0644","when":"2020-01-01"}`,
+		"base: &b {x: 1, y: 2}\nd: {<<: *b, y: 3}\ne: *b\n":               `{"base":{"x":1,"y":2},"d":{"y":3,"x":1},"e":{"x":1,"y":2}}`,
 		"": `null`,
 	} {
 		v, err := DecodeYAML([]byte(text))
@@ -48,11 +51,31 @@ func TestDecodeYAML(t *testing.T) {
 		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
 		"a: [":         "line 1",
 		"? [x]\n: 1\n": "line 1: a key must be a string",
-		"a: .inf\n":    "line 1: .inf is not a JSON number",
+		"a: .inf\n":    "line 1: this number",
 		bomb:           "too large",
 	} {
 		if _, err := DecodeYAML([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.30q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+func TestValueThatWouldChangeUnnoticedIsRefused(t *testing.T) {
+	for _, value := range []string{"1.10", "2.0", "0o640", "0x10", "1234567e8", "+3225550100", "1_000", "!env PASSWORD", "!secret", "!vault {a: b}", "!!binary aGk="} {
+		if v, err := DecodeYAML([]byte("a: 1\nb: " + value)); err == nil || !strings.Contains(err.Error(), "line 2") || !strings.Contains(err.Error(), "quote") {
+			t.Errorf("%s: %v, %v", value, v, err)
+		}
+	}
+}
+
+func TestPrintedNumberIsReadBack(t *testing.T) {
+	for _, number := range []json.Number{"1", "-0.5", "1.50", "1e3", "1E+400", "12345678901234567890123"} {
+		text, err := yaml.Marshal(NumberToYAML(number))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if v, err := DecodeYAML(text); v != number || err != nil {
+			t.Errorf("%s was printed as %s, and read as %#v, %v", number, text, v, err)
 		}
 	}
 }

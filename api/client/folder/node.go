@@ -214,9 +214,7 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 	if y.Kind == yaml.AliasNode {
 		return m.convert(file, y.Alias, depth+1)
 	}
-	if y.Style&yaml.TaggedStyle != 0 && !slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"}, y.ShortTag()) {
-		n.tag = y.ShortTag()
-	}
+	n.tag = ordered.UnknownTag(y)
 	switch y.Kind {
 	case yaml.SequenceNode:
 		n.kind = "array"
@@ -228,7 +226,7 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 	default:
 		var err error
 		if n.scalar, err = ordered.ScalarFromYAML(y); err != nil {
-			m.add(n, "JSON has no such value: quote it")
+			m.add(n, "%v", err)
 		}
 		n.kind, n.blank = kindOf(n.scalar), n.scalar == nil && y.Value == ""
 	}

@@ -2,6 +2,7 @@ package folder
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"path"
@@ -195,6 +196,8 @@ func toYAML(v any) *yaml.Node {
 		if n.Tag, n.Value = "!!str", v; v == "<<" || strings.TrimLeft(v, " \t\n") != v { // the encoder indents such blocks wrongly
 			n.Style = yaml.DoubleQuotedStyle
 		}
+	case json.Number:
+		n = ordered.NumberToYAML(v)
 	default:
 		n.Value = string(model.ToJSON(v))
 	}

@@ -248,7 +248,7 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 	}
 	v, err := ordered.DecodeText(b)
 	if err != nil {
-		return nil, usagef("%s is neither JSON nor YAML of one object: %s", path, err)
+		return nil, usagef("%s: %s", path, err)
 	}
 	doc, ok := v.(*ordered.Object)
 	if !ok {

@@ -315,7 +315,7 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	}
 	sh.file("text.ftl", "${v}")
 	sh.ok("file upload motd " + text + " --application web")
-	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: 1.50\nschema: {type: string}") + " --application web")
+	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: !!float 1.50\nschema: {type: string}") + " --application web")
 	sh.ok("setting delete v -E Dev")
 	if got := sh.ok("host render web1 web motd -E Dev"); got != "1.50" {
 		t.Errorf("the default 1.50 of a string is rendered as %q", got)

@@ -240,6 +240,8 @@ func yamlNode(v any) *yaml.Node {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 		return n
+	case json.Number:
+		return ordered.NumberToYAML(v)
 	case nil:
 		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null"}
 	}
