@@ -59,3 +59,25 @@ func TestSecretThatComesLaterIsRefusedForRoleOfNames(t *testing.T) {
 		{"GET", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 404, ""},
 	})
 }
+
+func TestSettingsOfRoleNeedRightsEverywhere(t *testing.T) {
+	t.Parallel()
+	s, role := newSite(t).seed(), inAcme+"/roles/all"
+	s.play([]exchange{{"POST", inAcme + "/roles/", `{"name": "all", "q": "env:Dev", "settings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`, 201, ""}})
+	s.user("ann", model.GroupUsers, "acme")
+	s.join("ann", model.GroupReadonly, "acme/Dev")
+	const bulk = `{"newOrUpdatedSettings": [{"key": "a", "value": 2}]}`
+	for _, e := range []exchange{
+		{"POST", role + "/settings/", `{"key": "c", "value": 2}`, 403, "everywhere"},
+		{"PUT", role + "/settings/a", `{"value": 2}`, 403, "everywhere"},
+		{"PUT", role + "/settings/", bulk, 403, "everywhere"},
+		{"DELETE", role + "/settings/a", "", 403, "everywhere"},
+		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "/organizations/acme/roles/all/settings/", "body": ` + bulk + `}]}`, 403, "everywhere"},
+		{"PUT", inAcme + "/settings/", bulk, 200, ""},
+		{"GET", role + "/settings/a", "", 200, `"value":1`},
+	} {
+		if a := s.raw(e.method, e.path, e.body, "Authorization", basicAuth("ann", "ann-password")); a.status != e.status || !strings.Contains(a.body, e.want) {
+			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
+		}
+	}
+}

@@ -47,6 +47,10 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	if needed && !at.grants.mayEverywhere(auth.ReadSecret) {
 		return errRoleRights()
 	}
+	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 && !at.grants.mayEverywhere(auth.Operate) {
+		return model.Errorf(model.Forbidden, "the settings of a role override those of all environments, "+
+			"so you must be allowed to change settings everywhere: ask an administrator of the organization")
+	}
 	return nil
 }
 
@@ -55,10 +59,10 @@ func (c *call) checkRoles(tx *state.Tx, at scope) error {
 	if at.org == nil || !lookup.OrgKept(tx.Untracked(), at.org.ID) {
 		return nil
 	}
+	if err := at.checkMayWriteRoles(tx); err != nil {
+		return err
+	}
 	if len(state.Changed[model.RoleRow](tx)) > 0 {
-		if err := at.checkMayWriteRoles(tx); err != nil {
-			return err
-		}
 		if err := c.fleet(tx, at).CheckRoles(tx, c.fleetAccess(tx, at)); err != nil {
 			return err
 		}
