@@ -34,3 +34,22 @@ func TestListOfHostsNeedsTheRightToReadThem(t *testing.T) {
 		{"PUT", web1 + "/settings/k", `{"value": [1]}`, 200, `"value":[1]}`},
 	})
 }
+
+func TestValueBesideHostsOrSealedIsRefused(t *testing.T) {
+	t.Parallel()
+	at, sealed := inAcme+"/settings/", `"sealed": "0.`+strings.Repeat("A", 200)+`"`
+	newSite(t).seed().play([]exchange{
+		{"POST", at, `{"key": "k", "value": "mine", "hosts": "*"}`, 400, "leave out hosts"},
+		{"POST", at, `{"key": "k", "value": "mine", ` + sealed + `}`, 400, "keep one"},
+		{"POST", inAcme + "/environments/", `{"name": "E", "settings": [{"key": "k", "value": [], "hosts": "*"}]}`, 400, "leave out hosts"},
+		{"POST", at, `{"key": "k", "hosts": "label.a:b"}`, 201, `"value":[]`},
+		{"PUT", at + "k", `{"value": "mine", "hosts": "label.a:c"}`, 400, "leave out hosts"},
+		{"PUT", at + "k", `{"value": "mine", ` + sealed + `}`, 400, "keep one"},
+		{"PUT", at, `{"newOrUpdatedSettings": [{"key": "k", "value": "mine", "hosts": "label.a:b"}]}`, 400, "leave out hosts"},
+		// These repeat a response.
+		{"PUT", at + "k", `{"value": [], "hosts": "label.a:c"}`, 200, "label.a:c"},
+		{"PUT", at + "k", `{"value": [{"name": "gone"}], "hosts": "label.a:d", "version": 1}`, 200, "label.a:d"},
+		{"POST", at, `{"key": "copy", "value": [], "hosts": "label.a:d", "version": 3}`, 201, ""},
+		{"PUT", at + "k", `{"schema": {"type": "array"}}`, 200, "label.a:d"},
+	})
+}

@@ -173,6 +173,16 @@ func (o *Object) newDoc(org string) *ordered.Object {
 	return out
 }
 
+// withOrigin adds the id and version of an exported setting. Without them the server refuses a value beside hosts or sealed.
+func withOrigin(setting, exported *ordered.Object) *ordered.Object {
+	for _, key := range []string{"uuid", "version"} {
+		if exported.Has(key) {
+			setting.SetValueForKey(key, exported.Get(key))
+		}
+	}
+	return setting
+}
+
 // update updates an object: first the files and parameters that its document may refer to, then the document, the settings and
 // the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
 func (a *applier) update(ctx context.Context) error {
@@ -194,6 +204,9 @@ func (a *applier) update(ctx context.Context) error {
 		case f.list == "settings":
 			if was := items(a.d.server.Doc, f.list)[f.item]; was != nil && isUnknownSecret(item) {
 				item.SetValueForKey("value", was.Get("value")) // a mask keeps the value, too
+			}
+			if !isEmpty(item.Get("hosts")) || !isEmpty(item.Get("sealed")) {
+				item = withOrigin(item, items(o.Doc, f.list)[f.item])
 			}
 			settings = append(settings, item)
 		case items(a.d.server.Doc, f.list)[f.item] == nil:

@@ -88,6 +88,9 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 // fillValue sets the value that hosts, generate, sealed or masks stand for. It reports whether no schema may be checked against it: the
 // sender may not know it, or it will change.
 func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
+	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
+		return false, err
+	}
 	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask { // comparing them would let anybody test a guess
 		doc.Sealed = ""
 	}
@@ -108,6 +111,23 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 		return p.keepSecret(tx, doc, old)
 	}
 	return false, nil
+}
+
+// checkValueBesideSource returns Invalid if a sender states a value and hosts or sealed, since one of them would be lost. Responses have both,
+// so it accepts a half that is unchanged, and the copy of another setting or version.
+func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting, old *model.SettingRow) error {
+	if old == nil {
+		old = &model.SettingRow{}
+	}
+	switch {
+	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
+	case doc.Version != 0 && (doc.Version != old.Version || doc.UUID != "" && doc.UUID != old.ID), isImporting(tx.Untracked(), p.owner.OrgID):
+	case doc.Sealed != "" && doc.Sealed != old.Sealed:
+		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)
+	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)): // an old value that is no list may be a secret to guess
+		return model.Errorf(model.Invalid, "setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
+	}
+	return nil
 }
 
 // keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret, since their
@@ -204,7 +224,7 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	if len(old.Value) > 0 && !model.Sends(patch, "value") { // a secret that is not sent is treated like a masked one
 		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
 	}
-	if err := replaceSource(&doc, old, patch); err != nil {
+	if err := replaceSource(&doc, patch); err != nil {
 		return model.Setting{}, err
 	}
 	if doc.Key != key {
@@ -214,17 +234,14 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 }
 
 // replaceSource removes from a merged document the old source of its value, if the patch has another one. Error: Invalid.
-func replaceSource(doc *model.Setting, old *model.SettingRow, patch []byte) error {
+func replaceSource(doc *model.Setting, patch []byte) error {
 	sent, err := model.Decode[model.Setting](patch)
 	if err != nil {
 		return err
 	}
-	if old.Hosts != "" && sent.Hosts == old.Hosts && len(sent.Value) > 0 && !sameJSON(sent.Value, old.Value) && sent.Version == old.Version {
-		return model.Errorf(model.Invalid, "setting %q gets its value from hosts: to write one, leave out hosts", doc.Key)
-	}
 	supplied := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
 	if supplied {
-		doc.Value, doc.Link, doc.Property = sent.Value, sent.Link, sent.Property
+		doc.Value, doc.Link, doc.Property, doc.Version = sent.Value, sent.Link, sent.Property, sent.Version
 	}
 	if supplied || len(sent.Value) > 0 && string(sent.Value) != lookup.Mask || sent.Link != "" || sent.Property != "" {
 		doc.Hosts, doc.Sealed = sent.Hosts, sent.Sealed

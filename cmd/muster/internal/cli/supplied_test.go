@@ -59,6 +59,23 @@ func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
 	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
 }
 
+func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) {
+	t.Parallel()
+	sh, folder := newShell(t).seed(), t.TempDir()+"/export"
+	text := sh.typing("hunter2", "setting seal key -o jsonpath=$.sealed")
+	sh.ok("setting create key -f " + sh.file("sealed.yaml", "sealed: "+text))
+	sh.ok("setting set peers --hosts label.a:b")
+	sh.ok("export --with-secrets " + folder)
+	sh.ok("organization create other")
+	sh.ok("apply -O other -f " + folder)
+	if got := sh.ok("setting show key -O other --show-secrets -o jsonpath=$.value"); got != "hunter2\n" {
+		t.Errorf("the copy is %q", got)
+	}
+	if got := sh.ok("setting show peers -O other -o jsonpath=$.hosts"); got != "label.a:b\n" {
+		t.Errorf("the list selects %q", got)
+	}
+}
+
 func TestSealedSecretOpensAtEveryLevel(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill().fillLists()
