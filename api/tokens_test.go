@@ -30,7 +30,7 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 			return err
 		})
 	}
-	s.call(s.admin, inDev("enroltokens.create", `{"uses":0,"labels":{"role":"web","zone":"a"},"applications":["base","base"]}`), &token)
+	s.call(s.admin, inDev("enroltokens.create", `{"uses":0,"takeOver":true,"labels":{"role":"web","zone":"a"},"applications":["base","base"]}`), &token)
 	for name, want := range map[string]string{"new": "map[role:web zone:a] [base]", "defined": "map[role:db zone:a] [base]"} {
 		if err := enrol(name); err != nil {
 			t.Fatal(err)

@@ -189,7 +189,7 @@ type EnrolTokenRequest struct {
 	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
 	Host         string            `json:"host,omitempty"`         // the only host that the token is for; it must have no machine
-	TakeOver     bool              `json:"takeOver,omitempty"`     // a machine may become any host without a machine by its name, even one with secrets
+	TakeOver     bool              `json:"takeOver,omitempty"`     // a machine may become any host without a machine by its name, even one with secrets or other labels
 }
 
 // EnrolToken is an enrolment token. Token, Line and Warnings are only in the response to its creation.
@@ -205,7 +205,7 @@ type EnrolToken struct {
 	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
 	Host         string            `json:"host,omitempty"`         // the only host that it is for
-	TakeOver     bool              `json:"takeOver,omitempty"`     // machines may become hosts that have secrets
+	TakeOver     bool              `json:"takeOver,omitempty"`     // machines may become hosts that have secrets or other labels
 	Line         string            `json:"line,omitempty"`         // shell command that installs the agent; it contains the token
 	Warnings     []string          `json:"warnings,omitempty"`     // why the line may not work
 }

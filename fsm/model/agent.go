@@ -127,7 +127,7 @@ type EnrolToken struct {
 	Labels    Labels    `json:"labels,omitempty"` // of its hosts
 	AppIDs    []string  `json:"appIds,omitempty"` // installed on its hosts, in this order
 
-	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets, by their name
+	TakeOver bool `json:"takeOver,omitempty"` // machines may become hosts that have secrets or other labels, by their name
 
 	HostID     string `json:"hostId,omitempty"`     // only for the machine of this host; "": for any host of the environment
 	InstanceID string `json:"instanceId,omitempty"` // that machine; "": the host has none yet

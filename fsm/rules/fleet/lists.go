@@ -24,6 +24,7 @@ const (
 // is not safe for concurrent use.
 type HostList struct {
 	query   *query
+	tree    selector.Node
 	matches predicate
 	apps    bool // the selector reads the applications of hosts
 }
@@ -35,7 +36,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 		return nil, err
 	}
 	var keys []string
-	l := &HostList{query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true}}
+	l := &HostList{tree: tree, query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true}}
 	if l.matches, err = l.query.compile(tree); err != nil {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	}
 	for _, role := range NewRoleMatcher(r, orgID).Roles {
 		for _, id := range role.AppIDs {
-			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.mayName(tree, name) {
+			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.MayRead(name) {
 				return nil, fmt.Errorf("a list of hosts cannot select by the application %q, since the role %q gives it by %s, which a machine can choose: "+
 					"select by label.KEY: instead", name, role.Name, role.Untrusted)
 			}
@@ -64,6 +65,9 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	}
 	return l, nil
 }
+
+// MayRead reports whether an application may decide that a host is in the list.
+func (l *HostList) MayRead(app string) bool { return l.apps && l.mayName(l.tree, app) }
 
 // mayName reports whether a part of the selector may depend on an application.
 func (l *HostList) mayName(node selector.Node, app string) bool {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -123,10 +124,10 @@ func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]st
 }
 
 // Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
-// token is not used again. A DEFINED host of the requested name is taken over, unless it has secrets and the token does not
-// allow that. One that has an agent is not. A name proves nothing: any holder of the token could claim it.
+// token is not used again. A DEFINED host of the requested name is taken over, unless the name would give the machine more
+// than the token allows (gainByName). One that has an agent is not. A name proves nothing: any holder of the token could claim it.
 //
-// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, secrets), Conflict (the name), Invalid (the name),
+// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the name), Invalid (the name),
 // Gone (answers e.Again: yes).
 func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrolToken](tx, e.TokenID)
@@ -210,15 +211,43 @@ func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model
 	}
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
 	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)
-	if err != nil || !described || token.TakeOver || !plan.HasSecrets(tx, h) { // after the adoption, which renders the files
+	if err != nil || !described || token.TakeOver {
 		return h, err
+	}
+	gain := gainByName(tx, token, h.ID) // after the adoption, which renders the files
+	if gain == "" {
+		return h, nil
 	}
 	env, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
 	if err != nil {
 		return nil, err
 	}
-	return nil, model.Errorf(model.Forbidden, "the host %q exists and has secrets, and this token was not made for it: choose another name with --name. "+
-		"If this is its machine, enrol it with the line from: muster enrol-token create --host %s -O %q -E %q", h.Name, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+	return nil, model.Errorf(model.Forbidden, "the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
+		"If this is its machine, enrol it with the line from: muster enrol-token create --host %s -O %q -E %q", h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+}
+
+// gainByName describes what a machine must not get by choosing the name of a host, or returns "". Roles and lists of hosts trust labels
+// and applications, since only people and tokens give them. A label counts before any selector reads it: one may be written later.
+func gainByName(tx *state.Tx, token *model.EnrolToken, hostID string) string {
+	h, _ := state.Get[model.HostRow](tx, hostID)
+	if plan.HasSecrets(tx, h) {
+		return "secrets"
+	}
+	if !maps.Equal(h.Labels, token.Labels) { // it has all keys of the token by now
+		return "labels of its own"
+	}
+	for _, ctx := range state.List[model.ContextRow](tx, model.ContextsOf(h.ID)) {
+		if ctx.ByRole || slices.Contains(token.AppIDs, ctx.AppID) {
+			continue
+		}
+		name := lookup.ApplicationName(tx, ctx.AppID)
+		for _, row := range hostLists(tx.Untracked(), h.OrgID) {
+			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
+				return "an application by which a list of hosts selects"
+			}
+		}
+	}
+	return ""
 }
 
 // deleteAgent deletes the agent of a host, if any, with its orders.

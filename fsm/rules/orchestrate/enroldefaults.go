@@ -32,7 +32,7 @@ func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, 
 }
 
 // SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with takeOver any,
-// even if it has secrets. Errors: NotFound (the token, the host), Invalid, Conflict (the host has a machine).
+// even if it has secrets or other labels. Errors: NotFound (the token, the host), Invalid, Conflict (the host has a machine).
 func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
 	t, ok := state.Edit[model.EnrolToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {

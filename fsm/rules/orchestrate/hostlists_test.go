@@ -203,3 +203,31 @@ func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 		s.ExpectSync(name, model.InSync)
 	}
 }
+
+func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
+	s := newListSite(t, `"packages": [{"name": "lb"}]`)
+	s.Do(s.list("role:web or app:lb"))
+	for name, labels := range map[string]model.Labels{"plain": nil, "web": {"role": "web"}, "other": {"role": "other"}, "all": nil} {
+		s.Token(name, 0, time.Time{})
+		s.Do(func(tx *state.Tx) error {
+			if _, err := orchestrate.SetTokenDefaults(tx, s.Org, name, labels, nil); err != nil {
+				return err
+			}
+			return orchestrate.SetTokenHosts(tx, s.Org, name, "", name == "all")
+		})
+	}
+	for name, labels := range map[string]string{"web1": `"role": "web"`, "web2": `"role": "web"`, "later": `"vault": "yes"`, "bare": ""} {
+		s.IDs[name] = describeHost(s.World, name)
+		s.Do(s.label(name, labels))
+	}
+	describeHost(s.World, "listed", "lb")
+	describeHost(s.World, "unlisted", "shop")
+
+	s.Refused(model.Forbidden, "labels of its own", enrolAs("plain", "web1"))
+	s.Refused(model.Forbidden, "labels of its own", enrolAs("other", "web1"))
+	s.Refused(model.Forbidden, "labels of its own", enrolAs("web", "later"))
+	s.Refused(model.Forbidden, "a list of hosts", enrolAs("plain", "listed"))
+	for name, token := range map[string]string{"web1": "web", "web2": "all", "bare": "web", "listed": "all", "unlisted": "plain"} {
+		s.Do(enrolAs(token, name))
+	}
+}

@@ -51,11 +51,11 @@ function actionsOf(org, { name }) {
 }
 
 const enrolFields = {
-  host: textField("Only for host", { description: "An existing host without a machine. One with secrets needs a token of its own." }),
+  host: textField("Only for host", { description: "An existing host without a machine. One with secrets or labels needs a token of its own." }),
   takeOver: {
     type: "boolean",
     pretty: "Take over hosts with secrets",
-    description: "Any machine with this token can name itself like such a host, and gets its secrets.",
+    description: "Any machine with this token can name itself like such a host, and gets its secrets and labels.",
   },
 };
 const hostsOfToken = {
