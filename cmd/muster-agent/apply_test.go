@@ -71,7 +71,7 @@ func (r trial) expectMissing(name string) {
 const webApplication = `name: web
 parameters:
 - {name: Port, key: port, schema: {type: integer}, value: 80}
-- {name: Version, key: version, schema: {type: string}, value: 3.10}
+- {name: Version, key: version, schema: {type: string}, value: "3.10"}
 users: [{name: muster-web}]
 packages: [{name: nginx}]
 files: [{name: conf, path: /etc/web.conf, mode: "644", owner: muster-web}]
