@@ -24,7 +24,8 @@ type Driver interface {
 	Describe() Description
 	// Create performs the next step of creating the machine, and finds that step by inspecting the platform. While it returns
 	// Preparing it is called again: immediately if Step or Progress changed, otherwise after a pause or an event. It must return
-	// within seconds unless it reports progress. If it detects that the machine was destroyed, it returns a final error.
+	// within seconds unless it reports progress. If it detects that the machine was destroyed, it returns a final error;
+	// with the state Gone, the next provisioning gets a new key.
 	Create(ctx context.Context, c Call, s Spec) (Machine, error)
 	// Status returns the current state of the machine. For a machine that does not exist it returns Gone and no error.
 	Status(ctx context.Context, c Call) (Machine, error)
@@ -45,6 +46,12 @@ type Description struct {
 	StopWithin time.Duration
 	// AtStart and AtCreate list the settings whose changes reach an existing machine at its next start, and never.
 	AtStart, AtCreate []string
+	// PlatformOnly lists the settings that only a platform and its organization may set, such as an address that gets credentials.
+	PlatformOnly []string
+	// Lacks lists the actions that a driver with Power does not have.
+	Lacks []Action
+	// ListEvery is the interval at which the idle machines of a driver without events are checked; 0 means never.
+	ListEvery time.Duration
 }
 
 // Call has the arguments that all methods share: the machine, its owner, and how to reach the platform.
@@ -55,6 +62,8 @@ type Call struct {
 	Handle string
 	// Epoch and Term identify the calling leader. A driver that can track them refuses calls below the highest it has seen.
 	Epoch, Term uint64
+	// Begun is when the work of this call was requested, and zero for queries. No Create begins after a destruction was requested.
+	Begun time.Time
 	// Settings are the effective settings of the host's platform context, or those of the platform if there is no context.
 	Settings map[string]json.RawMessage
 	// Connection is the address of the platform as its own settings and those of its organization give it, or "". Settings
@@ -71,6 +80,15 @@ type Call struct {
 	Memory *limits.Shares
 	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
+}
+
+// Text returns a setting as text without surrounding space, and "" if it has no value.
+func Text(settings map[string]json.RawMessage, key string) string {
+	var text string
+	if json.Unmarshal(settings[key], &text) != nil {
+		text = string(settings[key])
+	}
+	return strings.TrimSpace(text)
 }
 
 // Report records in the timeline that a step begins or advances. It is cheap, and restarts the call's timeout.
@@ -209,6 +227,9 @@ const (
 	ClassPrefix    = "com.guardis.cortex.server.driver."
 	oldClassPrefix = "com.guardis.cortex.server.services.provisioning."
 )
+
+// ProgramPrefix begins the class of a driver that is a program. The name of its file follows.
+const ProgramPrefix = "program."
 
 // For returns the driver of a class, and whether there is one.
 func (s Set) For(class string) (Driver, bool) {

@@ -3,6 +3,8 @@ package drivers
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -27,6 +29,37 @@ func (f Finding) String() string {
 		text += ": " + f.Remedy
 	}
 	return text
+}
+
+// findingError is a finding in the form of an error.
+type findingError struct{ Finding }
+
+// Error implements error.
+func (e findingError) Error() string { return e.String() }
+
+// Invalid returns a final error that names the setting or file to change.
+func Invalid(setting, format string, args ...any) error {
+	return Final(findingError{Finding{Setting: setting, Problem: fmt.Sprintf(format, args...)}})
+}
+
+// Unavailable returns a temporary error about what a setting names.
+func Unavailable(setting, format string, args ...any) error {
+	return findingError{Finding{Setting: setting, Problem: fmt.Sprintf(format, args...), Temporary: true}}
+}
+
+// Findings converts errors, also joined ones, and leaves out nil.
+func Findings(errs ...error) []Finding {
+	var all []Finding
+	for _, err := range errs {
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			all = append(all, Findings(joined.Unwrap()...)...)
+		} else if e, ok := errors.AsType[findingError](err); ok {
+			all = append(all, e.Finding)
+		} else if err != nil {
+			all = append(all, Finding{Problem: err.Error(), Temporary: !IsFinal(err)})
+		}
+	}
+	return all
 }
 
 // Tester is a driver that tries the settings of a platform. The call has no key.

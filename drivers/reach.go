@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/muster-hq/muster/internal/egress"
 )
@@ -20,6 +21,16 @@ type Reach struct {
 	Unapproved bool
 	// Networks are the private networks that are allowed.
 	Networks []netip.Prefix
+	// Programs are the classes of the programs that are allowed as drivers. They connect where they like.
+	Programs []string
+}
+
+// CheckProgram returns a final error unless the program of a class may be run.
+func (r Reach) CheckProgram(class string) error {
+	if r.Local || slices.Contains(r.Programs, class) {
+		return nil
+	}
+	return Final(fmt.Errorf("the driver %s runs on the server's own machine: the site's operator allows that with muster server --platform-allow %s", class, class))
 }
 
 // CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt socket".

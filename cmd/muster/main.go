@@ -43,5 +43,5 @@ func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr
 }
 
 func rootCommand(getenv func(string) string) *cobra.Command {
-	return cli.Root(version, getenv, serve.ServerCommand(version, nil), serve.DevCommand(version))
+	return cli.Root(version, getenv, serve.ServerCommand(version, nil), serve.DevCommand(version), serve.DriverTestCommand())
 }

@@ -57,7 +57,7 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 		return a.failed(fmt.Errorf("the platform did not answer within %s", j.cfg.CallTimeout))
 	}
 	failure := a.failed(err)
-	failure.Handle = answer.Handle
+	failure.Handle, failure.Gone = answer.Handle, answer.Gone
 	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1, "final", failure.Final, "error", failure.Error)
 	return failure
 }
@@ -158,7 +158,7 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 		m, err = attacher.Attach(ctx, a.call, a.spec)
 	}
 	if err != nil {
-		return result{Handle: m.Handle}, err
+		return result{Handle: m.Handle, MachineStatus: orchestrate.MachineStatus{Gone: m.State == drivers.Gone}}, err
 	}
 	a.previous = m
 	answer := resultOf(m)

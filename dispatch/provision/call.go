@@ -38,7 +38,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
-	c.Key, c.Handle, c.Properties = w.InstanceID, w.Handle, propertyMap(w.Properties)
+	c.Key, c.Handle, c.Properties, c.Begun = w.InstanceID, w.Handle, propertyMap(w.Properties), w.Begun
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
 		c.Handle, c.Properties = i.Handle, propertyMap(i.Properties)
 	}
@@ -56,6 +56,11 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	driver, ok := d.choose(class, given)
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "this server has no driver %s", class)
+	}
+	for _, key := range driver.Describe().PlatformOnly {
+		if textOf(c.Settings[key]) != textOf(valueAt(r, platformOwners(p), key)) {
+			return nil, c, model.Errorf(model.Conflict, "%s: only the platform or its organization may set this: delete it from the host and its environment", key)
+		}
 	}
 	if key := driver.Describe().Connection; key != "" {
 		c.Connection = textOf(valueAt(r, platformOwners(p), key))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"strings"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
@@ -41,6 +42,9 @@ func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
 	about := driver.Describe()
 	info := orchestrate.DriverInfo{Name: about.Name, Text: about.Text}
 	_, info.Power = driver.(drivers.Power)
+	for _, action := range about.Lacks {
+		info.Lacks = append(info.Lacks, model.MachineAction(action))
+	}
 	_, info.Images = driver.(drivers.Imager)
 	return info, true
 }
@@ -108,7 +112,10 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 		call.Settings[key], given[key] = value, true
 	}
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
-	driver, _ := d.choose(doc.Driver.ClassName, given)
+	driver, ok := d.choose(doc.Driver.ClassName, given)
+	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
+		return model.Errorf(model.Invalid, "this server has no driver %s: the site's operator installs programs with muster server --driver-dir", doc.Driver.ClassName)
+	}
 	if call.Reach.Unapproved = !admin; !admin && call.Reach.Local && isLocal(driver, call.Settings) {
 		return errLocalPlatform(doc.Name)
 	}

@@ -21,7 +21,7 @@ const (
 	slowestRejoin = 15 * time.Second
 )
 
-// placeKey identifies a hypervisor or region of a platform. It is zero for machines whose driver has no events.
+// placeKey identifies a hypervisor or region of a platform. It is zero for machines that are not watched.
 type placeKey struct{ platformID, name string }
 
 // place keeps the instances of one place true to their machines.
@@ -45,7 +45,10 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 		for _, i := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
 			key, ok := known[i.ID]
 			if !ok {
-				key = d.placeOf(view, i)
+				key, ok = d.placeOf(view, i)
+			}
+			if !ok {
+				continue
 			}
 			if groups[key] == nil {
 				groups[key] = map[string]string{}
@@ -60,12 +63,16 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 	}
 }
 
-func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) placeKey {
-	driver, _, _ := d.cfg.CallFor(r, i) // without a driver there is nothing to watch
+// placeOf returns false if the machine has no driver now.
+func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) (placeKey, bool) {
+	driver, _, err := d.cfg.CallFor(r, i)
 	if watcher, ok := driver.(drivers.Watcher); ok {
-		return placeKey{i.PlatformID, watcher.Place(i.Handle)}
+		return placeKey{i.PlatformID, watcher.Place(i.Handle)}, true
 	}
-	return placeKey{}
+	if err == nil && driver.Describe().ListEvery > 0 {
+		return placeKey{platformID: i.PlatformID}, true
+	}
+	return placeKey{}, err == nil
 }
 
 // regroup starts, updates and stops places, so that there is one for each group of machines.
@@ -144,12 +151,18 @@ func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	return nil, drivers.Call{}, errors.New("it has no machines")
 }
 
-// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events.
+// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events. For a driver
+// without events it lists them once, and waits for the next turn.
 func (p *place) subscribe(ctx context.Context) error {
 	driver, call, err := p.anyCall()
+	if err != nil {
+		return err
+	}
 	watcher, ok := driver.(drivers.Watcher)
 	if !ok {
-		return err
+		p.compare(ctx)
+		pause(ctx, driver.Describe().ListEvery)
+		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

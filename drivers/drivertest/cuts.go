@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"testing"
 
 	"github.com/muster-hq/muster/drivers"
 )
@@ -23,7 +22,7 @@ func Create(ctx context.Context, d drivers.Driver, c drivers.Call, s drivers.Spe
 }
 
 // cuts runs the life of a machine once for each of its messages, and cuts the connection after that one.
-func (s Subject) cuts(t *testing.T) {
+func (s Subject) cuts(t T) {
 	want := s.life(t, "uncut")
 	for n := 1; !t.Failed(); n++ {
 		happened := s.Cut(n)
@@ -32,7 +31,7 @@ func (s Subject) cuts(t *testing.T) {
 		}
 		if !happened() {
 			if n == 1 {
-				t.Error("no connection was cut")
+				t.Errorf("no connection was cut")
 			}
 			t.Logf("cut after each of %d messages", n-1)
 			return
@@ -41,8 +40,14 @@ func (s Subject) cuts(t *testing.T) {
 }
 
 // life creates and destroys a machine, and returns the kinds of the objects that it had in between.
-func (s Subject) life(t *testing.T, name string) []drivers.Kind {
+func (s Subject) life(t T, name string) []drivers.Kind {
 	ctx, c, spec := t.Context(), s.call(name, ""), s.Spec("h")
+	finished := false
+	defer func() {
+		if !finished {
+			s.destroyAtEnd(t, c)
+		}
+	}()
 	repeat := func(what string, call func() error) {
 		err := call()
 		if err != nil && !drivers.IsFinal(err) {
@@ -79,6 +84,7 @@ func (s Subject) life(t *testing.T, name string) []drivers.Kind {
 	if left := objects(); len(left) > 0 {
 		t.Errorf("%s: destroy left %v", name, left)
 	}
+	finished = true
 	return kinds
 }
 

@@ -3,10 +3,12 @@
 package drivertest
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +28,10 @@ type Subject struct {
 	Timeout time.Duration
 	// Keeps says that machines outlive Destroy: they belong to somebody else.
 	Keeps bool
+	// Forgets says that the platform keeps no trace of a destroyed machine, so the driver cannot refuse a late creation.
+	Forgets bool
+	// Salt makes the keys differ from those of other runs on the same platform.
+	Salt string
 	// Cut makes the connection to the platform break once, after the n-th message from now. The function that it returns
 	// withdraws that, and reports whether it has happened. nil: the driver has no connection.
 	Cut func(n int) (happened func() bool)
@@ -35,7 +41,7 @@ type Subject struct {
 func (s Subject) call(name, handle string) drivers.Call {
 	c := drivers.Call{Handle: handle, Epoch: 1, Term: 1, Owner: drivers.Owner{Cluster: "cluster", Organization: "organization"}}
 	if name != "" {
-		c.Key = fmt.Sprintf("%.16X", sha256.Sum256([]byte(name)))
+		c.Key = fmt.Sprintf("%.16X", sha256.Sum256([]byte(s.Salt+name)))
 	}
 	if s.Call != nil {
 		c = s.Call(c)
@@ -43,46 +49,76 @@ func (s Subject) call(name, handle string) drivers.Call {
 	return c
 }
 
-// Run runs the suite.
-func Run(t *testing.T, s Subject) {
-	if s.Timeout == 0 {
-		s.Timeout = time.Minute
-	}
-	if d := s.Driver.Describe(); d.Name == "" || d.Text == "" || d.EnrolWithin < 0 || d.StopWithin < 0 {
-		t.Errorf("it describes itself as %+v", d)
-	}
-	t.Run("create", s.create)
-	t.Run("destroy", s.destroy)
+// T is the part of testing.T that the checks use, so that they also run outside tests.
+type T interface {
+	Context() context.Context
+	Helper()
+	Cleanup(func())
+	Logf(format string, args ...any)
+	Errorf(format string, args ...any)
+	Fatalf(format string, args ...any)
+	Failed() bool
+}
+
+// Check is one part of the suite.
+type Check struct {
+	Name string
+	Run  func(T)
+}
+
+// Checks returns the parts of the suite that apply to the driver.
+func (s Subject) Checks() []Check {
+	s.Timeout = cmp.Or(s.Timeout, time.Minute)
+	all := []Check{{"describe", s.describe}, {"create", s.create}, {"destroy", s.destroy}}
 	if p, ok := s.Driver.(drivers.Power); ok {
-		t.Run("power", func(t *testing.T) { s.power(t, p) })
+		all = append(all, Check{"power", func(t T) { s.power(t, p) }})
 	}
 	if im, ok := s.Driver.(drivers.Imager); ok {
-		t.Run("images", func(t *testing.T) { s.images(t, im) })
+		all = append(all, Check{"images", func(t T) { s.images(t, im) }})
 	}
-	t.Run("refuse", s.refuse)
+	all = append(all, Check{"refuse", s.refuse})
 	if s.Cut != nil {
-		t.Run("cuts", s.cuts)
+		all = append(all, Check{"cuts", s.cuts})
+	}
+	return all
+}
+
+// Run runs the suite.
+func Run(t *testing.T, s Subject) {
+	for _, check := range s.Checks() {
+		t.Run(check.Name, func(t *testing.T) { check.Run(t) })
+	}
+}
+
+func (s Subject) describe(t T) {
+	if d := s.Driver.Describe(); d.Name == "" || d.Text == "" || d.EnrolWithin < 0 || d.StopWithin < 0 {
+		t.Errorf("it describes itself as %+v", d)
 	}
 }
 
 // made makes a machine that runs.
-func (s Subject) made(t *testing.T, key, host string) drivers.Machine {
+func (s Subject) made(t T, key, host string) drivers.Machine {
 	t.Helper()
 	m, err := Create(t.Context(), s.Driver, s.call(key, ""), s.Spec(host))
+	s.destroyAtEnd(t, s.call(key, m.Handle))
 	if err != nil {
 		t.Fatalf("create %s: %v", key, err)
 	}
-	t.Cleanup(func() {
-		if err := s.Driver.Destroy(context.WithoutCancel(t.Context()), s.call(key, m.Handle)); err != nil {
-			t.Errorf("destroy %s: %v", key, err)
-		}
-	})
 	s.becomes(t, key, m.Handle, drivers.Running)
 	return m
 }
 
+// destroyAtEnd keeps a check that fails from leaving its machine behind.
+func (s Subject) destroyAtEnd(t T, c drivers.Call) {
+	t.Cleanup(func() {
+		if err := s.Driver.Destroy(context.WithoutCancel(t.Context()), c); err != nil {
+			t.Errorf("destroy %s: %v", c.Key, err)
+		}
+	})
+}
+
 // becomes waits for a state of a machine.
-func (s Subject) becomes(t *testing.T, key, handle string, want drivers.State) {
+func (s Subject) becomes(t T, key, handle string, want drivers.State) {
 	t.Helper()
 	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want), s.Timeout, func(ctx context.Context) (bool, error) {
 		m, err := s.Driver.Status(ctx, s.call(key, handle))
@@ -92,11 +128,11 @@ func (s Subject) becomes(t *testing.T, key, handle string, want drivers.State) {
 		return true, err
 	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v", err)
 	}
 }
 
-func (s Subject) create(t *testing.T) {
+func (s Subject) create(t T) {
 	first := s.made(t, "dt-create", "h1")
 	if first.Handle == "" || len(first.Handle) > 4096 {
 		t.Errorf("the driver calls the machine %q", first.Handle)
@@ -126,7 +162,7 @@ func (s Subject) create(t *testing.T) {
 	}
 }
 
-func (s Subject) destroy(t *testing.T) {
+func (s Subject) destroy(t T) {
 	handle := "nothing"
 	if checker, ok := s.Driver.(drivers.Checker); ok {
 		handle, _ = checker.Check(t.Context(), s.call("dt-never-2", ""), s.Spec("h"))
@@ -137,8 +173,9 @@ func (s Subject) destroy(t *testing.T) {
 		}
 	}
 	m, err := Create(t.Context(), s.Driver, s.call("dt-gone", ""), s.Spec("h"))
+	s.destroyAtEnd(t, s.call("dt-gone", m.Handle))
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v", err)
 	}
 	for range 2 {
 		if err := s.Driver.Destroy(t.Context(), s.call("dt-gone", m.Handle)); err != nil {
@@ -149,14 +186,17 @@ func (s Subject) destroy(t *testing.T) {
 		return
 	}
 	s.becomes(t, "dt-gone", m.Handle, drivers.Gone)
+	if s.Forgets {
+		return
+	}
 	// The call of a leader that was slow must not bring it back.
 	if again, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h")); err == nil || !drivers.IsFinal(err) {
 		t.Errorf("a late creation of what was destroyed: %+v, %v", again, err)
 	}
 }
 
-func (s Subject) power(t *testing.T, p drivers.Power) {
-	m := s.made(t, "dt-power", "h")
+func (s Subject) power(t T, p drivers.Power) {
+	m, now := s.made(t, "dt-power", "h"), drivers.Running
 	for _, step := range []struct {
 		a    drivers.Action
 		want drivers.State
@@ -164,6 +204,10 @@ func (s Subject) power(t *testing.T, p drivers.Power) {
 		{drivers.Pause, drivers.Paused}, {drivers.Resume, drivers.Running}, {drivers.Stop, drivers.Stopped},
 		{drivers.Start, drivers.Running}, {drivers.Off, drivers.Stopped}, {drivers.Start, drivers.Running},
 	} {
+		if slices.Contains(s.Driver.Describe().Lacks, step.a) || step.want == now {
+			continue
+		}
+		now = step.want
 		for range 2 { // the response to the first was lost
 			if err := p.Power(t.Context(), s.call("dt-power", m.Handle), step.a); err != nil {
 				t.Fatalf("%s: %v", step.a, err)
@@ -184,7 +228,7 @@ func (s Subject) power(t *testing.T, p drivers.Power) {
 	}
 }
 
-func (s Subject) images(t *testing.T, im drivers.Imager) {
+func (s Subject) images(t T, im drivers.Imager) {
 	m := s.made(t, "dt-image", "h")
 	image := imageOf("gold")
 	for range 2 {
@@ -210,7 +254,7 @@ func (s Subject) images(t *testing.T, im drivers.Imager) {
 }
 
 // refuse: what cannot be done says so for good, and without the secrets that it was given.
-func (s Subject) refuse(t *testing.T) {
+func (s Subject) refuse(t T) {
 	spec := s.Spec("h")
 	_, err := s.Driver.Create(t.Context(), s.call("", ""), spec)
 	if err == nil {

@@ -17,7 +17,7 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	o, optionsErr := parseOptions(c.Settings, "")
 	s, err := connect(ctx, c)
 	if err != nil {
-		return findings(err, optionsErr)
+		return drivers.Findings(err, optionsErr)
 	}
 	defer s.close()
 	var poolErr, networkErr error
@@ -29,7 +29,7 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 	} else if name := s.settings.text(keyNetwork); name != "" {
 		networkErr = s.checkNetwork(name, false)
 	}
-	return findings(optionsErr, poolErr, networkErr, s.checkMemory(o.memory))
+	return drivers.Findings(optionsErr, poolErr, networkErr, s.checkMemory(o.memory))
 }
 
 // Check implements drivers.Checker.
@@ -37,12 +37,12 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	p, settingsErr := newPlan(c, spec)
 	s, err := connect(ctx, c)
 	if err != nil {
-		return "", findings(err, settingsErr)
+		return "", drivers.Findings(err, settingsErr)
 	}
 	defer s.close()
 	p.session = s
 	storageErr := p.checkStorage(ctx) // sets the pool
-	if all := findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
+	if all := drivers.Findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
 		return "", all
 	}
 	return s.handle.String(), nil
@@ -78,7 +78,7 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 		needed += base.allocation
 	}
 	if poolErr == nil && p.pool.free < needed {
-		errs = append(errs, invalid(keyPool, "the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
+		errs = append(errs, drivers.Invalid(keyPool, "the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
 			p.handle.Pool, p.pool.free>>20, mebibytes(needed)))
 	}
 	return errors.Join(errs...)
@@ -94,11 +94,11 @@ func (p *plan) checkDomain(ctx context.Context) error {
 	}
 	switch {
 	case p.endpoint.driver == driverLXC && (p.kernel != "" || p.image == "" && p.usesDisk(doc)):
-		err = invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
+		err = drivers.Invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
 	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
-		err = invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)
+		err = drivers.Invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)
 	case p.endpoint.driver == driverLXC && p.usesDisk(doc) && len(p.pool.path(p.disk())) > maxLoopPath:
-		err = invalid(keyPool, "containers need a pool whose path has at most %d characters", maxLoopPath-1-len(p.disk()))
+		err = drivers.Invalid(keyPool, "containers need a pool whose path has at most %d characters", maxLoopPath-1-len(p.disk()))
 	case p.usesSeed():
 		_, err = p.seed(ctx)
 	}
@@ -114,7 +114,7 @@ func (p *plan) checkMAC() error {
 	err := p.eachDomain(func(d *domain) {
 		for _, card := range d.doc.Devices.Interfaces {
 			if card.MAC != nil && card.MAC.Address == p.mac && d.ref.UUID != p.id {
-				inUse = invalid(keyMAC, "%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
+				inUse = drivers.Invalid(keyMAC, "%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
 			}
 		}
 	})

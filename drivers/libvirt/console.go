@@ -133,7 +133,7 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	case port == "" || s.endpoint.driver != driverQEMU:
 		return nil, drivers.Final(errors.New("the machine has no VNC server: read its console"))
 	case dial == nil && ip.IsLoopback():
-		return nil, invalid(keyURL, "VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s", host, domainFile)
+		return nil, drivers.Invalid(keyURL, "VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s", host, domainFile)
 	case dial == nil && ip.IsUnspecified():
 		dial, host = c.Reach.DialContext, s.endpoint.host
 	case dial == nil:

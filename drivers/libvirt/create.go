@@ -173,7 +173,7 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 			return err
 		}
 		if err = p.pool.create(doc); refused(err) {
-			return invalid(diskFile, "%s", explain(err))
+			return drivers.Invalid(diskFile, "%s", explain(err))
 		}
 		return err
 	})
@@ -242,7 +242,7 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 		err = p.define(doc)
 	}
 	if refused(err) {
-		return invalid(domainFile, "libvirt refuses the domain: %s", explain(err))
+		return drivers.Invalid(domainFile, "libvirt refuses the domain: %s", explain(err))
 	}
 	return wrap("define the domain", err)
 }

@@ -36,7 +36,7 @@ func publicURL(text string) string {
 func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
 	if err != nil || request.URL.Scheme != "http" && request.URL.Scheme != "https" {
-		return nil, invalid(d.setting, "give a URL that begins with http:// or https://")
+		return nil, drivers.Invalid(d.setting, "give a URL that begins with http:// or https://")
 	}
 	if offset > 0 {
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
@@ -46,10 +46,10 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 		TLSHandshakeTimeout: connectTimeout, ResponseHeaderTimeout: connectTimeout, MaxResponseHeaderBytes: 64 << 10,
 	}}
 	response, err := client.Do(request)
-	fail := unavailable
+	fail := drivers.Unavailable
 	if err != nil {
 		if drivers.IsFinal(err) {
-			fail = invalid
+			fail = drivers.Invalid
 		}
 		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err)) // err quotes the whole URL
 	}
@@ -57,7 +57,7 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 	case code == http.StatusOK, offset > 0 && (code == http.StatusPartialContent || code == http.StatusRequestedRangeNotSatisfiable):
 		return response, nil
 	case code < 500 && code != http.StatusTooManyRequests && code != http.StatusRequestTimeout:
-		fail = invalid
+		fail = drivers.Invalid
 	}
 	response.Body.Close()
 	return nil, fail(d.setting, "%s answers %d %s", publicURL(d.url), response.StatusCode, http.StatusText(response.StatusCode))
@@ -149,10 +149,10 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 	}
 	if body.room.Load() < 0 {
 		return resumed, cmp.Or(p.pool.delete(name),
-			invalid(d.setting, "%s is too large for the pool %q: free some space", publicURL(d.url), p.handle.Pool))
+			drivers.Invalid(d.setting, "%s is too large for the pool %q: free some space", publicURL(d.url), p.handle.Pool))
 	}
 	if body.failed.Load() {
-		return resumed, unavailable(d.setting, "the download of %s broke off", publicURL(d.url))
+		return resumed, drivers.Unavailable(d.setting, "the download of %s broke off", publicURL(d.url))
 	}
 	return resumed, nil
 }
@@ -221,7 +221,7 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 		return nil, wrap("verify the image", err)
 	}
 	if actual := hex.EncodeToString(sum.Sum(nil)); actual != p.checksum {
-		return nil, invalid(keyChecksum, "the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
+		return nil, drivers.Invalid(keyChecksum, "the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
 	}
 	p.call.Report(drivers.StepImage, "verified image "+label)
 	return head, nil
@@ -231,16 +231,16 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 func checkFormat(v *volume, head []byte) error {
 	for _, magic := range []string{"\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
-			return invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
+			return drivers.Invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
 		}
 	}
 	switch {
 	case v.format == formatRaw:
 		return nil
 	case v.format != formatQCOW2 || len(head) < qcow2Header:
-		return invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw", strings.ToUpper(v.format))
+		return drivers.Invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw", strings.ToUpper(v.format))
 	case v.backing != "" || hasDataFile(head):
-		return invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
+		return drivers.Invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
 	}
 	return nil
 }

@@ -76,37 +76,6 @@ func (d *Driver) endCopy(organization string) {
 	delete(d.copying, organization)
 }
 
-// settingError is a finding in the form of an error.
-type settingError struct{ drivers.Finding }
-
-// Error implements error.
-func (e settingError) Error() string { return e.String() }
-
-// invalid returns a final error that names the setting or file to change.
-func invalid(setting, format string, args ...any) error {
-	return drivers.Final(settingError{drivers.Finding{Setting: setting, Problem: fmt.Sprintf(format, args...)}})
-}
-
-// unavailable returns a temporary error about what a setting names.
-func unavailable(setting, format string, args ...any) error {
-	return settingError{drivers.Finding{Setting: setting, Problem: fmt.Sprintf(format, args...), Temporary: true}}
-}
-
-// findings converts errors, also joined ones, and leaves out nil.
-func findings(errs ...error) []drivers.Finding {
-	var all []drivers.Finding
-	for _, err := range errs {
-		if joined, ok := err.(interface{ Unwrap() []error }); ok {
-			all = append(all, findings(joined.Unwrap()...)...)
-		} else if e, ok := errors.AsType[settingError](err); ok {
-			all = append(all, e.Finding)
-		} else if err != nil {
-			all = append(all, drivers.Finding{Problem: err.Error(), Temporary: !drivers.IsFinal(err)})
-		}
-	}
-	return all
-}
-
 func hasCode(err error, code virt.ErrorNumber) bool {
 	e, ok := errors.AsType[virt.Error](err)
 	return ok && e.Code == uint32(code)

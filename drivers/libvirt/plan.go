@@ -42,7 +42,7 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	}
 	// Root in a container is root on the hypervisor.
 	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && target.endpoint.driver == driverLXC && own.driver != driverLXC {
-		err = errors.Join(err, invalid(keyURL, "only a platform or an organization may ask for containers: create a platform with this URL"))
+		err = errors.Join(err, drivers.Invalid(keyURL, "only a platform or an organization may ask for containers: create a platform with this URL"))
 	}
 	return p, err
 }
@@ -92,7 +92,7 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 	vars["_distribution"] = paths
 	text, err := p.spec.Render(ctx, of, name, vars)
 	if err != nil {
-		return nil, cmp.Or(ctx.Err(), invalid(name, "%v", err))
+		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
 	}
 	return text, nil
 }
@@ -105,10 +105,10 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 	}
 	doc, err := parseDomain(string(text))
 	if err != nil {
-		return nil, invalid(domainFile, "the result is not domain XML: %.200s", err)
+		return nil, drivers.Invalid(domainFile, "the result is not domain XML: %.200s", err)
 	}
 	if doc.OS == nil || doc.OS.Type == nil {
-		return nil, invalid(domainFile, "the element <os> with <type> is missing")
+		return nil, drivers.Invalid(domainFile, "the element <os> with <type> is missing")
 	}
 	doc.Type, doc.Name, doc.UUID = cmp.Or(p.forcedType(), doc.Type), cmp.Or(doc.Name, p.spec.Host), formatUUID(p.id)
 	if len(doc.Devices.Interfaces) > 0 {
@@ -161,7 +161,7 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 		doc.Devices.Emulator = ""
 		return p.fitToHypervisor(doc)
 	}
-	return invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s", doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
+	return drivers.Invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s", doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
 }
 
 // fitToCapabilities checks the number of processors. An emulated machine gets the best processor, since current systems do not
@@ -179,7 +179,7 @@ func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 		}
 	}
 	if doc.VCPU != nil && caps.VCPU.Max > 0 && doc.VCPU.Value > caps.VCPU.Max {
-		return invalid(keyCPUs, "the hypervisor gives such a machine at most %d processors", caps.VCPU.Max)
+		return drivers.Invalid(keyCPUs, "the hypervisor gives such a machine at most %d processors", caps.VCPU.Max)
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (s *session) checkMemory(memory int) error {
 	}
 	_, kibibytes, _, _, _, _, _, _, err := s.rpc.NodeGetInfo()
 	if err == nil && uint64(memory) > kibibytes>>10 {
-		return invalid(keyMemory, "the hypervisor has only %d MiB of memory: give less than that", kibibytes>>10)
+		return drivers.Invalid(keyMemory, "the hypervisor has only %d MiB of memory: give less than that", kibibytes>>10)
 	}
 	return wrap("read the hypervisor's memory", err)
 }
@@ -213,7 +213,7 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	if base != nil {
 		least := int(mebibytes(base.capacity))
 		if p.capacity = cmp.Or(p.capacity, least); p.capacity < least {
-			return nil, invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
+			return nil, drivers.Invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
 		}
 	}
 	text, err := p.render(ctx, drivers.OfPlatform, diskFile, p.firstMode())
@@ -222,14 +222,14 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	}
 	doc := newVolume("", formatQCOW2)
 	if err := parseXML(string(text), doc); err != nil {
-		return nil, invalid(diskFile, "the result is not volume XML: %.200s", err)
+		return nil, drivers.Invalid(diskFile, "the result is not volume XML: %.200s", err)
 	}
 	doc.Name, doc.Target.Path = p.disk(), ""
 	if base == nil {
 		return doc, nil
 	}
 	if doc.Target.Format.Type != formatQCOW2 {
-		return nil, invalid(diskFile, "a disk on top of an image needs the format qcow2")
+		return nil, drivers.Invalid(diskFile, "a disk on top of an image needs the format qcow2")
 	}
 	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{Path: base.path, Format: &libvirtxml.StorageVolumeTargetFormat{Type: base.format}}
 	return doc, nil

@@ -9,6 +9,8 @@ import (
 
 	virt "github.com/digitalocean/go-libvirt"
 	"libvirt.org/go/libvirtxml"
+
+	"github.com/muster-hq/muster/drivers"
 )
 
 // Formats of volumes.
@@ -39,7 +41,7 @@ type volume struct {
 func (s *session) findPool() (*pool, error) {
 	ref, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
 	if hasCode(err, virt.ErrNoStoragePool) || isTemporaryPool(s.handle.Pool) { // that would open another call's directory
-		return nil, invalid(keyPool, "the pool %q does not exist: name another, or create it with: "+
+		return nil, drivers.Invalid(keyPool, "the pool %q does not exist: name another, or create it with: "+
 			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; virsh pool-autostart %[1]s", s.handle.Pool)
 	}
 	if err != nil {
@@ -56,7 +58,7 @@ func (s *session) openPool() (*pool, error) {
 		return p, err
 	}
 	if err := s.rpc.StoragePoolCreate(p.ref, 0); err != nil {
-		return nil, unavailable(keyPool, "the pool %q does not start: %s", p.ref.Name, explain(err))
+		return nil, drivers.Unavailable(keyPool, "the pool %q does not start: %s", p.ref.Name, explain(err))
 	}
 	return p, p.load()
 }
@@ -68,7 +70,7 @@ func (p *pool) load() error {
 		return wrap("read the pool", err)
 	}
 	if !slices.Contains([]string{"dir", "fs", "netfs"}, doc.Type) || doc.Target == nil {
-		return invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs", p.ref.Name, doc.Type)
+		return drivers.Invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs", p.ref.Name, doc.Type)
 	}
 	state, _, _, free, err := p.s.rpc.StoragePoolGetInfo(p.ref)
 	p.dir, p.free, p.active = doc.Target.Path, free, state != uint8(virt.StoragePoolInactive)

@@ -197,7 +197,7 @@ func (s *session) checkBridge(name string) error {
 	_, err := s.rpc.InterfaceLookupByName(name)
 	switch {
 	case hasCode(err, virt.ErrNoInterface):
-		return invalid(keyBridge, "the hypervisor has no bridge %q: create it, or name another", name)
+		return drivers.Invalid(keyBridge, "the hypervisor has no bridge %q: create it, or name another", name)
 	case refused(err):
 		return nil
 	}
@@ -208,7 +208,7 @@ func (s *session) checkBridge(name string) error {
 func (s *session) checkNetwork(name string, start bool) error {
 	network, err := s.rpc.NetworkLookupByName(name)
 	if hasCode(err, virt.ErrNoNetwork) {
-		return invalid(keyNetwork, "the network %q does not exist: name another, or set %s", name, keyBridge)
+		return drivers.Invalid(keyNetwork, "the network %q does not exist: name another, or set %s", name, keyBridge)
 	}
 	if err != nil {
 		return wrap("find the network", err)
@@ -222,11 +222,11 @@ func (s *session) checkNetwork(name string, start bool) error {
 		return wrap("read the network", err)
 	}
 	if name != s.settings.text(keyNetwork) {
-		return invalid(keyNetwork, "the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
+		return drivers.Invalid(keyNetwork, "the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
 	}
 	if start {
 		if err := s.rpc.NetworkCreate(network); err != nil {
-			return unavailable(keyNetwork, "the network %q does not start: %s", name, explain(err))
+			return drivers.Unavailable(keyNetwork, "the network %q does not start: %s", name, explain(err))
 		}
 	}
 	return nil

@@ -80,15 +80,15 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	}
 	s.close()
 	if g.memory.wasRefused() {
-		return nil, unavailable(keyURL, "the hypervisors of this organization send more at once than this node keeps for it: try again later")
+		return nil, drivers.Unavailable(keyURL, "the hypervisors of this organization send more at once than this node keeps for it: try again later")
 	}
 	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
-		return nil, invalid(keyURL, "%v: add the user who connects to the group libvirt", err)
+		return nil, drivers.Invalid(keyURL, "%v: add the user who connects to the group libvirt", err)
 	}
 	if refused(err) {
-		return nil, invalid(keyURL, "libvirt refuses it: %s", explain(err))
+		return nil, drivers.Invalid(keyURL, "libvirt refuses it: %s", explain(err))
 	}
-	return nil, unavailable(keyURL, "libvirtd does not answer, or has closed the connection")
+	return nil, drivers.Unavailable(keyURL, "libvirtd does not answer, or has closed the connection")
 }
 
 // identify notes the local hypervisor in a new handle, and returns an error if an existing handle names another one.
@@ -106,7 +106,7 @@ func (s *session) identify() error {
 		s.handle.Host, s.handle.PoolID = host, formatUUID(pool.UUID)
 	}
 	if host != s.handle.Host && formatUUID(pool.UUID) != s.handle.PoolID {
-		return unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: make the node on %[1]s the leader, and use qemu+ssh for new machines",
+		return drivers.Unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: make the node on %[1]s the leader, and use qemu+ssh for new machines",
 			s.handle.Host, host)
 	}
 	return err

@@ -99,13 +99,7 @@ func (*Driver) Defaults() drivers.Defaults {
 type settings map[string]json.RawMessage
 
 // text returns a value as text, and "" if there is none.
-func (s settings) text(key string) string {
-	var text string
-	if json.Unmarshal(s[key], &text) != nil {
-		text = string(s[key])
-	}
-	return strings.TrimSpace(text)
-}
+func (s settings) text(key string) string { return drivers.Text(s, key) }
 
 // options are the settings that shape a machine.
 type options struct {
@@ -123,7 +117,7 @@ func parseOptions(s settings, key string) (options, error) {
 			return int(n)
 		}
 		if s.text(key) != "" {
-			errs = append(errs, invalid(key, "give a positive whole number without a unit"))
+			errs = append(errs, drivers.Invalid(key, "give a positive whole number without a unit"))
 		}
 		return fallback
 	}
@@ -131,7 +125,7 @@ func parseOptions(s settings, key string) (options, error) {
 		if value := cmp.Or(s.text(key), values[0]); slices.Contains(values, value) {
 			return value
 		}
-		errs = append(errs, invalid(key, "give one of %s", strings.Join(values, ", ")))
+		errs = append(errs, drivers.Invalid(key, "give one of %s", strings.Join(values, ", ")))
 		return values[0]
 	}
 	sum := sha256.Sum256([]byte(key))
@@ -146,13 +140,13 @@ func parseOptions(s settings, key string) (options, error) {
 	// Exported templates do not escape these values, and the operator of a single host can set them.
 	for _, key := range []string{keyArch, keyBridge} {
 		if strings.ContainsAny(s.text(key), `<>&'" `) {
-			errs = append(errs, invalid(key, "give a name without spaces, quotes and XML"))
+			errs = append(errs, drivers.Invalid(key, "give a name without spaces, quotes and XML"))
 		}
 	}
 	if mac, err := net.ParseMAC(s.text(keyMAC)); err == nil && len(mac) == 6 && mac[0]&1 == 0 {
 		o.mac = mac.String()
 	} else if s.text(keyMAC) != "" {
-		errs = append(errs, invalid(keyMAC, "give a unicast address like 52:54:00:12:34:56"))
+		errs = append(errs, drivers.Invalid(keyMAC, "give a unicast address like 52:54:00:12:34:56"))
 	}
 	return o, errors.Join(errs...)
 }

@@ -60,7 +60,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		if isURL(src.image) {
 			command = "curl -fsSL " + publicURL(src.image) + " | sha256sum"
 		}
-		return src, invalid(keyChecksum, "give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
+		return src, drivers.Invalid(keyChecksum, "give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
 	}
 	return src, nil
 }
@@ -70,11 +70,11 @@ func (s source) checkBoot() (err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.boot)) {
 		name := path.Base(path.Clean(s.boot[key]))
 		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnrol+dirSuffix) {
-			err = errors.Join(err, invalid(key, "it names a volume of another machine or an image"))
+			err = errors.Join(err, drivers.Invalid(key, "it names a volume of another machine or an image"))
 		}
 		// Exported templates do not escape these values.
 		if strings.Contains(s.boot[key], "<") || key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`) {
-			err = errors.Join(err, invalid(key, "give a value without XML"))
+			err = errors.Join(err, drivers.Invalid(key, "give a value without XML"))
 		}
 	}
 	return err
@@ -91,12 +91,12 @@ func (s source) checkPaths(local bool) (err error) {
 		switch place := places[key]; {
 		case place == "", isVolume(place), key == keyImage && isURL(place):
 		case slices.Contains(strings.Split(place, "/"), ".."):
-			err = errors.Join(err, invalid(key, "give a path without .."))
+			err = errors.Join(err, drivers.Invalid(key, "give a path without .."))
 		case s.origins[key] < model.PathFromDistribution:
-			err = errors.Join(err, invalid(key, "only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
+			err = errors.Join(err, drivers.Invalid(key, "only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
 				"elsewhere give a URL, or the name of a volume of the pool"))
 		case local && s.origins[key] < model.PathFromAdministrator:
-			err = errors.Join(err, invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
+			err = errors.Join(err, drivers.Invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
 				"ask one, or give a URL, or the name of a volume of the pool"))
 		}
 	}
@@ -204,7 +204,7 @@ func (p *plan) withBase(use func(*volume) error) error {
 		return in(pool)
 	})
 	if !opened && refused(err) && !strings.Contains(err.Error(), "already") { // another call may have just opened it
-		return invalid(keyImage, "%s", explain(err))
+		return drivers.Invalid(keyImage, "%s", explain(err))
 	}
 	return err
 }
@@ -216,7 +216,7 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	name, get := path.Base(p.image), pool.find
 	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
 		if n.key != imageKey || !p.owns(n) {
-			return nil, invalid(keyImage, "%s is not an image of this organization", name)
+			return nil, drivers.Invalid(keyImage, "%s is not an image of this organization", name)
 		}
 		get = pool.completeImage
 	}
@@ -225,11 +225,11 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	case err != nil:
 		return nil, err
 	case v == nil:
-		return nil, invalid(keyImage, "the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
+		return nil, drivers.Invalid(keyImage, "the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
 	case v.format == formatDir:
-		return nil, invalid(keyImage, "%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
+		return nil, drivers.Invalid(keyImage, "%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
 	case v.format == "iso":
-		return nil, invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s", v.path, keyKernel, keyInitrd)
+		return nil, drivers.Invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s", v.path, keyKernel, keyInitrd)
 	}
 	return v, nil
 }

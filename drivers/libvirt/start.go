@@ -65,7 +65,7 @@ func (s *session) resize(d *domain, o options) error {
 	d.meta.writeTo(doc)
 	s.call.Report(drivers.StepStart, fmt.Sprintf("applying %s = %d and %s = %d", keyMemory, o.memory, keyCPUs, o.cpus))
 	if err = s.define(doc); refused(err) {
-		return invalid(keyMemory+", "+keyCPUs, "libvirt refuses the change: %s", explain(err))
+		return drivers.Invalid(keyMemory+", "+keyCPUs, "libvirt refuses the change: %s", explain(err))
 	}
 	return wrap("define the domain", err)
 }

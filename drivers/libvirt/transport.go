@@ -37,7 +37,7 @@ func parseEndpoint(text string) (endpoint, error) {
 	const examples = "write qemu:///system, lxc:///system, qemu+ssh://USER@HOST/system or qemu://HOST/system"
 	u, err := url.Parse(text)
 	if err != nil || u.Opaque != "" || len(text) > 512 {
-		return endpoint{}, invalid(keyURL, "this is not a URL of libvirt: %s", examples)
+		return endpoint{}, drivers.Invalid(keyURL, "this is not a URL of libvirt: %s", examples)
 	}
 	query := u.Query()
 	e := endpoint{user: u.User.Username(), host: u.Hostname(), port: u.Port(), path: u.Path, socket: query.Get("socket")}
@@ -53,17 +53,17 @@ func parseEndpoint(text string) (endpoint, error) {
 	query.Del("socket")
 	switch _, hasPassword := u.User.Password(); {
 	case !slices.Contains([]string{driverQEMU, driverLXC, driverTest}, e.driver):
-		return e, invalid(keyURL, "only qemu, lxc and test are supported: %s", examples)
+		return e, drivers.Invalid(keyURL, "only qemu, lxc and test are supported: %s", examples)
 	case !slices.Contains([]string{viaUnix, viaTLS, viaSSH}, e.transport):
-		return e, invalid(keyURL, "only the transports unix, tls and ssh are supported: %s", examples)
+		return e, drivers.Invalid(keyURL, "only the transports unix, tls and ssh are supported: %s", examples)
 	case (e.host == "") != (e.transport == viaUnix):
-		return e, invalid(keyURL, "tls and ssh need a host, and unix has none: %s", examples)
+		return e, drivers.Invalid(keyURL, "tls and ssh need a host, and unix has none: %s", examples)
 	case e.driver == driverQEMU && e.path != "/system" && e.path != "/session":
-		return e, invalid(keyURL, "the path is not /system: %s", examples)
+		return e, drivers.Invalid(keyURL, "the path is not /system: %s", examples)
 	case hasPassword || len(query) > 0:
-		return e, invalid(keyURL, "it takes no password and no parameter but socket: keys belong in %s or %s", keySSHKey, keyClientKey)
+		return e, drivers.Invalid(keyURL, "it takes no password and no parameter but socket: keys belong in %s or %s", keySSHKey, keyClientKey)
 	case e.path == "/session" && e.socket == "":
-		return e, invalid(keyURL, "a session needs its socket: add ?socket=/run/user/UID/libvirt/libvirt-sock")
+		return e, drivers.Invalid(keyURL, "a session needs its socket: add ?socket=/run/user/UID/libvirt/libvirt-sock")
 	}
 	return e, nil
 }
@@ -82,14 +82,14 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 		}
 	default:
 		if err := c.Reach.CheckLocal("the libvirt socket"); err != nil {
-			return nil, nil, invalid(keyURL, "%v", err)
+			return nil, nil, drivers.Invalid(keyURL, "%v", err)
 		}
 		tunnel = c.Reach.DialContext
 	}
 	path := cmp.Or(e.socket, "/var/run/libvirt/libvirt-sock")
 	conn, err = tunnel(ctx, "unix", path)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, nil, invalid(keyURL, "the server may not open %s: add its user to the group libvirt and restart it", path)
+		return nil, nil, drivers.Invalid(keyURL, "the server may not open %s: add its user to the group libvirt and restart it", path)
 	}
 	if err != nil && e.socket == "" { // newer systems have one daemon for each driver
 		if modular, modularErr := tunnel(ctx, "unix", "/var/run/libvirt/virt"+e.driver+"d-sock"); modularErr == nil {
@@ -97,7 +97,7 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 		}
 	}
 	if err != nil {
-		return nil, nil, unavailable(keyURL, "%v: check that libvirtd runs and that the user may open %s", err, path)
+		return nil, nil, drivers.Unavailable(keyURL, "%v: check that libvirtd runs and that the user may open %s", err, path)
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return conn, tunnel, nil
@@ -106,10 +106,10 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 func (e endpoint) dialTCP(ctx context.Context, reach drivers.Reach, defaultPort string) (net.Conn, error) {
 	conn, err := reach.DialContext(ctx, "tcp", net.JoinHostPort(e.host, cmp.Or(e.port, defaultPort)))
 	if drivers.IsFinal(err) {
-		return nil, invalid(keyURL, "%v", err)
+		return nil, drivers.Invalid(keyURL, "%v", err)
 	}
 	if err != nil {
-		return nil, unavailable(keyURL, "the hypervisor cannot be reached: %v", err)
+		return nil, drivers.Unavailable(keyURL, "the hypervisor cannot be reached: %v", err)
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return conn, nil
@@ -119,11 +119,11 @@ func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error)
 	s := settings(c.Settings)
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM([]byte(s.text(keyCACert))) {
-		return nil, invalid(keyCACert, "%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
+		return nil, drivers.Invalid(keyCACert, "%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
 	}
 	pair, err := tls.X509KeyPair([]byte(s.text(keyClientCert)), []byte(s.text(keyClientKey)))
 	if err != nil {
-		return nil, invalid(keyClientKey, "give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
+		return nil, drivers.Invalid(keyClientKey, "give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
 	}
 	raw, err := e.dialTCP(ctx, c.Reach, "16514")
 	if err != nil {
@@ -132,14 +132,14 @@ func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error)
 	conn := tls.Client(raw, &tls.Config{ServerName: e.host, RootCAs: authorities, Certificates: []tls.Certificate{pair}})
 	err = conn.HandshakeContext(ctx)
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
-		return nil, invalid(keyCACert, "%v", err)
+		return nil, drivers.Invalid(keyCACert, "%v", err)
 	}
 	if err != nil {
-		return nil, unavailable(keyURL, "the TLS handshake failed: %v", err)
+		return nil, drivers.Unavailable(keyURL, "the TLS handshake failed: %v", err)
 	}
 	var accepted [1]byte // libvirt confirms the client's certificate with one byte
 	if _, err := io.ReadFull(conn, accepted[:]); err != nil || accepted[0] != 1 {
-		return nil, cmp.Or(ctx.Err(), invalid(keyClientCert, "the hypervisor does not accept this certificate"))
+		return nil, cmp.Or(ctx.Err(), drivers.Invalid(keyClientCert, "the hypervisor does not accept this certificate"))
 	}
 	return conn, nil
 }
@@ -148,17 +148,17 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 	s := settings(c.Settings)
 	signer, err := ssh.ParsePrivateKey([]byte(s.text(keySSHKey)))
 	if err != nil {
-		return nil, invalid(keySSHKey, "%s uses ssh: give the text of a private key without a passphrase", keyURL)
+		return nil, drivers.Invalid(keySSHKey, "%s uses ssh: give the text of a private key without a passphrase", keyURL)
 	}
 	hostKey, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.text(keySSHHostKey))) // also reads lines of ssh-keyscan
 	if err != nil {
-		return nil, invalid(keySSHHostKey, "give the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
+		return nil, drivers.Invalid(keySSHHostKey, "give the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
 	}
 	config := &ssh.ClientConfig{
 		User: cmp.Or(e.user, "root"), Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}, HostKeyAlgorithms: []string{hostKey.Type()},
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
 			if !bytes.Equal(key.Marshal(), hostKey.Marshal()) {
-				return invalid(keySSHHostKey, "the hypervisor has another key, %s", ssh.FingerprintSHA256(key))
+				return drivers.Invalid(keySSHHostKey, "the hypervisor has another key, %s", ssh.FingerprintSHA256(key))
 			}
 			return nil
 		},
@@ -177,9 +177,9 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 	case drivers.IsFinal(err):
 		return nil, err
 	case strings.Contains(err.Error(), "no common algorithm for host key"):
-		return nil, invalid(keySSHHostKey, "the hypervisor has no key of type %s", hostKey.Type())
+		return nil, drivers.Invalid(keySSHHostKey, "the hypervisor has no key of type %s", hostKey.Type())
 	case strings.Contains(err.Error(), "unable to authenticate"):
-		return nil, invalid(keySSHKey, "the hypervisor does not accept this key for the user %s", config.User)
+		return nil, drivers.Invalid(keySSHKey, "the hypervisor does not accept this key for the user %s", config.User)
 	}
-	return nil, unavailable(keyURL, "%v", err)
+	return nil, drivers.Unavailable(keyURL, "%v", err)
 }

@@ -20,8 +20,9 @@ import (
 // DriverInfo describes a driver to requests.
 type DriverInfo struct {
 	Name, Text string
-	Power      bool // it starts and stops machines
-	Images     bool // it makes images
+	Power      bool                  // it starts and stops machines
+	Images     bool                  // it makes images
+	Lacks      []model.MachineAction // power actions that it does not have
 }
 
 // Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then on. It

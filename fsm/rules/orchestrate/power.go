@@ -24,6 +24,9 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 	if !info.Power {
 		return model.Errorf(model.Conflict, "platform %q (%s) has no power actions: use the machine's own", p.Name, info.Name)
 	}
+	if slices.Contains(info.Lacks, do) {
+		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
+	}
 	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
 		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
 			return err
@@ -59,7 +62,7 @@ func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (Driver
 	if !hasWork || !hasPlatform || !w.Provisions() || w.Failed || w.Since.IsZero() {
 		return nil
 	}
-	if info, _ := driver(p.Document.Driver.ClassName); !info.Power {
+	if info, _ := driver(p.Document.Driver.ClassName); !info.Power || slices.Contains(info.Lacks, model.ActionResume) {
 		return nil
 	}
 	return w

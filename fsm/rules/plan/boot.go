@@ -156,9 +156,10 @@ func (m *machineData) with(settings variables, token string) variables {
 			"token": cmp.Or(token, lookup.MaskText), "token_url": m.boot.URL("token"), "install_url": script, "bus": append([]string{}, m.boot.Bus...),
 		},
 		// ComodIT's agent logged in with the keys of the organization, which no machine may have.
-		"_org":       map[string]any{"name": lookup.OrganizationName(m.r, m.host.OrgID), "access_key": "unused", "secret_key": "unused"},
-		"_config":    map[string]any{"comodit_host": address},
-		"_setup_url": script,
+		"_org":        map[string]any{"name": lookup.OrganizationName(m.r, m.host.OrgID), "access_key": "unused", "secret_key": "unused"},
+		"_config":     map[string]any{"comodit_host": address},
+		"_setup_url":  script,
+		"_machine_id": id,
 		// These are for previews: drivers replace them.
 		"_mode":         mode,
 		"_libvirt_uuid": id,

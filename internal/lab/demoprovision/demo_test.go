@@ -30,10 +30,16 @@ type rig struct {
 
 func newRig(t *testing.T, nodes int) *rig {
 	t.Helper()
-	h, r, dir := hypervisor.New(t), &rig{t: t}, t.TempDir()
+	return newRigOn(t, hypervisor.New(t), nodes)
+}
+
+// newRigOn starts nodes with further arguments.
+func newRigOn(t *testing.T, h *hypervisor.Hypervisor, nodes int, args ...string) *rig {
+	t.Helper()
+	r, dir := &rig{t: t}, t.TempDir()
 	testenv.Programs(t)
 	var err error
-	r.lab, err = startLab(t.Context(), h, repository, site.Config{Dir: dir, Nodes: nodes, Args: []string{"--agent-packages", dir + "/dist/agent"}})
+	r.lab, err = startLab(t.Context(), h, repository, site.Config{Dir: dir, Nodes: nodes, Args: append(args, "--agent-packages", dir+"/dist/agent")})
 	r.must(err)
 	t.Cleanup(func() {
 		if t.Failed() {

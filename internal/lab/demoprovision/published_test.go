@@ -19,18 +19,7 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 	}
 	r := newRig(t, 1)
 	r.must(hypervisor.Image{Repository: repository}.Write(t.Context(), r.Pool+"/debian.img"))
-	r.must(os.Symlink(source, r.dir+"/source"))
-	r.write("comodit", "#!/bin/sh\nPYTHONPATH=source exec /usr/bin/python3 -B source/comodit \"$@\"")
-	r.sh(`mkdir .comodit; ln -s ../source/templates .comodit/templates
-cat >.comoditrc <<END
-[client]
-default_profile = default
-[default]
-api = $MUSTER_API
-username = admin
-password = $(cat "$MUSTER_PASSWORD_FILE")
-vnc_viewer_call = echo viewer of %h:%p
-END`)
+	r.installPublishedClient(source)
 	addPlatform := func(url string) string {
 		return `./comodit platforms add acme -d -t -j '{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 			"settings": [{"key": "libvirt.connectUrl", "value": "` + url + `"}, {"key": "libvirt.type", "value": "qemu"}]}'`
@@ -59,4 +48,20 @@ END`)
 	}
 	r.sh("./comodit hosts instance delete" + host)
 	r.until(`! { virsh -c qemu:///system list --all --name; find ` + hypervisor.PoolPath + ` -name 'muster-*' ! -name '*.gone'; } | grep .`)
+}
+
+// installPublishedClient makes ./comodit run the client as the administrator.
+func (r *rig) installPublishedClient(source string) {
+	r.must(os.Symlink(source, r.dir+"/source"))
+	r.write("comodit", "#!/bin/sh\nPYTHONPATH=source exec /usr/bin/python3 -B source/comodit \"$@\"")
+	r.sh(`mkdir .comodit; ln -s ../source/templates .comodit/templates
+cat >.comoditrc <<END
+[client]
+default_profile = default
+[default]
+api = $MUSTER_API
+username = admin
+password = $(cat "$MUSTER_PASSWORD_FILE")
+vnc_viewer_call = echo viewer of %h:%p
+END`)
 }

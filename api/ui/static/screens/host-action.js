@@ -184,7 +184,7 @@ function secretKeysIn(doc) {
 function useSecretKeys(org, applications) {
   const useList = (...parts) => useData(org && orgPath(org, ...parts, ""), { on: [] }).data;
   const lists = [applications, useList("platforms"), useList("distributions"), useList("tree", "settings")];
-  return useMemo(() => ["libvirt.clientKey", "libvirt.sshKey", ...secretKeysIn(lists)], lists);
+  return useMemo(() => ["ec2.secretKey", "libvirt.clientKey", "libvirt.sshKey", ...secretKeysIn(lists)], lists);
 }
 
 /** useTargets describes the hosts of a query. It is not known of a long list of ids, which does not fit into a URL. */

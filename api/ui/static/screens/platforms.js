@@ -6,26 +6,43 @@ import { DefinitionList } from "../parts/definition.js";
 import { namedFields } from "../parts/named.js";
 
 const CLASS_PREFIX = "com.guardis.cortex.server.driver.";
+const PROGRAM = "program";
 const DRIVERS = {
-  LibvirtDriver: "Creates virtual machines or containers on a hypervisor. Its settings and templates are filled in for you.",
-  FreeDriver: "Creates no machine. You install it yourself, and its agent enrols with the host's token.",
+  LibvirtDriver: {
+    label: "libvirt",
+    text: "Creates virtual machines or containers on a hypervisor. Its settings and templates are filled in for you.",
+    setting: ["libvirt.connectUrl", "Address of the hypervisor", "Like qemu+ssh://root@hv1.example.org/system. You can set it later."],
+  },
+  AmazonEc2Driver: {
+    label: "EC2",
+    text: "Creates instances on Amazon EC2. Afterwards set ec2.accessKey and ec2.secretKey on the platform.",
+    setting: ["ec2.region", "Region", "Like eu-west-1. You can set it later."],
+  },
+  [PROGRAM]: { label: "Program", text: "Creates machines with a program that the operator of this site has installed." },
+  FreeDriver: { label: "Free", text: "Creates no machine. You install it yourself, and its agent enrols with the host's token." },
 };
 
 function schema({ driver }) {
-  const address = textField("Address of the hypervisor", {
-    code: true,
-    description: "Like qemu+ssh://root@hv1.example.org/system. You can set it later.",
-  });
+  const { text, setting: [key, title, description] = [] } = DRIVERS[driver] ?? {};
+  const program = textField("Name of the program", { code: true, required: true, description: "Like lxd." });
   return formOf({
     ...namedFields,
-    driver: { pretty: "Driver", enum: Object.keys(DRIVERS), enumNames: ["libvirt", "Free"], description: DRIVERS[driver] },
-    ...(driver === "LibvirtDriver" && { address }),
+    driver: { pretty: "Driver", enum: Object.keys(DRIVERS), enumNames: Object.values(DRIVERS).map(({ label }) => label), description: text },
+    ...(key && { [driver]: textField(title, { code: true, description }) }),
+    ...(driver === PROGRAM && { program }),
   });
 }
 
-function toRequest({ name, description, driver, address }) {
-  const settings = address && driver === "LibvirtDriver" ? [{ key: "libvirt.connectUrl", value: address }] : [];
-  return { query: { default: true }, body: { name, description, settings, driver: { className: CLASS_PREFIX + driver } } };
+// Each driver's setting has a field of its own, so that a value does not move to another driver.
+function settingsOf(values) {
+  const key = DRIVERS[values.driver]?.setting?.[0];
+  return key && values[values.driver] ? [{ key, value: values[values.driver] }] : [];
+}
+
+function toRequest(values) {
+  const { name, description, driver, program } = values;
+  const className = driver === PROGRAM ? `${PROGRAM}.${program}` : CLASS_PREFIX + driver;
+  return { query: { default: true }, body: { name, description, settings: settingsOf(values), driver: { className } } };
 }
 
 /** Returns the form that adds a platform. */
@@ -34,11 +51,11 @@ export function platformForm(org) {
     schema,
     toRequest,
     initial: { driver: "LibvirtDriver" },
-    command: ({ name, description, driver, address }) =>
-      command("platform", "create", name, {
-        description,
-        driver: driver.replace("Driver", "").toLowerCase(),
-        setting: address && `libvirt.connectUrl=${address}`,
+    command: (values) =>
+      command("platform", "create", values.name, {
+        description: values.description,
+        driver: values.driver === PROGRAM ? `${PROGRAM}.${values.program ?? "NAME"}` : DRIVERS[values.driver]?.label.toLowerCase(),
+        setting: settingsOf(values).map(({ key, value }) => `${key}=${value}`)[0],
         org,
       }),
   };

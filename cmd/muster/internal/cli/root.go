@@ -41,8 +41,11 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 	}
 	root.SetVersionTemplate("muster {{.Version}}\n")
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(others...)
 	root.AddCommand(clientCommands(env)...)
+	for _, cmd := range others {
+		parent, _, _ := root.Find(strings.Fields(cmd.Annotations["parent"])) // without the annotation it is the root
+		parent.AddCommand(cmd)
+	}
 	root.AddCommand(helpTopics()...)
 	addGroups(root)
 	checkArguments(root)

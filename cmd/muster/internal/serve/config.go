@@ -58,7 +58,7 @@ type config struct {
 	AuditMiB     int
 	WebhookAllow string
 
-	PlatformAllow string
+	PlatformAllow, DriverDir string
 
 	version string       // of this program
 	scratch string       // of muster dev: the directory for agents on this machine
@@ -154,6 +154,7 @@ func (c *config) defineDuties(s *settings) {
 	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0, "how long processed changes are kept (24h or more); the last 20 of each host are always kept")
 	s.number(&c.Changes.Max, "change-most", 1000, 20, 0, "how many processed changes are kept per host (20 or more)")
 	s.check(func() error { _, err := c.webhookNetworks(); return err })
+	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of programs that are drivers of platforms, the same on all nodes; the file NAME has the class program.NAME")
 	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
 	s.check(func() error { _, err := c.platformReach(""); return err })
 }

@@ -1,21 +1,39 @@
 package serve
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/drivers/free"
 	"github.com/muster-hq/muster/drivers/libvirt"
+	"github.com/muster-hq/muster/drivers/program"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 const platformAllowHelp = "what platforms may use besides public addresses: private networks like 10.1.0.0/16, or local for the node's own " +
-	"libvirt and all addresses; acme=local allows it to one organization only; separated by commas"
+	"libvirt, all addresses and all programs, or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
-	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New()}
+	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New(), ec2.Class: ec2.New()}
+}
+
+// loadPrograms adds the programs of --driver-dir to the drivers of an ordinary server.
+func (c *config) loadPrograms(ctx context.Context) error {
+	if c.DriverDir == "" {
+		return nil
+	}
+	programs, err := program.LoadDir(ctx, c.DriverDir)
+	if err != nil {
+		return usagef("--driver-dir: %w", err)
+	}
+	c.drivers = &drivers.Set{ByClass: realDrivers()}
+	maps.Copy(c.drivers.ByClass, programs)
+	return nil
 }
 
 // machines returns the drivers of this server.
@@ -35,13 +53,16 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 			name, what = organization, entry
 		}
 		network, err := parseNetwork(what)
+		isProgram := strings.HasPrefix(what, drivers.ProgramPrefix) && what != drivers.ProgramPrefix
 		switch {
 		case entry == "":
-		case err != nil && what != "local", named && name == "":
-			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
+		case err != nil && what != "local" && !isProgram, named && name == "":
+			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, program.NAME, a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
 		case name != organization:
 		case what == "local":
 			reach.Local = true
+		case isProgram:
+			reach.Programs = append(reach.Programs, what)
 		default:
 			reach.Networks = append(reach.Networks, network)
 		}

@@ -62,6 +62,9 @@ bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the 
 			if err := all.load(file); err != nil {
 				return &usageError{err}
 			}
+			if err := cfg.loadPrograms(cmd.Context()); err != nil {
+				return err
+			}
 			log, _, flush, err := newLogger(cmd.ErrOrStderr(), cfg.LogLevel)
 			if err != nil {
 				return &usageError{err}

@@ -1,0 +1,164 @@
+// Package ec2 creates machines on Amazon EC2 through its query API. It keeps no state: each call finds its instance by tags.
+// DESIGN.md explains how.
+package ec2
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/userdata"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Class is the class name of platforms that use this driver.
+const Class = drivers.ClassPrefix + "AmazonEc2Driver"
+
+// Keys of settings.
+const (
+	keyAccess   = "ec2.accessKey"
+	keySecret   = "ec2.secretKey"
+	keyRegion   = "ec2.region"
+	keyEndpoint = "ec2.endpoint"
+	keyZone     = "ec2.zone"
+	keyType     = "ec2.instanceType"
+	keyGroups   = "ec2.securityGroups"
+	keyKeyPair  = "ec2.keyPair"
+	keySubnet   = "ec2.subnet"
+	keySpot     = "ec2.spot"
+	keyCapacity = "vm_capacity"
+	keyImage    = model.FlavorImage
+)
+
+const (
+	defaultType  = "t3.micro"
+	defaultGroup = "default"
+
+	// visibleWithin is how long EC2 may take to list a new instance.
+	visibleWithin = 5 * time.Minute
+	// pollEvery is the interval of queries for console output and for an image that is being made.
+	pollEvery = 5 * time.Second
+)
+
+// Driver implements drivers.Driver, and the optional interfaces for checks, power, output, images and orphans.
+type Driver struct{}
+
+// New returns a driver.
+func New() *Driver { return &Driver{} }
+
+// Describe implements drivers.Driver.
+func (*Driver) Describe() drivers.Description {
+	return drivers.Description{
+		Name: "EC2", Text: "instances of Amazon EC2",
+		Connection: keyAccess, EnrolWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
+		AtCreate:     []string{keyRegion, keyZone, keyType, keyGroups, keyKeyPair, keySubnet, keySpot, keyCapacity},
+		PlatformOnly: []string{keyEndpoint},
+		Lacks:        []drivers.Action{drivers.Pause, drivers.Resume},
+	}
+}
+
+// Defaults implements drivers.Defaulter.
+func (*Driver) Defaults() drivers.Defaults {
+	const text = `{"type":"string"}`
+	d := drivers.Defaults{Files: userdata.PlatformFiles()}
+	for _, p := range []struct{ key, name, value, schema, description string }{
+		{keyAccess, "Access key", `""`, text, "id of the access key of an IAM user"},
+		{keySecret, "Secret key", `""`, `{"type":"string","secret":true}`, "its secret"},
+		{keyRegion, "Region", `""`, text, "like eu-west-1; default: that of the zone"},
+		{keyZone, "Zone", `""`, text, "like eu-west-1a; default: that of the subnet, or any"},
+		{keyType, "Instance type", strconv.Quote(defaultType), text, "it must have the architecture of the image"},
+		{keyGroups, "Security groups", strconv.Quote(defaultGroup), text, "names or ids, separated by commas"},
+		{keySubnet, "Subnet", `""`, text, "id of a subnet; default: one of the default VPC"},
+		{keyKeyPair, "Key pair", `""`, text, "name of a key pair for ssh"},
+		{keySpot, "Spot instance", `false`, `{"type":"boolean"}`, "cheaper, but it cannot be stopped, and EC2 may terminate it"},
+		{keyCapacity, "Disk size", `null`, `{"type":"integer","minimum":1}`, "in MiB, rounded up to GiB; default: the size of the image"},
+		{keyEndpoint, "Endpoint", `""`, text, "URL of the API; default: that of the region"},
+	} {
+		d.Parameters = append(d.Parameters, model.Parameter{
+			Key: p.key, Name: p.name, Description: p.description, Value: json.RawMessage(p.value), Schema: json.RawMessage(p.schema),
+		})
+	}
+	return d
+}
+
+// handle says where a machine is. Check finds region and account, and Create adds the id.
+type handle struct{ region, account, id string }
+
+func parseHandle(text string) (h handle) {
+	h.region, text, _ = strings.Cut(text, "/")
+	h.account, h.id, _ = strings.Cut(text, "/")
+	return h
+}
+
+func (h handle) String() string { return h.region + "/" + h.account + "/" + h.id }
+
+// regionIn returns the name of a region with which a text begins, or "".
+func regionIn(text string) string {
+	return regexp.MustCompile(`^[a-z]{2,8}(-[a-z]{1,16}){1,3}-[0-9]{1,2}`).FindString(text)
+}
+
+// regionOf returns the region that the settings name, or "".
+func regionOf(settings map[string]json.RawMessage) (string, error) {
+	region, zone := drivers.Text(settings, keyRegion), drivers.Text(settings, keyZone)
+	switch {
+	case region != regionIn(region):
+		return "", drivers.Invalid(keyRegion, "give a region like eu-west-1")
+	case zone != "" && regionIn(zone) == "":
+		return "", drivers.Invalid(keyZone, "give a zone like eu-west-1a")
+	case zone != "" && region != "" && regionIn(zone) != region:
+		return "", drivers.Invalid(keyZone, "%.40s is not in the region %s: change it, or %s", zone, region, keyRegion)
+	}
+	return cmp.Or(region, regionIn(zone)), nil
+}
+
+func endpointOf(settings map[string]json.RawMessage, region string) (string, error) {
+	text := drivers.Text(settings, keyEndpoint)
+	switch {
+	case text == "" && strings.HasPrefix(region, "cn-"):
+		return "https://ec2." + region + ".amazonaws.com.cn/", nil
+	case text == "":
+		return "https://ec2." + region + ".amazonaws.com/", nil
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
+		return "", drivers.Invalid(keyEndpoint, "give a URL like https://ec2.eu-west-1.amazonaws.com, or none")
+	}
+	u.Path = cmp.Or(u.Path, "/")
+	return u.String(), nil
+}
+
+// options are the settings that shape a machine.
+type options struct {
+	instanceType, zone, subnet, keyPair string
+	groups                              []string
+	spot                                bool
+	gibibytes                           int // 0: the size of the image
+}
+
+// parseOptions returns all errors at once.
+func parseOptions(settings map[string]json.RawMessage) (options, error) {
+	text := func(key string) string { return drivers.Text(settings, key) }
+	o := options{instanceType: cmp.Or(text(keyType), defaultType), zone: text(keyZone), subnet: text(keySubnet), keyPair: text(keyKeyPair)}
+	var errs []error
+	if json.Unmarshal(settings[keyGroups], &o.groups) != nil || len(o.groups) == 0 {
+		o.groups = strings.Split(cmp.Or(text(keyGroups), defaultGroup), ",")
+	}
+	if len(o.groups) > 16 {
+		o.groups, errs = nil, append(errs, drivers.Invalid(keyGroups, "give at most 16 groups"))
+	}
+	if o.spot = text(keySpot) == "true"; !o.spot && cmp.Or(text(keySpot), "false") != "false" {
+		errs = append(errs, drivers.Invalid(keySpot, "give true or false"))
+	}
+	if size, err := strconv.ParseInt(text(keyCapacity), 10, 32); err == nil && size > 0 {
+		o.gibibytes = int((size + 1023) / 1024)
+	} else if text(keyCapacity) != "" {
+		errs = append(errs, drivers.Invalid(keyCapacity, "give a positive whole number of MiB, without a unit"))
+	}
+	return o, errors.Join(errs...)
+}

@@ -1,0 +1,236 @@
+package program
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/userdata"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// request is the input of all calls but describe.
+type request struct {
+	Key          string                     `json:"key,omitempty"`
+	Cluster      string                     `json:"cluster"`
+	Organization string                     `json:"organization"`
+	Settings     map[string]json.RawMessage `json:"settings"`
+	Host         string                     `json:"host,omitempty"`
+	Image        *string                    `json:"image,omitempty"`
+	UserData     string                     `json:"userData,omitempty"`
+	Action       drivers.Action             `json:"action,omitempty"`
+
+	token string // is in UserData
+}
+
+// response is the output of all calls but describe.
+type response struct {
+	Error      string            `json:"error"`
+	Problems   map[string]string `json:"problems"`
+	State      drivers.State     `json:"state"`
+	Reason     string            `json:"reason"`
+	Properties map[string]string `json:"properties"`
+	Machines   []struct {
+		ID           string        `json:"id"`
+		Name         string        `json:"name"`
+		State        drivers.State `json:"state"`
+		Key          string        `json:"key"`
+		Cluster      string        `json:"cluster"`
+		Organization string        `json:"organization"`
+	} `json:"machines"`
+
+	at handle
+}
+
+// decode reads one JSON object, and refuses fields that it does not know.
+func decode(out []byte, into any) error {
+	decoder := json.NewDecoder(bytes.NewReader(out))
+	decoder.DisallowUnknownFields()
+	if !bytes.HasPrefix(bytes.TrimSpace(out), []byte("{")) {
+		return errors.New("the output is no JSON object")
+	}
+	if err := decoder.Decode(into); err != nil {
+		return fmt.Errorf("the output is invalid: %w", err)
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("the output continues after its JSON object")
+	}
+	return nil
+}
+
+// call runs the program. What it prints for people has no secret of the request.
+func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req request) (r response, err error) {
+	if err := c.Reach.CheckProgram(d.class()); err != nil {
+		return r, err
+	}
+	if c.Key == "" && verb != "check" && verb != "discover" {
+		return r, drivers.Final(errors.New("the call names no machine"))
+	}
+	req.Key, req.Cluster, req.Organization = c.Key, c.Owner.Cluster, c.Owner.Organization
+	if req.Settings, r.at, err = d.settings(c, verb == "check" || verb == "create"); err != nil {
+		return r, err
+	}
+	if !d.processes.Take(1, c.Owner.Organization) {
+		return r, fmt.Errorf("%s runs too often at once", d.name)
+	}
+	defer d.processes.Add(-1, c.Owner.Organization)
+	out, err := d.Run(ctx, verb, model.ToJSON(req))
+	if err == nil {
+		err = decode(out, &r)
+	}
+	mask := d.masker(req)
+	if r.Reason = mask(r.Reason); err != nil {
+		return r, errors.New(mask(fmt.Sprintf("%s %s: %v", d.name, verb, err)))
+	}
+	for key, value := range r.Properties {
+		r.Properties[key] = mask(value)
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.Problems)) {
+		err = errors.Join(err, drivers.Invalid(key, "%s", mask(r.Problems[key])))
+	}
+	if r.Error != "" {
+		err = errors.Join(err, drivers.Final(errors.New(mask(r.Error))))
+	}
+	return r, err
+}
+
+func (d *Driver) masker(req request) func(string) string {
+	secrets := []string{req.UserData, req.token}
+	for _, p := range d.about.Parameters {
+		if p.secret() {
+			secrets = append(secrets, drivers.Text(req.Settings, p.Key))
+		}
+	}
+	var pairs []string
+	for _, secret := range secrets {
+		if secret != "" {
+			pairs = append(pairs, secret, "***", strings.Trim(string(model.ToJSON(secret)), `"`), "***")
+		}
+	}
+	replacer := strings.NewReplacer(pairs...)
+	return func(text string) string { return model.CutText(replacer.Replace(text), 2000) }
+}
+
+func (d *Driver) checkState(verb string, state drivers.State) error {
+	states := []drivers.State{drivers.Starting, drivers.Running, drivers.Paused, drivers.Stopped, drivers.Failed, drivers.Gone}
+	if !slices.Contains(states, state) {
+		return fmt.Errorf(`%s %s: "state" must be one of %v`, d.name, verb, states)
+	}
+	return nil
+}
+
+// machine makes a call whose response describes a machine.
+func (d *Driver) machine(ctx context.Context, c drivers.Call, verb string, req request) (drivers.Machine, error) {
+	r, err := d.call(ctx, c, verb, req)
+	if err = cmp.Or(err, d.checkState(verb, r.State)); err != nil {
+		return drivers.Machine{}, err
+	}
+	return drivers.Machine{Handle: r.at.String(), State: r.State, Reason: r.Reason, Properties: r.Properties}, nil
+}
+
+func requestFor(s drivers.Spec) request {
+	req := request{Host: s.Host, Image: new(""), token: s.Token}
+	if s.Distribution != nil {
+		*req.Image = drivers.Text(s.Distribution.Settings, model.FlavorImage)
+	}
+	return req
+}
+
+// Test implements drivers.Tester.
+func (d *Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
+	_, err := d.call(ctx, c, "check", request{})
+	return drivers.Findings(err)
+}
+
+// Check implements drivers.Checker.
+func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (string, []drivers.Finding) {
+	_, renderErr := userdata.Render(ctx, s, false)
+	r, err := d.call(ctx, c, "check", requestFor(s))
+	if findings := drivers.Findings(err, renderErr); len(findings) > 0 {
+		return "", findings
+	}
+	return r.at.String(), nil
+}
+
+// Create implements drivers.Driver.
+func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
+	data, err := userdata.Render(ctx, s, false)
+	if err != nil {
+		return drivers.Machine{}, err
+	}
+	req := requestFor(s)
+	req.UserData = string(data)
+	return d.machine(ctx, c, "create", req)
+}
+
+// Status implements drivers.Driver.
+func (d *Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, error) {
+	return d.machine(ctx, c, "status", request{})
+}
+
+// Destroy implements drivers.Driver. It succeeds only once the program reports the machine as gone.
+func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
+	if _, err := d.call(ctx, c, "destroy", request{}); err != nil {
+		return err
+	}
+	m, err := d.Status(ctx, c)
+	if err == nil && m.State != drivers.Gone {
+		err = fmt.Errorf("%s destroy has succeeded, but the machine is still %s", d.name, m.State)
+	}
+	return err
+}
+
+// Power implements drivers.Power.
+func (d *Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
+	if !slices.Contains(d.about.Power, a) {
+		return drivers.Final(fmt.Errorf("%s does not have the action %s", d.name, a))
+	}
+	_, err := d.call(ctx, c, "power", request{Action: a})
+	return err
+}
+
+// discoverer is a driver whose program lists machines.
+type discoverer struct{ *Driver }
+
+// Discover implements drivers.Discoverer.
+func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers.Found, err error) {
+	c.Key = ""
+	r, err := d.call(ctx, c, "discover", request{})
+	if err != nil {
+		return nil, err
+	}
+	if r.Machines == nil {
+		return nil, fmt.Errorf(`%s discover: "machines" is missing`, d.name)
+	}
+	for _, m := range r.Machines {
+		if err := d.checkState("discover", m.State); err != nil || m.ID == "" {
+			return nil, cmp.Or(err, fmt.Errorf(`%s discover: a machine has no "id"`, d.name))
+		}
+		if m.State == drivers.Gone {
+			continue
+		}
+		r.at.Key = m.Key
+		all = append(all, drivers.Found{
+			Kind: drivers.KindMachine, ID: m.ID, Name: cmp.Or(m.Name, m.ID), Key: m.Key, State: m.State, Handle: r.at.String(),
+			Owner: drivers.Owner{Cluster: m.Cluster, Organization: m.Organization},
+		})
+	}
+	return all, nil
+}
+
+// Delete implements drivers.Deleter.
+func (d discoverer) Delete(ctx context.Context, c drivers.Call, f drivers.Found) error {
+	if f.Key == "" || f.Owner.Organization != c.Owner.Organization {
+		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
+	}
+	c.Key, c.Handle = f.Key, f.Handle
+	return d.Destroy(ctx, c)
+}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package program
+
+import "os/exec"
+
+// isolate does nothing: a cancelled program is killed without its children.
+func isolate(*exec.Cmd) {}

@@ -1,0 +1,59 @@
+package program
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+)
+
+const (
+	maxOutput = 4 << 20 // bytes of each of standard output and standard error
+	maxTime   = 2 * time.Minute
+)
+
+// run runs a program once. It gets little of the node's environment, which may hold credentials.
+func run(ctx context.Context, path, verb string, request []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, maxTime, fmt.Errorf("it did not end within %s", maxTime))
+	defer cancel()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	stdout, stderr := &output{stop: stop}, &output{stop: stop}
+	cmd := exec.CommandContext(ctx, path, verb)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(request), stdout, stderr
+	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
+	cmd.WaitDelay = 10 * time.Second // for children that keep its output open
+	isolate(cmd)
+	runtime.LockOSThread() // the program is killed when the thread that started it ends
+	defer runtime.UnlockOSThread()
+	err := cmd.Run()
+	switch text := strings.TrimSpace(string(stderr.data)); {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case err != nil && text != "":
+		return nil, fmt.Errorf("%w: %s", err, text)
+	}
+	return stdout.data, err
+}
+
+// output keeps what a program prints, and stops one that prints too much.
+type output struct {
+	data []byte
+	stop context.CancelCauseFunc
+}
+
+// Write implements io.Writer.
+func (o *output) Write(p []byte) (int, error) {
+	if len(o.data)+len(p) > maxOutput {
+		err := errors.New("it printed more than 4 MiB")
+		o.stop(err)
+		return 0, err
+	}
+	o.data = append(o.data, p...)
+	return len(p), nil
+}
