@@ -106,7 +106,7 @@ func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 		}
 		r, err := s.do(ctx, "DescribeSecurityGroups", filters("vpc-id", vpc, by, cmp.Or(name, " ")))
 		if err != nil || len(r.Groups) == 0 {
-			errs = append(errs, s.missing(err, keyGroups, "security group of the machine's VPC with the name or id", name))
+			errs = append(errs, s.missing(err, keyGroups, "security group in "+cut(vpc)+" that is called", name))
 			continue
 		}
 		l.groupIDs, l.account = append(l.groupIDs, r.Groups[0].ID), cut(r.Groups[0].Owner)

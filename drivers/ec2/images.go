@@ -40,8 +40,10 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 
 func (s *session) discover(ctx context.Context) (all []drivers.Found, err error) {
 	users := map[string]int{} // by image
-	err = s.each(ctx, "DescribeInstances", form{}, func(r *response) {
-		for _, i := range slices.DeleteFunc(r.instances(), instance.terminated) {
+	alive := filters("instance-state-name", "pending")
+	alive["Filter.1.Value.2"], alive["Filter.1.Value.3"], alive["Filter.1.Value.4"] = "running", "stopping", "stopped"
+	err = s.each(ctx, "DescribeInstances", alive, func(r *response) {
+		for _, i := range r.instances() {
 			m := s.machine(i)
 			users[cut(i.Image)]++
 			all = append(all, drivers.Found{
