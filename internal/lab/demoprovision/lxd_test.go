@@ -26,7 +26,7 @@ type lxd struct {
 
 func newLXD(t *testing.T) *lxd {
 	if _, err := exec.LookPath("lxd"); err != nil {
-		guest.Skip(t, "lxd is not installed: run scripts/setup-lab")
+		guest.Skip(t, "lxd is not installed: run scripts/setup-lab lxd lxd-client")
 	}
 	dir, err := os.MkdirTemp("", "lxd") // the path of a socket must be short
 	if err != nil {
@@ -37,7 +37,8 @@ func newLXD(t *testing.T) *lxd {
 	l := &lxd{t: t, h: hypervisor.New(t), dir: dir, driver: dir + "/drivers/lxd"}
 	l.sh(`chmod 711 .; mkdir drivers
 		printf '#!/bin/sh\nLXD_DIR=%s exec /usr/bin/python3 -IS %s "$@"\n' "$LXD_DIR" ` + example + ` >drivers/lxd; chmod 755 drivers/lxd
-		nsenter --net=/proc/1/ns/net lxd >log 2>&1 &
+		for group in /sys/fs/cgroup/*/cgroup.procs; do echo 0 >$group; done
+		nsenter -t 1 --net --cgroup lxd >log 2>&1 &
 		lxd waitready --timeout 300
 		lxc storage create default dir
 		lxc profile device add default root disk path=/ pool=default
@@ -69,6 +70,9 @@ func (l *lxd) addImage(alias, script string) {
 
 func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
 	l := newLXD(t)
 	l.addImage("busybox", `mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc; cp /bin/busybox rootfs/bin
 		printf '#!/bin/busybox sh\ntrap exit PWR\nbusybox sleep 9999 & wait\n' >rootfs/sbin/init; chmod +x rootfs/sbin/init`)
