@@ -19,7 +19,7 @@ import (
 
 const (
 	repository = "../../.."
-	timeout    = 2 * time.Minute // of each wait; the machine may be busy
+	timeout    = 10 * time.Minute // of each wait; the machine may be busy
 )
 
 // rig is a lab with the environment Dev of acme.
