@@ -165,7 +165,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		if id := r.inContainer("cloud-init status --wait >/dev/null || :; cat /etc/machine-id; sync"); id == first {
 			t.Errorf("the copy has the machine id %s", id)
 		}
-		r.sh("muster machine destroy from-" + distribution + " --wait")
+		r.sh("muster machine destroy from-" + distribution)
+		r.until(idle)
 	}
 	r.sh("muster host list", "web1")
 	if name := r.inContainer("cat /etc/hostname"); name != "from-cloud" {
@@ -174,18 +175,18 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.wantNothingLeft(3)
 }
 
-// killLeaders runs a script, and kills the leader at each of the requests to EC2 in turn. The script itself makes the first of
-// them own times.
-func (r ec2Rig) killLeaders(script string, own int, steps ...moto.Request) {
+// killLeaders runs a script, and kills the leader at each of the requests to EC2 in turn.
+func (r ec2Rig) killLeaders(script string, steps ...moto.Request) {
 	r.t.Helper()
 	reached, killed := make(chan struct{}), make(chan struct{})
+	var answered atomic.Bool
 	rest := steps
 	r.cloud.Break(func(req moto.Request) bool {
 		if len(rest) == 0 || req != rest[0] {
 			return false
 		}
-		if own--; own >= 0 {
-			return false
+		if req.Action == "DryRun" && !answered.Load() {
+			return true // the request of the script checks too, and leaves this to the leader
 		}
 		rest = rest[1:]
 		select {
@@ -196,6 +197,7 @@ func (r ec2Rig) killLeaders(script string, own int, steps ...moto.Request) {
 		return true
 	})
 	r.sh(script)
+	answered.Store(true)
 	for _, step := range steps {
 		select {
 		case <-reached:
@@ -218,17 +220,17 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 	before := func(action string) moto.Request { return moto.Request{Action: action} }
 	after := func(action string) moto.Request { return moto.Request{Action: action, Done: true} }
 	r.addHost()
-	r.killLeaders("muster machine provision web1", 1, before("DryRun"), before("RunInstances"), after("RunInstances"), after("GetConsoleOutput"))
-	r.until("muster machine show web1", "is to enrol")
+	r.killLeaders("muster machine provision web1", before("DryRun"), before("RunInstances"), after("RunInstances"), after("GetConsoleOutput"))
+	r.until("muster machine show web1 -o json", "is to enrol")
 	r.enrol()
-	r.killLeaders("muster machine stop web1", 0, after("StopInstances"))
+	r.killLeaders("muster machine stop web1", after("StopInstances"))
 	r.until(idle+"; muster machine show web1", "STOPPED")
-	r.killLeaders("muster machine image web1 gold", 0, after("CreateImage"))
+	r.killLeaders("muster machine image web1 gold", after("CreateImage"))
 	r.until(idle)
 	if images := moto.Texts(r.cloud.Call("DescribeImages", "Owner.1", "self"), "imageId"); len(images) != 1 {
 		t.Errorf("the images are %v", images)
 	}
-	r.killLeaders("muster machine destroy web1", 0, before("TerminateInstances"), after("TerminateInstances"))
+	r.killLeaders("muster machine destroy web1", before("TerminateInstances"), after("TerminateInstances"))
 	r.wantNothingLeft(1)
 }
 

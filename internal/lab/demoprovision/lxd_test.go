@@ -110,7 +110,8 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 		t.Errorf("the containers are %v", all)
 	}
 	t.Log(r.sh(`muster machine stop web1 --wait; muster machine start web1 --wait; muster host timeline web1
-		muster platform machines containers; muster machine destroy web1 --wait`, "used"))
+		muster platform machines containers; muster machine destroy web1`, "used"))
+	r.until(idle)
 	if all := containers(); len(all) > 0 {
 		t.Errorf("%v are left", all)
 	}

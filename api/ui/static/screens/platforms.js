@@ -25,9 +25,10 @@ const DRIVERS = {
 function schema({ driver }) {
   const { text, setting: [key, title, description] = [] } = DRIVERS[driver] ?? {};
   const program = textField("Name of the program", { code: true, required: true, description: "Like lxd." });
+  const enumNames = Object.values(DRIVERS).map(({ label }) => label);
   return formOf({
     ...namedFields,
-    driver: { pretty: "Driver", enum: Object.keys(DRIVERS), enumNames: Object.values(DRIVERS).map(({ label }) => label), description: text },
+    driver: { pretty: "Driver", enum: Object.keys(DRIVERS), enumNames, description: text },
     ...(key && { [driver]: textField(title, { code: true, description }) }),
     ...(driver === PROGRAM && { program }),
   });
