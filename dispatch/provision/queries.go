@@ -42,8 +42,10 @@ func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
 	about := driver.Describe()
 	info := orchestrate.DriverInfo{Name: about.Name, Text: about.Text}
 	_, info.Power = driver.(drivers.Power)
-	for _, action := range about.Lacks {
-		info.Lacks = append(info.Lacks, model.MachineAction(action))
+	if d.Drivers.Any == nil { // otherwise the platform may be simulated, and the driver itself refuses
+		for _, action := range about.Lacks {
+			info.Lacks = append(info.Lacks, model.MachineAction(action))
+		}
 	}
 	_, info.Images = driver.(drivers.Imager)
 	return info, true
