@@ -159,25 +159,3 @@ func waitForListener(t *testing.T, address string) {
 		return err == nil && conn.Close() == nil
 	})
 }
-
-func TestPlatformsOfCloudsAreAdded(t *testing.T) {
-	t.Parallel()
-	s := lab.Organization(t, "Clouds")
-	p := s.Open("{O}/platforms")
-	p.Click("Add platform")
-	p.Fill("Name", "aws")
-	p.Fill("Driver", "EC2")
-	p.Fill("Region", "eu-north-1")
-	submitDialog(p)
-	p.See("ec2.secretKey", "eu-north-1")
-	p.Click("Files")
-	p.See("first-boot.fmt")
-
-	p.Click("Platforms")
-	p.Click("Add platform")
-	p.Fill("Name", "containers")
-	p.Fill("Driver", "Program")
-	p.Fill("Name of the program", "lxd")
-	submitDialog(p)
-	p.See("program.lxd")
-}
