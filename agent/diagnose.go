@@ -52,6 +52,9 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		}
 		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnrol
 		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enrol-token create"
+		if o.Token.IsDiscovery() {
+			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster environment discovery"
+		}
 	default:
 		bound, actual, err := machineIDs(o.State, o.Root)
 		if err != nil {
@@ -125,10 +128,14 @@ func (o DiagnoseOptions) mayEnrol(ctx context.Context, session *bus.Session) bus
 	_, err := requestMembership(ctx, &s, o.EnrolOptions, session)
 	var refused *RefusedError
 	switch {
+	case errors.As(err, new(notYetError)), errors.As(err, new(*otherKeyError)):
+		return bus.Failed(err, "Compare the settings with: muster environment discovery")
 	case !errors.As(err, &refused):
 		return denied(fmt.Errorf("ask for the enrolment: %w", err))
 	case !refused.deleted:
 		return bus.Failed(errors.New("the orchestrator would refuse this machine"), refused.Reason)
+	case o.Token.IsDiscovery():
+		return bus.Passed("this machine may ask to be accepted")
 	}
 	return bus.Passed("the token can enrol this machine")
 }

@@ -52,12 +52,7 @@ type EnrolOptions struct {
 // A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
 func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	pinned := &pin{digest: o.Token.CA}
-	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
-	if o.Token.CA != "" {
-		cfg.TLS = pinned.config()
-	}
-	cfg.Login = tokenLogin(o.Token, time.Now)
-	conn, err := bus.New(cfg)
+	conn, err := bus.New(s.enrolConfig(o, pinned))
 	if err != nil {
 		return fmt.Errorf("enrol: %w", err)
 	}
@@ -74,6 +69,16 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	}
 	id.Bus = o.URLs
 	return s.saveIdentity(*id, pinned.pem())
+}
+
+// enrolConfig returns how a machine that is not enrolled connects.
+func (s *State) enrolConfig(o EnrolOptions, pinned *pin) bus.Config {
+	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
+	if pinned.digest != "" || pinned.learn {
+		cfg.TLS = pinned.config()
+	}
+	cfg.Login = tokenLogin(o.Token, time.Now)
+	return cfg
 }
 
 // tokenLogin returns the bus.Config.Login of a machine that is not enrolled.
@@ -155,7 +160,7 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 					return nil, errors.New("the bus closed the queue for the response")
 				}
 				id, err := s.openEnrolAnswer(d.Body, o.Token)
-				if id != nil || isRefusal(err) {
+				if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
 					timer.Stop()
 					_ = d.Ack() // the queue is deleted with this connection
 					return id, err
@@ -173,17 +178,28 @@ func isRefusal(err error) bool {
 }
 
 // openEnrolAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
-// *RefusedError that ends the connection; after any other error the response is ignored.
+// *RefusedError that ends the connection. A machine without a token may get a notYetError or an *otherKeyError. After any other error the
+// response is ignored.
 func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return nil, err
+	}
+	if kind == wire.KindIntroduction && token.IsDiscovery() {
+		keys, err := wire.OpenIntroduction(data)
+		if err != nil {
+			return nil, err
+		}
+		return nil, &otherKeyError{keys}
 	}
 	agent := wire.Agent{Key: s.Key, SealingKeys: s.sealing.private(), Organization: token.Trusted()}
 	if kind == wire.KindRefusal {
 		var r wire.Refusal
 		if _, err := agent.Open(data, kind, &r); err != nil {
 			return nil, err
+		}
+		if r.NotYet {
+			return nil, notYetError(r.Reason)
 		}
 		return nil, bus.Stop(&RefusedError{Reason: r.Reason, deleted: r.Deleted})
 	}
@@ -197,6 +213,6 @@ func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, 
 	}
 	return &Identity{
 		Agent: s.AgentID(), Organization: w.Organization, Environment: w.Environment, Host: w.Host,
-		OrgID: token.OrgID, Keys: keys, Epoch: w.Epoch, Token: token.ID,
+		OrgID: cmp.Or(token.OrgID, w.OrgID), Keys: keys, Epoch: w.Epoch, Token: token.ID,
 	}, nil
 }

@@ -18,6 +18,7 @@ import (
 // pin verifies the bus during enrolment, when only the digest of its CA is known, from the token.
 type pin struct {
 	digest string // SHA-256 of the CA's DER, hexadecimal
+	learn  bool   // accept any CA
 	mu     sync.Mutex
 	ca     *x509.Certificate // the CA that was verified
 }
@@ -37,7 +38,7 @@ func (p *pin) verify(cs tls.ConnectionState) error {
 	roots, others := x509.NewCertPool(), x509.NewCertPool()
 	var ca *x509.Certificate
 	for _, c := range cs.PeerCertificates[1:] {
-		if sum := sha256.Sum256(c.Raw); hex.EncodeToString(sum[:]) == p.digest {
+		if sum := sha256.Sum256(c.Raw); hex.EncodeToString(sum[:]) == p.digest || p.learn && c.CheckSignatureFrom(c) == nil {
 			ca = c
 			roots.AddCert(c)
 		} else {
@@ -45,7 +46,7 @@ func (p *pin) verify(cs tls.ConnectionState) error {
 		}
 	}
 	if ca == nil {
-		return errors.New("the bus does not present the CA that the token pins: the token is for another cluster, or the connection is intercepted")
+		return errors.New("the bus does not present the CA that the token pins: the token (or the setting trust) is for another cluster, or the connection is intercepted")
 	}
 	opts := x509.VerifyOptions{DNSName: bus.ServerName, Roots: roots, Intermediates: others}
 	if _, err := cs.PeerCertificates[0].Verify(opts); err != nil {
@@ -55,6 +56,17 @@ func (p *pin) verify(cs tls.ConnectionState) error {
 	defer p.mu.Unlock()
 	p.ca = ca
 	return nil
+}
+
+// learned returns the digest of the verified CA, or "".
+func (p *pin) learned() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ca == nil {
+		return ""
+	}
+	sum := sha256.Sum256(p.ca.Raw)
+	return hex.EncodeToString(sum[:])
 }
 
 // pem returns the verified CA, or nil.

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/filetree"
 )
@@ -38,6 +39,8 @@ type call struct {
 
 	refusal error              // of a platform or an agent that was asked before the write
 	orphan  *model.InstanceRow // to be adopted
+
+	candidates []orchestrate.Candidate // pending machines that the body names
 
 	fetched  []byte          // the drifted file of a machine
 	adoption *model.Adoption // of drift

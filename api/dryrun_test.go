@@ -19,7 +19,8 @@ import (
 // tried has the bodies for dry runs, by route name, or by name and level. Each would change
 // something. Routes without a body are missing.
 var tried = map[string]string{
-	"sites.apply":    `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
+	"sites.apply":      `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
+	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`, "discovery.accept": codes("", 0), "discovery.reject": codes("", 0),
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
@@ -52,7 +53,7 @@ const described = `{"description": "tried"}`
 // The dry run of every write answers a plan, and changes neither the index nor any row.
 func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := newSite(t).seed()
+	s := newDiscoverySite(t, "found")
 	s.seedTypes()
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},

@@ -22,7 +22,7 @@ func work(r spec.Route) string {
 	}
 	switch {
 	case strings.Contains(r.Name, "groups.update") && !strings.HasPrefix(r.Name, "host"+"groups"),
-		starts("access.", "organizations.", "applicationkeys.", "invitations.", "enroltokens."):
+		starts("access.", "organizations.", "applicationkeys.", "invitations.", "enroltokens.", "discovery."):
 		return "manage"
 	case verb == "clone" && starts("environments.", "hosts.", "platforms.", "distributions."):
 		return "copy"
@@ -130,6 +130,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				want = "refused"
 			case r.Name == "jobs.update" && m.group == model.GroupAuditors: // the job runs with the rights of an administrator
 				want = "refused"
+			case (r.Name == "roles.delete" || r.Name == "roles.update" || r.Name == "roles.rename") && m.group == model.GroupAuditors: // the role gives a setting
+				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
 			}
@@ -140,6 +142,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"): // the rights were sufficient, but there is no work
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "the platform has no objects"): // likewise
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "has no waiver"): // likewise
+			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no machine with the code"): // likewise
 			case a.Code == http.StatusNotFound:
 				got = "hidden"
 			case a.Code >= 500:

@@ -10,13 +10,15 @@ Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | 
 
   --token-file FILE   the enrolment token (- reads standard input); default: the file in MUSTER_ENROL_TOKEN_FILE,
                       the value of MUSTER_ENROL_TOKEN, or a question. An enrolled machine needs none.
+  --discover ORG/ENV  instead of a token: ask to join this environment, and wait there to be accepted
+  --trust FINGERPRINT with --discover: what muster environment discovery prints, or first-use
   --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
   --no-start          only install and configure: the agent enrols at the next boot. For installers and images
   --uninstall         remove the agent with its configuration, keys and state; applications stay
 
-Exit status: 0 done, 1 failed, 64 wrong usage.
+Exit status: 0 done or waiting to be accepted, 1 failed, 64 wrong usage.
 END
 }
 
@@ -64,11 +66,12 @@ add_bus() {
 parse_options() {
 	unset token # it would stay exported
 	token=${MUSTER_ENROL_TOKEN:-} token_file=${MUSTER_ENROL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall='' no_start=''
+	discover='' trust=''
 	unset MUSTER_ENROL_TOKEN
 	while [ $# -gt 0 ]; do
 		option=${1%%=*} value=${1#*=}
 		case $1 in
-		--token-file | --bus | --name | --wait)
+		--token-file | --discover | --trust | --bus | --name | --wait)
 			[ $# -gt 1 ] || fail "$1 needs a value" 64
 			value=$2
 			shift
@@ -76,6 +79,8 @@ parse_options() {
 		esac
 		case $option in
 		--token-file) token_file=$value ;;
+		--discover) discover=$value ;;
+		--trust) trust=$value ;;
 		--bus) add_bus "$value" ;;
 		--name) name=$value ;;
 		--wait) wait=$value ;;
@@ -89,6 +94,10 @@ parse_options() {
 	done
 	case $name in *[!A-Za-z0-9._-]*) fail "--name: give letters, digits, dots and dashes" 64 ;; esac
 	case $wait in '' | 0* | *[!0-9]*) fail "--wait: give a number of seconds, 1 or more" 64 ;; esac
+	[ -n "$discover$trust" ] || return 0
+	[ -z "$token$token_file" ] || fail "give a token or --discover, not both" 64
+	case $discover in */*/* | *[[:cntrl:]]*) false ;; ?*/?*) ;; *) false ;; esac || fail "--discover: give ORGANIZATION/ENVIRONMENT" 64
+	case $trust in '' | *[!A-Za-z0-9._-]*) fail "--trust: give the fingerprint that muster environment discovery prints, or first-use" 64 ;; esac
 }
 
 # Runs this script again through sudo, which is possible if it is a file.
@@ -142,7 +151,7 @@ read_token() {
 	if [ -n "$token_file" ]; then
 		token=$(cat -- "$token_file") || fail "the token file cannot be read"
 	elif [ -z "$token" ]; then
-		[ ! -e "$identity" ] || return 0
+		if [ -e "$identity" ] || [ -n "$discover" ] || grep -qs '^discover:' "$config"; then return 0; fi
 		terminal=$(stty -g 2>/dev/null </dev/tty) ||
 			fail "the enrolment token is missing: set MUSTER_ENROL_TOKEN or give --token-file; muster enrol-token create makes one" 64
 		stty -echo </dev/tty
@@ -225,6 +234,10 @@ configure() {
 	[ -z "$token" ] || (umask 077 && rm -f "$etc/token" && printf '%s\n' "$token" >"$etc/token")
 	[ -z "$bus" ] || set_key bus "[$bus]"
 	[ -z "$name" ] || set_key name "\"$name\""
+	[ -n "$discover" ] || return 0
+	rm -f "$etc/token" # the agent would prefer it
+	set_key discover "'$(printf '%s\n' "$discover" | sed "s/'/''/g")'"
+	set_key trust "\"$trust\""
 }
 
 enable_service() {
@@ -278,6 +291,7 @@ start_init_script() {
 			fi
 			fail "the agent has stopped: correct the cause, then run this again"
 		fi
+		if [ ! -e "$identity" ] && tail -c "+$((logged + 1))" "$log" | grep -o 'Waiting to be accepted[^"]*'; then return; fi
 		[ "$(date +%s)" -lt "$deadline" ] || not_connected "$log"
 		sleep 0.5
 	done
@@ -301,7 +315,7 @@ start_unit() {
 	systemctl restart muster-agent || agent_failed
 	echo "Waiting for the agent to connect"
 	deadline=$(($(date +%s) + wait)) pid=$(property MainPID)
-	until property StatusText | grep '^Connected'; do
+	until property StatusText | grep -e '^Connected' -e '^Waiting to be accepted'; do
 		if [ "$pid" = 0 ] || [ "$pid" != "$(property MainPID)" ]; then agent_failed; fi
 		[ "$(date +%s)" -lt "$deadline" ] || not_connected "journalctl -u muster-agent"
 		sleep 0.3

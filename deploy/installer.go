@@ -70,8 +70,11 @@ func (i Installer) Script() (string, error) {
 		"@SYSTEMD@\n", systemdUnit, "@OPENRC@\n", openRCScript, "@SYSV@\n", sysVScript).Replace(script), nil
 }
 
-// Line returns the shell command that downloads the script, checks it and runs it with the text of an enrolment token.
-func (i Installer) Line(token string) (string, error) {
+// Enrolment says how a machine joins: with the text of an enrolment token, or else with the agent's settings discover and trust.
+type Enrolment struct{ Token, Discover, Trust string }
+
+// Line returns the shell command that downloads the script, checks it and runs it.
+func (i Installer) Line(how Enrolment) (string, error) {
 	text, err := i.Script()
 	if err != nil {
 		return "", err
@@ -80,10 +83,14 @@ func (i Installer) Line(token string) (string, error) {
 	if strings.HasPrefix(i.Node, "https:") {
 		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
 	}
+	run := "MUSTER_ENROL_TOKEN=" + how.Token + ` sh "$f"`
+	if how.Token == "" {
+		run = `sh "$f" --discover '` + strings.ReplaceAll(how.Discover, "'", `'\''`) + "' --trust " + how.Trust
+	}
 	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
 		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
-		`MUSTER_ENROL_TOKEN=%s sh "$f" --bus '%s')`,
-		flags, i.Node, sha256.Sum256([]byte(text)), token, strings.Join(i.Bus, "' --bus '")), nil
+		`%s --bus '%s')`,
+		flags, i.Node, sha256.Sum256([]byte(text)), run, strings.Join(i.Bus, "' --bus '")), nil
 }
 
 // ServeHTTP serves /agent/: the script, the addresses of the bus, and the files that SHA256SUMS lists. None is secret.

@@ -97,6 +97,7 @@ type Dispatcher struct {
 	queries  *pendingQueries
 	binaries *Binaries
 	answers  *answerQueues
+	waiting  *waitingList
 }
 
 // New returns a dispatcher for one term.
@@ -119,6 +120,7 @@ func New(cfg Config) *Dispatcher {
 		resend:         map[string]bool{},
 		queries:        newPendingQueries(cfg.Limits.Queries),
 		answers:        newAnswerQueues(),
+		waiting:        newWaitingList(),
 		binaries:       NewBinaries(cfg.AgentPackages),
 	}
 }

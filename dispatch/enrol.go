@@ -14,58 +14,80 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// onEnrol enrols a machine or answers with the reason for the refusal. It declares the agent's queue on every
-// hub before it answers, so that the agent can log in anywhere.
-func (d *Dispatcher) onEnrol(ctx context.Context, l *link, data []byte) error {
-	tokenID, err := wire.PeekEnrolToken(data)
+// onEnrol enrols a machine or answers with the reason for the refusal.
+func (d *Dispatcher) onEnrol(ctx context.Context, l *link, m bus.Delivery) error {
+	tokenID, err := wire.PeekEnrolToken(m.Body)
 	if err != nil {
 		return err
 	}
+	if row, ok := orchestrate.DiscoveryOfToken(d.cfg.Store.Local(), tokenID); ok {
+		return d.onDiscovery(ctx, l, row, m)
+	}
 	token, ok := state.Get[model.EnrolToken](d.cfg.Store.Local(), tokenID)
 	if !ok {
-		return fmt.Errorf("enrolment with unknown token %s", tokenID)
+		return fmt.Errorf("enrolment with unknown token %.80q", tokenID)
 	}
-	e, err := wire.OpenEnrol(data, ed25519.PublicKey(token.PublicKey))
+	e, err := openEnrol(m.Body, tokenID, token.PublicKey)
 	if err != nil {
-		return fmt.Errorf("enrolment with token %s: %w", tokenID, err)
-	}
-	if e.ReplyTo != bus.EnrolReplyQueue(e.Token, e.Agent) {
-		return fmt.Errorf("enrolment with token %s: invalid reply queue %q", tokenID, e.ReplyTo)
+		return err
 	}
 	var agent *model.Agent
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
 		agent, err = orchestrate.Enrol(tx, orchestrate.Enrolment{
 			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys(e.Trusted),
-			Name: e.Name, Facts: e.Facts, Again: e.Again, Report: reportFacts(e.Inventory),
+			Name: e.Name, Facts: e.Facts, Again: e.Again, Report: orchestrate.ReportFacts(e.Inventory),
 		})
 		return err
 	})
 	if err != nil && transient(err) {
 		return fmt.Errorf("enrol agent %s: %w", e.Agent, err)
 	}
-	answer, err := d.enrolAnswer(token.OrgID, e, agent, err)
+	if err != nil {
+		agent = nil
+		d.log.Info("enrolment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
+	}
+	return d.answerEnrol(ctx, l, token.OrgID, e, agent, err)
+}
+
+// openEnrol verifies an enrolment and its reply queue.
+func openEnrol(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enrol, error) {
+	e, err := wire.OpenEnrol(data, key)
+	if err != nil {
+		return e, fmt.Errorf("enrolment with token %s: %w", tokenID, err)
+	}
+	if e.ReplyTo != bus.EnrolReplyQueue(e.Token, e.Agent) {
+		return e, fmt.Errorf("enrolment with token %s: invalid reply queue %.200q", tokenID, e.ReplyTo)
+	}
+	return e, nil
+}
+
+// answerEnrol sends a Welcome, or a Refusal if refused is not nil. It declares the agent's queue on every hub before it answers, so
+// that the agent can log in anywhere.
+func (d *Dispatcher) answerEnrol(ctx context.Context, l *link, orgID string, e wire.Enrol, agent *model.Agent, refused error) error {
+	answer, err := d.enrolAnswer(orgID, e, agent, refused)
 	if err != nil {
 		return err
 	}
-	if agent != nil {
+	if refused == nil {
 		d.presence.enrolled(agent.ID, time.Now())
 		d.forEachHub(ctx, "declare queue of agent", func(ctx context.Context, s *bus.Session) error {
 			return bus.DeclareAgentQueue(ctx, s, agent.ID)
 		})
 		d.log.Info("enrolled", "agent", agent.ID, "host", agent.HostID, "name", e.Name)
-	} else {
-		d.log.Info("enrolment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
 	}
+	d.sendEnrolAnswer(ctx, l, e, answer)
+	return nil
+}
+
+func (d *Dispatcher) sendEnrolAnswer(ctx context.Context, l *link, e wire.Enrol, answer []byte) {
 	if err := l.session.Publish(ctx, "", e.ReplyTo, false, answer); err != nil {
 		d.log.Debug("answer to an enrolment not published; the agent will try again", "agent", e.Agent, "error", err)
 	}
-	return nil
 }
 
 // forEachHub calls do for all hubs at once. If a hub does not answer in time, its session ends, and the next
@@ -87,10 +109,13 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 func (d *Dispatcher) enrolAnswer(orgID string, e wire.Enrol, a *model.Agent, refused error) ([]byte, error) {
 	view := d.cfg.Store.Local()
 	receiver := &model.Agent{OrgID: orgID, PublicKey: e.Key, SealingKey: e.SealingKey, OrgKeys: model.OrgPublicKeys(e.Trusted)}
+	if why := notYetError(""); errors.As(refused, &why) {
+		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
+	}
 	if refused != nil {
 		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refusalReason(refused), Deleted: model.CodeOf(refused) == model.Gone})
 	}
-	w := wire.Welcome{Agent: a.ID, Epoch: view.Epoch()}
+	w := wire.Welcome{Agent: a.ID, OrgID: a.OrgID, Epoch: view.Epoch()}
 	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
 		w.Organization = o.Name
 	}
@@ -155,15 +180,5 @@ func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
 		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant, Correction: model.Correction(a.Correction),
 		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, Cause: a.Cause, At: a.At,
-	}
-}
-
-// reportFacts returns a function that stores the facts of an enrolment. Invalid ones are left out: the agent is asked for them again.
-func reportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
-	return func(tx *state.Tx, h *model.HostRow) error {
-		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {
-			return err
-		}
-		return nil
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -136,7 +137,7 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 		{bus.QueueEnrolments, func(ctx context.Context, m bus.Delivery) bool {
 			// Machines with the same token need not wait for each other, but must not take all turns of their organization.
 			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%enrolmentsAtOnce)
-			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnrol(ctx, l, m.Body) })
+			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnrol(ctx, l, m) })
 		}},
 	} {
 		group.Go(func() error {
@@ -175,9 +176,7 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 		return sender{"", id}
 	}
 	if id, ok := bus.ParseUser(m.User); ok {
-		if t, ok := state.Get[model.EnrolToken](view, id.ID); ok {
-			return sender{t.OrgID, m.User}
-		}
+		return sender{orchestrate.TokenOrganization(view, id.ID), m.User}
 	}
 	return sender{"", m.User}
 }

@@ -2885,6 +2885,44 @@ func (c *Client) DeleteEnrolToken(ctx context.Context, org string, env string, i
 	return c.request("enroltokens.delete", "", opts, org, env, id).run(ctx)
 }
 
+// GetDiscovery returns whether machines without a token may ask to join an environment, and the line that installs them.
+//
+//	GET /organizations/{org}/environments/{env}/discovery
+func (c *Client) GetDiscovery(ctx context.Context, org string, env string, opts ...Option) (spec.Discovery, error) {
+	return result[spec.Discovery](ctx, c.request("discovery.show", "", opts, org, env))
+}
+
+// UpdateDiscovery turns discovery on or off, and sets the networks whose machines are accepted without a person.
+//
+//	PUT /organizations/{org}/environments/{env}/discovery
+func (c *Client) UpdateDiscovery(ctx context.Context, org string, env string, body spec.DiscoveryRequest, opts ...Option) (spec.Discovery, error) {
+	return result[spec.Discovery](ctx, c.request("discovery.update", "", opts, org, env).json(body))
+}
+
+// ListPendingMachines returns the machines that wait to be accepted, in the environments in which the caller may accept them.
+//
+//	GET /organizations/{org}/discovered
+//
+// Options:
+//   - [WithQ]: Selector with the keys name, code, env, address and os.
+func (c *Client) ListPendingMachines(ctx context.Context, org string, opts ...Option) ([]spec.PendingMachine, error) {
+	return items[spec.PendingMachine](ctx, c.request("discovery.machines.list", "", opts, org))
+}
+
+// AcceptMachines makes pending machines hosts. Their agents connect when they ask next.
+//
+//	POST /organizations/{org}/environments/{env}/discovery/_accept
+func (c *Client) AcceptMachines(ctx context.Context, org string, env string, body spec.AcceptRequest, opts ...Option) (spec.Decisions, error) {
+	return result[spec.Decisions](ctx, c.request("discovery.accept", "", opts, org, env).json(body))
+}
+
+// RejectMachines keeps pending machines out of the waiting list, or undoes that.
+//
+//	POST /organizations/{org}/environments/{env}/discovery/_reject
+func (c *Client) RejectMachines(ctx context.Context, org string, env string, body spec.RejectRequest, opts ...Option) (spec.Decisions, error) {
+	return result[spec.Decisions](ctx, c.request("discovery.reject", "", opts, org, env).json(body))
+}
+
 // UpgradeAgent queues a change that upgrades the agent of a host.
 // If there is nothing to do, the change is done and has no tasks.
 //

@@ -39,6 +39,7 @@ func own() []Section {
 			{Name: "enroltokens.delete", Method: DELETE, Path: "{E}/enroltokens/{id}", Status: 204,
 				Func: "DeleteEnrolToken", Doc: "revokes an enrolment token."},
 		}},
+		discoverySection(),
 		{Own, "Machines", []Row{
 			{Name: "host.machine.upgrade_agent", Method: PUT, Path: "{H}/machine/_upgrade_agent", Status: 200,
 				Response: jsonOrDone[model.ChangeView](),

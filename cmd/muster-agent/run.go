@@ -45,6 +45,7 @@ type runFlags struct {
 	urls      list
 	proxy     string
 	tokenFile string
+	discovery agent.Discovery
 	state     string
 	root      string
 	name      string
@@ -79,6 +80,8 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
 	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled (default: token beside the configuration file)")
+	fs.StringVar(&f.discovery.Name, "discover", "", "without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
+	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster environment discovery prints, or first-use to trust the first cluster that responds")
 	f.defineState(fs)
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
 	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
@@ -149,6 +152,12 @@ func (f *runFlags) check() error {
 	}
 	// Agents with the same list would otherwise all use the first address.
 	rand.Shuffle(len(f.urls), func(i, j int) { f.urls[i], f.urls[j] = f.urls[j], f.urls[i] })
+	if f.discovery.Name == "" && f.discovery.Trust != "" {
+		return usageError("--trust needs --discover; a token says itself whom to trust")
+	}
+	if _, _, err := f.discovery.Token(f.state); err != nil && f.discovery.Name != "" {
+		return usageError(err.Error())
+	}
 	if f.state == "" {
 		return usageError("--state is empty: name the directory for the agent's keys and journal")
 	}
@@ -199,7 +208,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	}
 	defer state.Close()
 	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
-	if err := enrol(ctx, f, state, log); err != nil {
+	if err := enrol(ctx, f, state, service, log); err != nil {
 		return err
 	}
 	collections, closeCollections, err := f.collections(state.Dir)
@@ -304,6 +313,9 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 // enrolOptions reads the token file and returns how to enrol the machine with it.
 func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
 	o := agent.EnrolOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
+	if o.Name == "" {
+		o.Name = o.Facts["hostname"]
+	}
 	text, err := os.ReadFile(f.tokenFile)
 	if err != nil {
 		return o, fmt.Errorf("--token-file: %w", err)
@@ -311,16 +323,18 @@ func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
 	if o.Token, err = wire.ParseEnrolToken(string(text)); err != nil {
 		return o, fmt.Errorf("--token-file %s: %w", f.tokenFile, err)
 	}
-	if o.Name == "" {
-		o.Name = o.Facts["hostname"]
-	}
 	return o, nil
 }
 
+// discovers reports whether the machine asks to join without a token. tokenErr is the error of enrolOptions.
+func (f *runFlags) discovers(tokenErr error) bool {
+	return f.discovery.Name != "" && errors.Is(tokenErr, os.ErrNotExist)
+}
+
 // enrol enrols the machine unless it is enrolled.
-func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger) error {
-	if f.tokenFile == "" && state.Identity == nil {
-		return usageError("this machine is not enrolled yet: give an enrolment token with --token-file")
+func enrol(ctx context.Context, f runFlags, state *agent.State, service *sdnotify.Service, log *slog.Logger) error {
+	if f.tokenFile == "" && f.discovery.Name == "" && state.Identity == nil {
+		return usageError("this machine is not enrolled yet: give an enrolment token with --token-file, or --discover")
 	}
 	o, err := f.enrolOptions(log)
 	if err := state.BindToMachine(f.root, o.Token); err != nil {
@@ -333,11 +347,16 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, log *slog.Logger
 		}
 		return nil
 	}
-	if err != nil {
+	discovers := f.discovers(err)
+	if err != nil && !discovers {
 		return err
 	}
 	if o.Inventory, err = f.readFacts(ctx, log); err != nil {
 		return err
+	}
+	if discovers {
+		f.discovery.Waiting = service.Ready
+		return agent.Discover(ctx, state, o, f.discovery)
 	}
 	log.Info("enrolling", "organization", o.Token.Organization, "environment", o.Token.Environment, "name", o.Name)
 	return agent.Enrol(ctx, state, o)

@@ -28,6 +28,7 @@ type status struct {
 	Member   bool            `json:"member"`
 	Running  bool            `json:"running"`
 	Identity *agent.Identity `json:"identity,omitempty"`
+	Code     string          `json:"code,omitempty"` // by which a machine without a token is accepted
 	Journal  journal.Counts  `json:"journal"`
 	Checks   []bus.Check     `json:"checks"`
 	Risky    string          `json:"risky,omitempty"` // what became of the last risky change
@@ -63,6 +64,9 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	s := status{Version: versionText(), Member: id != nil, Running: agent.Running(f.state), Identity: id, Journal: counts, Checks: f.diagnose(ctx, id, *timeout)}
 	if trial, err := risky.ReadRecord(f.state); err == nil {
 		s.Risky = trial.String()
+	}
+	if id == nil && f.discovery.Name != "" {
+		s.Code = agent.ReadCode(f.state)
 	}
 	s.Pause = agent.LocalPause(f.state)
 	err = s.print(stdout, name, *form, f.state)
@@ -108,6 +112,15 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return invalid(err, "Write the whole token of muster enrol-token create --token-only to this file.")
 	}
+	if id == nil && f.discovers(err) {
+		var trusted bool
+		if o.Token, trusted, err = f.discovery.Token(f.state); err != nil {
+			return invalid(err, "Correct the flags, or "+defaultConfig)
+		}
+		if !trusted {
+			return invalid(errors.New("no cluster has responded to this agent yet"), "The agent's log says why. For a test of each stage, give --trust a fingerprint.")
+		}
+	}
 	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrolOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
 	if err != nil {
 		return invalid(err, "Correct the flags, or "+defaultConfig)
@@ -134,6 +147,10 @@ func (s status) print(stdout io.Writer, command, form, dir string) error {
 }
 
 func (s status) printAgent(stdout io.Writer, dir string) error {
+	if s.Code != "" {
+		_, err := fmt.Fprintf(stdout, "This machine is not accepted yet. Its code is %s.\n\n", s.Code)
+		return err
+	}
 	if !s.Member {
 		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file first.\n\n", dir)
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -281,9 +282,10 @@ func (p *publisher) reason(err error) error {
 type Delivery struct {
 	Body        []byte
 	Exchange    string
-	Key         string // routing key
-	User        string // publisher, as checked by the broker; may be empty
-	Redelivered bool   // it may have been delivered before
+	Key         string     // routing key
+	User        string     // publisher, as checked by the broker; may be empty
+	Source      netip.Addr // of an enrolling machine, as the embedded hub saw it; zero with other brokers
+	Redelivered bool       // it may have been delivered before
 	consumer    *consumer
 	tag         uint64
 }
@@ -301,7 +303,8 @@ func (d Delivery) Nack(requeue bool) error {
 // consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the response to
 // channel.close, and a broker answers those by closing the whole connection.
 type consumer struct {
-	ch *amqp.Channel
+	ch    *amqp.Channel
+	onHub bool // other brokers pass on the application id that the publisher chose
 
 	mu      sync.Mutex
 	closing bool
@@ -351,7 +354,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 			return nil, fmt.Errorf("consume %s: %w", queue, st.err)
 		}
 		to := make(chan Delivery)
-		go forward(ctx, &consumer{ch: st.ch}, st.from, to)
+		go forward(ctx, &consumer{ch: st.ch, onHub: s.conn.Properties["product"] == HubProduct}, st.from, to)
 		return to, nil
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()
@@ -381,6 +384,9 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 			}
 			out := Delivery{Body: d.Body, Exchange: d.Exchange, Key: d.RoutingKey, User: d.UserId,
 				Redelivered: d.Redelivered, consumer: c, tag: d.DeliveryTag}
+			if c.onHub {
+				out.Source, _ = netip.ParseAddr(d.AppId) // zero if there is none
+			}
 			select {
 			case to <- out:
 			case <-ctx.Done():

@@ -33,6 +33,10 @@ const (
 // can move and stand behind a load balancer.
 const ServerName = "bus.muster"
 
+// HubProduct is the product in the properties of an embedded hub. Such a broker replaces the properties of each message from an
+// enrolling machine: the user id is the machine's user, and the application id its address.
+const HubProduct = "muster"
+
 // UserOrchestrator is the orchestrator's user name. It cannot log in by the policy: the embedded hub
 // identifies the orchestrator by the cluster port, and RabbitMQ has a password for it.
 const UserOrchestrator = "orchestrator"

@@ -188,7 +188,7 @@ func (c *conn) setReadTimeout(d time.Duration) {
 // handshake exchanges the methods start, tune and open.
 func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
 	c.sendOn(0, connectionStart.begin().octet(0).octet(9).table(
-		"product", "muster", "platform", "Go", bus.PropertyTime, time.Now().UTC().Format(time.RFC3339),
+		"product", bus.HubProduct, "platform", "Go", bus.PropertyTime, time.Now().UTC().Format(time.RFC3339),
 		"capabilities", []any{"publisher_confirms", true, "basic.nack", true, "consumer_cancel_notify", true,
 			"authentication_failure_close", true, "per_consumer_qos", true},
 	).longstr("PLAIN").longstr("en_US"))

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"errors"
+	"net/netip"
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
@@ -114,6 +115,9 @@ func (ch *channel) complete(in *incoming) {
 	defer h.mu.Unlock()
 	h.stats.Published++
 	queues := h.targets(m)
+	if len(queues) > 0 && ch.conn.identity.Role == bus.RoleEnrolling { // a returned message needs its id
+		m.props = ch.conn.sourceProperties()
+	}
 	for _, q := range queues {
 		if m.payer != nil && !h.makeRoom(q, m) {
 			h.report(ch.conn, "messages in queue "+q.name)
@@ -132,6 +136,16 @@ func (ch *channel) complete(in *incoming) {
 		ch.published++
 		ch.send(basicAck.begin().longlong(ch.published).bit(false))
 	}
+}
+
+// sourceProperties returns the properties that say who sent a message, and from which address. See bus.HubProduct.
+func (c *conn) sourceProperties() []byte {
+	const userID, appID = 1 << 4, 1 << 3
+	address := ""
+	if at, err := netip.ParseAddrPort(c.raw.RemoteAddr().String()); err == nil {
+		address = at.Addr().Unmap().WithZone("").String()
+	}
+	return (&encoder{}).short(userID | appID).shortstr(c.identity.User).shortstr(address).b
 }
 
 // targets returns the queues for a message. The caller holds Hub.mu.

@@ -107,7 +107,7 @@ func ParseEnrolToken(text string) (EnrolToken, error) {
 // proofBytes returns what Enrol.Proof signs. It includes the sealing key, because several machines can hold
 // the same token and one of them must not be able to enrol another's agent with its own sealing key.
 func proofBytes(e *Enrol) []byte {
-	return []byte(proofDomain + "\x00" + e.Token + "\x00" + e.Agent + "\x00" + string(e.SealingKey))
+	return []byte(proofDomain + "\x00" + e.Token + "\x00" + e.Agent + "\x00" + string(e.SealingKey) + "\x00" + e.Name)
 }
 
 // SignEnrol sets Token, Trusted, Agent, Key and Proof of e and signs it with the token's key. The caller sets the

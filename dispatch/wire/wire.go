@@ -19,15 +19,16 @@ type Kind string
 // The kinds of messages, by the key that signs them.
 const (
 	// Signed with the organization's key.
-	KindOrder       Kind = "order"
-	KindReceipt     Kind = "receipt"
-	KindWelcome     Kind = "welcome"
-	KindRefusal     Kind = "refusal"
-	KindSyncRequest Kind = "sync-request"
-	KindQuery       Kind = "query"
-	KindContents    Kind = "contents"
-	KindSealingKey  Kind = "sealing-key"
-	kindSuccession  Kind = "succession" // only within an encrypted message
+	KindOrder        Kind = "order"
+	KindReceipt      Kind = "receipt"
+	KindWelcome      Kind = "welcome"
+	KindRefusal      Kind = "refusal"
+	KindSyncRequest  Kind = "sync-request"
+	KindQuery        Kind = "query"
+	KindContents     Kind = "contents"
+	KindSealingKey   Kind = "sealing-key"
+	kindSuccession   Kind = "succession" // only within an encrypted message
+	KindIntroduction Kind = "introduction"
 
 	// Signed with the agent's key.
 	KindResult    Kind = "result"
@@ -44,7 +45,7 @@ const (
 
 // clear reports whether messages of this kind are only signed.
 func (k Kind) clear() bool {
-	return k == KindLogin || k == KindEnrol || k == KindPresence || k == kindSuccession
+	return k == KindLogin || k == KindEnrol || k == KindPresence || k == kindSuccession || k == KindIntroduction
 }
 
 // Order is a change for one agent: the steps of its catalogs, which run one after the other.
@@ -222,8 +223,8 @@ type Presence struct {
 const MaxProblem = 400
 
 // Enrol is the request of a machine to join an environment. It is signed with the key of the enrolment token.
-// Proof is a signature with the agent's key over the token's id, the agent's id and SealingKey: it shows that
-// the sender holds the key, and prevents other holders of the token from replacing SealingKey.
+// Proof is a signature with the agent's key over the token's id, the agent's id, Name and SealingKey: it shows that
+// the sender holds the key, and prevents other holders of the token from replacing these.
 type Enrol struct {
 	Token      string            `json:"token"`      // id of the token
 	Agent      string            `json:"agent"`      // AgentID(Key)
@@ -242,6 +243,7 @@ type Enrol struct {
 // Welcome accepts an enrolment. Repeating the enrolment returns the same Welcome.
 type Welcome struct {
 	Agent        string `json:"agent"`
+	OrgID        string `json:"orgId"`
 	Organization string `json:"organization"`
 	Environment  string `json:"environment"`
 	Host         string `json:"host"`
@@ -253,6 +255,8 @@ type Refusal struct {
 	Agent   string `json:"agent"`
 	Reason  string `json:"reason"`
 	Deleted bool   `json:"deleted,omitempty"` // answers Enrol.Again: the machine may enrol with new keys
+	// NotYet tells a machine without a token to ask again. Reason is then "" if the machine is on the waiting list.
+	NotYet bool `json:"notYet,omitempty"`
 }
 
 // Login is the signed statement that an agent sends as its AMQP password.

@@ -10,6 +10,7 @@ const routes = [
   ["/o/:org", "overview", "Overview"],
   ["/o/:org/hosts", "hosts", "Hosts"],
   ["/o/:org/hosts/new", "host-new", "Hosts"],
+  ["/o/:org/hosts/pending", "pending", "Hosts"],
   ["/o/:org/hosts/:env/:host/:tab?", "host", "Hosts"],
   ["/o/:org/drift", "drift", "Drift"],
   ["/o/:org/rollouts", "rollouts", "Rollouts"],

@@ -61,6 +61,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, host, &model.Change{}, &model.FileLinkRow{})
 	add(true, host, &model.ChangeCounter{})
 	add(false, string(model.LevelEnvironment), &model.EnrolToken{})
+	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{})

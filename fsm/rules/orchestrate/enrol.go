@@ -40,13 +40,26 @@ func CreateEnrolToken(tx *state.Tx, envID, id string, key ed25519.PublicKey, use
 }
 
 // TokenKey returns the public key of an enrolment token, even if it is used up or expired: its holder may log in to learn why
-// enrolling fails. Error: NotFound.
+// enrolling fails. The token may be that of a discovery. Error: NotFound.
 func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
-	t, ok := state.Get[model.EnrolToken](r, id)
-	if !ok {
-		return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+	if t, ok := state.Get[model.EnrolToken](r, id); ok {
+		return t.PublicKey, nil
 	}
-	return t.PublicKey, nil
+	if d, ok := DiscoveryOfToken(r, id); ok {
+		return d.PublicKey, nil
+	}
+	return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+}
+
+// TokenOrganization returns the id of the organization of a token that TokenKey knows, or "".
+func TokenOrganization(r state.Reader, id string) string {
+	if t, ok := state.Get[model.EnrolToken](r, id); ok {
+		return t.OrgID
+	}
+	if d, ok := DiscoveryOfToken(r, id); ok {
+		return d.OrgID
+	}
+	return ""
 }
 
 // AgentKey returns the public key of an agent. Error: NotFound.
@@ -74,6 +87,13 @@ type Enrolment struct {
 
 // hostNames matches the names that a machine may request. Users may choose others, too.
 func hostNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`) }
+
+func checkRequestedName(name string) error {
+	if !hostNames().MatchString(name) {
+		return model.Errorf(model.Invalid, "the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
+	}
+	return nil
+}
 
 // Limits of the facts of an agent that become properties of its instance. Others are ignored.
 const (
@@ -150,6 +170,16 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	if token.Uses > 0 && token.Used >= token.Uses {
 		return nil, model.Errorf(model.Forbidden, "the enrolment token was valid for %d enrolment(s) and is used up: ask for a new one", token.Uses)
 	}
+	a, err := enrolWith(tx, token, e)
+	if err != nil {
+		return nil, err
+	}
+	token.Used++
+	return a, state.Put(tx, token)
+}
+
+// enrolWith enrols a new agent with a valid token, which need not be stored.
+func enrolWith(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.Agent, error) {
 	host, err := hostOfEnrolment(tx, token, e)
 	if err != nil {
 		return nil, err
@@ -161,10 +191,6 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 		return nil, err
 	}
 	if err := warnOfSharedMachineID(tx, host.ID); err != nil {
-		return nil, err
-	}
-	token.Used++
-	if err := state.Put(tx, token); err != nil {
 		return nil, err
 	}
 	a := &model.Agent{
@@ -206,8 +232,8 @@ func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model
 		}
 		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
-	if !hostNames().MatchString(e.Name) {
-		return nil, model.Errorf(model.Invalid, "the host name %q is invalid: give one of letters, digits, dots and dashes with --name", e.Name)
+	if err := checkRequestedName(e.Name); err != nil {
+		return nil, err
 	}
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
 	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)

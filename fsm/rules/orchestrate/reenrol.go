@@ -12,14 +12,32 @@ import (
 // it may lack changes that only the copy carried out. It may be called again with another token. Errors: NotFound (the host, the instance,
 // the token), Conflict (the machine is being provisioned, or a driver works on it).
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
-	return replaceAgent(tx, orgID, hostID, tokenID, "the machine was separated from its copy")
+	return withStoredToken(tx, tokenID, func(token *model.EnrolToken) error {
+		return replaceAgent(tx, orgID, hostID, token, "the machine was separated from its copy")
+	})
+}
+
+// withStoredToken stores the changes that bind makes to a token. Errors: NotFound, and those of bind.
+func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrolToken) error) error {
+	token, ok := state.Edit[model.EnrolToken](tx, tokenID)
+	if !ok {
+		return model.Errorf(model.NotFound, "unknown enrolment token")
+	}
+	if err := bind(token); err != nil {
+		return err
+	}
+	return state.Put(tx, token)
 }
 
 // Reenrol is like Separate for a machine that was reinstalled. Pending changes are cancelled, since they assume what was on the old
 // machine, and its failures no longer count. The host keeps its processed changes, its settings and its applications.
 func Reenrol(tx *state.Tx, orgID, hostID, tokenID string) error {
+	return withStoredToken(tx, tokenID, func(token *model.EnrolToken) error { return reenrol(tx, orgID, hostID, token) })
+}
+
+func reenrol(tx *state.Tx, orgID, hostID string, token *model.EnrolToken) error {
 	const why = "the machine was reinstalled"
-	if err := replaceAgent(tx, orgID, hostID, tokenID, why); err != nil {
+	if err := replaceAgent(tx, orgID, hostID, token, why); err != nil {
 		return err
 	}
 	for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(hostID)) {
@@ -38,8 +56,8 @@ func Reenrol(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes the agent of a host, and lets only the given token enrol the next one.
-func replaceAgent(tx *state.Tx, orgID, hostID, tokenID, why string) error {
+// replaceAgent deletes the agent of a host, and lets only the given token enrol the next one. It changes the token, but does not store it.
+func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrolToken, why string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
 		return err
@@ -47,19 +65,12 @@ func replaceAgent(tx *state.Tx, orgID, hostID, tokenID, why string) error {
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict, "the machine is being worked on: wait until muster machine operation list does not show it")
 	}
-	token, ok := state.Edit[model.EnrolToken](tx, tokenID)
-	if !ok {
-		return model.Errorf(model.NotFound, "unknown enrolment token")
-	}
 	for _, t := range state.List[model.EnrolToken](tx, model.EnrolTokensOf(token.EnvID)) {
 		if t.InstanceID == i.ID && t.Used < t.Uses {
 			state.Delete[model.EnrolToken](tx, t.ID) // of an earlier call
 		}
 	}
 	token.HostID, token.InstanceID = hostID, i.ID
-	if err := state.Put(tx, token); err != nil {
-		return err
-	}
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		o, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, o, "interrupted: "+why+" after this was sent to its agent", true); err != nil {

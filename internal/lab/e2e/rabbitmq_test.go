@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/dispatch/bus/rabbittest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/freeport"
@@ -39,6 +40,28 @@ func (r *killRig) queryMachine(root string) {
 	if r.call(op, &status); status.Status["uptime"] <= 0 {
 		r.t.Errorf("a sensor of the machine: %v", status)
 	}
+}
+
+// discoverThrough accepts a machine without a token, whose address the broker does not report.
+func (r *killRig) discoverThrough(broker string) {
+	r.call(client.Op{Name: "discovery.update", Params: r.params(), Body: map[string]any{"enabled": true}}, nil)
+	a, err := r.site.StartAgent(site.AgentConfig{
+		Host: "found", Root: filepath.Join(r.dir, "found"), Buses: []string{broker},
+		Args: []string{"--discover", r.params()["org"] + "/" + r.params()["env"], "--trust", agent.TrustFirstUse},
+	})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	var pending spec.List[spec.PendingMachine]
+	poll.Until(r.t, "the pending machine", func() bool {
+		r.call(client.Op{Name: "discovery.machines.list", Params: r.params()}, &pending)
+		return len(pending.Items) == 1
+	})
+	if pending.Items[0].Address != "" {
+		r.t.Errorf("the machine has the address %s", pending.Items[0].Address)
+	}
+	r.call(client.Op{Name: "discovery.accept", Params: r.params(), Body: spec.AcceptRequest{Codes: []string{pending.Items[0].Code}}}, nil)
+	poll.Until(r.t, "the identity of the accepted machine", func() bool { id, _ := agent.ReadIdentity(a.State); return id != nil })
 }
 
 // TestRabbitMQLostMidChange stops RabbitMQ during a change, deletes all its data, and starts it again. The
@@ -87,6 +110,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r.waitForChanges("victim")
 	r.check(0)
 	checkTap("/opt/s1.sh", ">> lines", "/large", "0123456789abcdef", "kernelName", `"outcomes"`)
+	r.discoverThrough(b.AgentURL)
 	r.expectMuster(0, 0, "organization key rotate "+r.params()["org"], "GENERATION")
 	count := func() (n int) {
 		for s := range scripts {

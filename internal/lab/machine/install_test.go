@@ -119,6 +119,13 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY", "base", "role=web")
 	r.paste(piped+"--uninstall", 0, "removed")
 	r.expect(leftovers, "")
+
+	// A third machine has no token. The agent asks when it starts, so the second paste need not wait.
+	r.sh("hostname web3")
+	line = regexp.MustCompile(`.*--discover.*`).FindString(r.muster("environment", "discovery", r.site.Params()["env"], "on"))
+	r.paste(line, 0, "Waiting to be accepted")
+	r.muster("host", "accept", regexp.MustCompile(`\w{4}-\w{4}-\w{4}`).FindString(r.sh("systemctl show -P StatusText muster-agent")))
+	r.paste(line, 0, "enrolled as host web3")
 }
 
 func TestPackagesInstallUpgradeAndRemove(t *testing.T) {

@@ -64,6 +64,7 @@ export default function AddHosts({ org, onClose }) {
     <${Dialog} title="Add hosts" onClose=${onClose}>
       <p class="padded divided">
         Enrol existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>provision new ones on a platform</a>.
+        Machines without a token can <a class="link" href=${orgURL(org, "hosts", "pending")}>wait to be accepted</a>.
       </p>
       <${Enrol} org=${org} />
     <//>

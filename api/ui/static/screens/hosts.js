@@ -3,9 +3,9 @@ import { orgPath } from "../api.js";
 import { hostStates, inWords } from "../fleet.js";
 import { useData } from "../live.js";
 import { term, valuesOf } from "../query.js";
-import { hostURL, param, remember, setParams, urlWith } from "../router.js";
+import { hostURL, orgURL, param, remember, setParams, urlWith } from "../router.js";
 import { may, maySomewhere } from "../session.js";
-import { command, number, sentence } from "../text.js";
+import { command, count, number, sentence } from "../text.js";
 import { CopyButton } from "../parts/copy.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Facets, facetTerms } from "../parts/facets.js";
@@ -109,6 +109,13 @@ function Views({ org }) {
   `;
 }
 
+/** PendingLink leads to the machines that wait to be accepted, if there are any. */
+function PendingLink({ org }) {
+  const path = maySomewhere("manage", org) && orgPath(org, "discovered", "");
+  const waiting = useData(path, { on: ["discovery"], every: 30_000 }).data?.count ?? 0;
+  return waiting > 0 && html`<a class="btn" href=${orgURL(org, "hosts", "pending")}>${count(waiting, "pending machine")}</a>`;
+}
+
 /** usePosition keeps the scroll position in the history, and returns to it and to the visited row once there are rows. */
 function usePosition(hasRows, visit) {
   useLayoutEffect(() => {
@@ -172,6 +179,7 @@ export default function Hosts({ org }) {
   const note = answer && (q ? `${number(answer.total)} of ${number(answer.all)}` : number(answer.all));
   const header = html`
     <${Page} title="Hosts" note=${note} command=${command("host", "list", { org, sort }, q || "*")}>
+      <${PendingLink} org=${org} />
       ${
         !empty &&
         html`

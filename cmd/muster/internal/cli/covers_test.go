@@ -221,6 +221,8 @@ func siteLines(lines map[string]string, file string) {
 		"users.create": "user create x --new-password-file " + file, "users.password": "user password x --new-password-file " + file,
 		"users.totp.delete": "user reset-codes x", "users.sessions.list": "user sessions x", "users.sessions.delete": "user logout x",
 		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s", "users.identities.delete": "user unlink x i",
+		"discovery.show": "environment discovery e", "discovery.update": "environment discovery e on", "discovery.machines.list": "host list --pending",
+		"discovery.accept": "host accept x -E e", "discovery.reject": "host reject x -E e",
 		"enroltokens.create": "enrol-token create -E e", "events.list": "log events", "organizations.events.list": "log events",
 		"account.signin_code": "web", "account.show": "account show", "account.sessions.list": "account sessions", "account.sessions.delete": "account revoke x",
 		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account codes begin",

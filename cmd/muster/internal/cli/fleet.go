@@ -28,6 +28,7 @@ func fleetHostCommands() []command {
 				queryFlag(f)
 				f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
 				f.Int("limit", 0, "list only the first so many")
+				f.Bool("pending", false, "list the machines that wait to be accepted instead: see muster host accept")
 			}},
 		{use: "count " + selectorArgument, short: "Count hosts by state, or by any other key", run: countHosts,
 			example: "  muster host count\n  muster host count app:web --by package.openssl",
@@ -64,6 +65,9 @@ func documentsOf[T any](values []T) []json.RawMessage {
 }
 
 func listHosts(s *session) error {
+	if s.on("pending") {
+		return listPending(s)
+	}
 	query, given := s.givenSelector(), s.cmd.Flags().Changed
 	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
 		if s.whole() && !given("sort") && !given("limit") {

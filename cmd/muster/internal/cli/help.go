@@ -26,6 +26,7 @@ func helpGroups() map[string][]helpGroup {
 		"muster host": {
 			{"Look", "list show timeline count trend render link orchestrations"},
 			{"Act", "install uninstall reapply run-handler pause resume service package"},
+			{"Pending machines", "accept reject"},
 			{"Describe", "create update edit clone label move delete application platform distribution role"},
 		},
 		"muster cluster": {

@@ -38,8 +38,9 @@ func (d *agentRelay) close(work *dispatch.Dispatcher) { d.set(work, nil) }
 
 // agentQuestion is what a node sends to the leader, as JSON.
 type agentQuestion struct {
-	Host     string        `json:"host"` // id of the host
-	Question wire.Question `json:"question"`
+	Host     string           `json:"host"` // id of the host
+	Question wire.Question    `json:"question"`
+	Pending  *pendingQuestion `json:"pending,omitempty"` // instead of Host and Question
 }
 
 // answer answers an agentQuestion. On a new leader it waits for the dispatcher.
@@ -52,6 +53,9 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 		d.mu.Lock()
 		work, changed := d.work, d.changed
 		d.mu.Unlock()
+		if p := q.Pending; work != nil && p != nil {
+			return p.page(work.Pending(p.OrgID, p.EnvID, p.Codes))
+		}
 		if work != nil {
 			a, err := work.Query(ctx, q.Host, q.Question)
 			if err != nil {
@@ -71,7 +75,7 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 type agentAPI struct{ n *cluster.Node }
 
 func (a agentAPI) ask(ctx context.Context, hostID string, q wire.Question) (wire.Answer, error) {
-	body, err := json.Marshal(agentQuestion{hostID, q})
+	body, err := json.Marshal(agentQuestion{Host: hostID, Question: q})
 	if err != nil {
 		return wire.Answer{}, err
 	}

@@ -341,8 +341,8 @@ func (k agentKeys) TokenKey(ctx context.Context, id string) (ed25519.PublicKey, 
 
 // organization returns the id of the organization of an agent or token, or "" if this node does not know it yet.
 func (k agentKeys) organization(id bus.Identity) string {
-	if t, ok := state.Get[model.EnrolToken](k.n.Local(), id.ID); ok && id.Role == bus.RoleEnrolling {
-		return t.OrgID
+	if id.Role == bus.RoleEnrolling {
+		return orchestrate.TokenOrganization(k.n.Local(), id.ID)
 	}
 	if a, ok := state.Get[model.Agent](k.n.Local(), id.ID); ok && id.Role == bus.RoleAgent {
 		return a.OrgID

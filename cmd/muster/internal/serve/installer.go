@@ -58,6 +58,11 @@ func (in installs) handler(next http.Handler) http.Handler {
 
 // line implements api.Config.InstallLine.
 func (in installs) line(r *http.Request, token string) (line string, warnings []string) {
+	return in.lineFor(r, deploy.Enrolment{Token: token})
+}
+
+// lineFor returns the shell command that installs an agent, and why it may not work.
+func (in installs) lineFor(r *http.Request, how deploy.Enrolment) (line string, warnings []string) {
 	address := r.Host
 	if isLocalHost(hostOf(address)) { // the caller is on the node, but the new machine is not
 		address = net.JoinHostPort(in.ownHost(in.api), portOf(in.api))
@@ -65,11 +70,11 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 	installer := in.installer(r, address)
 	if in.cfg.scratch != "" && !installer.HasPackages() {
 		_, bus := in.addresses()
-		return scratchLine(in.cfg.scratch, bus, token), []string{
+		return scratchLine(in.cfg.scratch, bus, how), []string{
 			"this server has no agent packages, so the line runs an agent on its own machine until Ctrl-C. Its files are below " + in.cfg.scratch + "/agent-*/root",
 		}
 	}
-	line, err := installer.Line(token)
+	line, err := installer.Line(how)
 	if err != nil {
 		return "", []string{"there is no line to paste, since " + err.Error() + ": set --public-url and --public-bus-url on the nodes"}
 	}
@@ -83,12 +88,16 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 }
 
 // scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs nothing.
-func scratchLine(dir string, bus []string, token string) string {
-	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && echo ` + quoted(token) + ` > "$d/token" && exec ` + quoted(agentProgram()) + " run"
+func scratchLine(dir string, bus []string, how deploy.Enrolment) string {
+	prepare, flags := `echo `+quoted(how.Token)+` > "$d/token" && `, ` --token-file "$d/token"`
+	if how.Token == "" {
+		prepare, flags = "", " --discover "+quoted(how.Discover)+" --trust "+quoted(how.Trust)
+	}
+	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && ` + prepare + `exec ` + quoted(agentProgram()) + " run"
 	for _, address := range bus {
 		line += " --bus " + quoted(address)
 	}
-	return line + ` --token-file "$d/token" --state "$d/state" --root "$d/root" --simulate --name "${d##*/}")`
+	return line + flags + ` --state "$d/state" --root "$d/root" --simulate --name "${d##*/}")`
 }
 
 // addresses returns the URLs of node and bus for machines that drivers create.

@@ -1,0 +1,182 @@
+package agent
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/atomicfile"
+)
+
+// TrustFirstUse is the Discovery.Trust that accepts the first cluster that responds, and no other afterwards.
+const TrustFirstUse = "first-use"
+
+// trustFile holds the name of the environment and the fingerprint that TrustFirstUse has accepted.
+const trustFile = "trust"
+
+const (
+	// A waiting machine asks after askInterval at first. The pause grows to askGrowth times as much, in steps of a fortieth.
+	askInterval = 10 * time.Second
+	askGrowth   = 5
+	// askTimeout limits one request with its connection.
+	askTimeout = time.Minute
+)
+
+// Discovery says where a machine without a token asks to join.
+type Discovery struct {
+	Name  string // ORGANIZATION/ENVIRONMENT
+	Trust string // the fingerprint of the CA and the organization, or TrustFirstUse
+	// Waiting is called with a line for people after each request that did not enrol the machine. It may be nil.
+	Waiting func(status string)
+	// Interval replaces the first pause between requests, 10 seconds.
+	Interval time.Duration
+}
+
+// Token returns the token for asking. If trusted is false, the machine has not met its cluster yet. An error says what is invalid.
+func (d Discovery) Token(stateDir string) (token wire.EnrolToken, trusted bool, err error) {
+	token = wire.DiscoveryToken(d.Name)
+	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
+		return token, false, fmt.Errorf("discover: give ORGANIZATION/ENVIRONMENT, not %q", d.Name)
+	}
+	trust, source := d.Trust, "trust"
+	switch trust {
+	case "":
+		return token, false, errors.New("trust is missing: give the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
+	case TrustFirstUse:
+		source = filepath.Join(stateDir, trustFile)
+		data, err := os.ReadFile(source)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return token, false, err
+		}
+		var ok bool
+		if trust, ok = strings.CutPrefix(strings.TrimSpace(string(data)), d.Name+"\n"); !ok {
+			return token, false, nil
+		}
+	}
+	if token, err = token.WithTrust(trust); err != nil {
+		return token, false, fmt.Errorf("%s: %w", source, err)
+	}
+	return token, true, nil
+}
+
+// ReadCode returns the code of the keys in a state directory, or "" if it has none.
+func ReadCode(dir string) string {
+	s := State{Dir: dir}
+	if s.readKeys() != nil {
+		return ""
+	}
+	return s.code()
+}
+
+func (s *State) code() string { return wire.Code(s.Key.Public().(ed25519.PublicKey)) }
+
+// notYetError is the response to a machine that is not accepted. It is "" if the machine is on the waiting list.
+type notYetError string
+
+func (e notYetError) Error() string { return "this machine is not on the waiting list: " + string(e) }
+
+// otherKeyError is the response of an organization that has another key than the machine trusts.
+type otherKeyError struct{ keys wire.OrganizationKeys }
+
+func (*otherKeyError) Error() string {
+	return "the organization has another key than this machine trusts: set trust to the fingerprint that muster environment discovery prints"
+}
+
+// Discover asks to join an environment until the machine is accepted, and stores its identity in s. It is not connected between its
+// requests. o.Token is ignored. It returns an error if d is invalid, if ctx ends, or a *RefusedError.
+func Discover(ctx context.Context, s *State, o EnrolOptions, d Discovery) error {
+	first := askInterval
+	if d.Interval > 0 {
+		first = d.Interval
+	}
+	if _, err := bus.New(s.enrolConfig(o, &pin{})); err != nil {
+		return err
+	}
+	last := ""
+	for pause := first; ; pause = min(pause+pause/40, askGrowth*first) {
+		token, trusted, err := d.Token(s.Dir)
+		if err != nil {
+			return err
+		}
+		if o.Token = token; !trusted {
+			o.Token, err = s.meet(ctx, o, d.Name)
+		}
+		if err == nil {
+			err = s.ask(ctx, o, &pin{digest: o.Token.CA})
+		}
+		if err == nil || isRefusal(err) {
+			return err
+		}
+		if status := s.waitingStatus(d.Name, err); status != last && ctx.Err() == nil {
+			if last = status; errors.Is(err, notYetError("")) {
+				o.Log.Info(status)
+			} else {
+				o.Log.Warn(status)
+			}
+		}
+		if d.Waiting != nil {
+			d.Waiting(last)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause + rand.N(pause/5+1)):
+		}
+	}
+}
+
+// waitingStatus describes the outcome of a request. install.sh waits for the words "Waiting to be accepted".
+func (s *State) waitingStatus(name string, err error) string {
+	switch {
+	case errors.Is(err, notYetError("")):
+		return fmt.Sprintf("Waiting to be accepted; run: muster host accept %s", s.code())
+	case bus.IsRefused(err):
+		err = errors.New("the bus refuses the login: discovery is off there, the name is misspelled, or this machine's clock is wrong by hours")
+	}
+	return fmt.Sprintf("Not accepted in %s with the code %s: %v", name, s.code(), err)
+}
+
+// meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts them.
+func (s *State) meet(ctx context.Context, o EnrolOptions, name string) (wire.EnrolToken, error) {
+	var errs []error
+	for _, p := range []*pin{{}, {learn: true}} { // a broker with a certificate of the system's CAs, or else a hub
+		var other *otherKeyError
+		if err := s.ask(ctx, o, p); !errors.As(err, &other) {
+			errs = append(errs, err)
+			continue
+		}
+		o.Token.CA, o.Token.Key, o.Token.Generation = p.learned(), other.keys.Signing, other.keys.Generation
+		o.Log.Warn("trusting the first cluster that has responded", "trust", o.Token.Trust())
+		return o.Token, atomicfile.Write(filepath.Join(s.Dir, trustFile), []byte(name+"\n"+o.Token.Trust()+"\n"))
+	}
+	return o.Token, fmt.Errorf("no cluster has responded: %w", errors.Join(errs...))
+}
+
+// ask connects once and asks to join. It stores the identity if the machine was accepted.
+func (s *State) ask(ctx context.Context, o EnrolOptions, pinned *pin) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	conn, err := bus.New(s.enrolConfig(o, pinned))
+	if err != nil {
+		return err
+	}
+	session, err := conn.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer session.Close()
+	id, err := requestMembership(ctx, s, o, session)
+	if err != nil {
+		return err
+	}
+	id.Bus = o.URLs
+	return s.saveIdentity(*id, pinned.pem())
+}

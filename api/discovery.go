@@ -1,0 +1,262 @@
+package api
+
+import (
+	"context"
+	"crypto/ed25519"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Discovery connects the API to machines that ask to join without a token.
+type Discovery interface {
+	// Pending asks the leader for the machines with these codes that wait to join an environment. For nil it returns all, without inventories.
+	Pending(ctx context.Context, orgID, envID string, codes []string) ([]orchestrate.Candidate, error)
+	// Token returns the id and the public key of the token that is derived from a name.
+	Token(name string) (id string, key ed25519.PublicKey)
+	// Install returns the fingerprint that machines trust, the shell command that installs an agent, and why that may not work.
+	Install(req *http.Request, r state.Reader, d *model.DiscoveryRow) (trust, line string, warnings []string)
+	// SeesAddresses reports whether the broker reports the addresses of machines.
+	SeesAddresses() bool
+}
+
+func discoveryEndpoints() map[string]endpoint {
+	accept, reject := changing(auth.Manage, noSecrets, withBody(acceptMachines)), changing(auth.Manage, noSecrets, withBody(rejectMachines))
+	accept.prepare, reject.prepare = fetchCandidates, fetchCandidates
+	all := map[string]endpoint{
+		"discovery.show":   reading(auth.Manage, noSecrets, func(c *call, r state.Reader, at scope) (any, error) { return c.discovery(r, at), nil }),
+		"discovery.update": changing(auth.Manage, noSecrets, withBody(updateDiscovery)),
+		"discovery.accept": accept, "discovery.reject": reject,
+	}
+	for name, e := range all {
+		e.hostNeed = auth.ReadSecret // as for enrolment tokens
+		all[name] = e
+	}
+	all["discovery.machines.list"] = endpoint{need: auth.SeeName, secrets: noSecrets, run: listPendingMachines}
+	return all
+}
+
+// discovery returns the document of an environment's discovery.
+func (c *call) discovery(r state.Reader, at scope) spec.Discovery {
+	doc := spec.Discovery{Environment: at.env.Name, AutoAccept: []string{}, Rejected: []string{}}
+	d, ok := state.Get[model.DiscoveryRow](r, at.env.ID)
+	if !ok {
+		return doc
+	}
+	doc.Enabled, doc.Rejected = d.On(), notNil(d.Rejected)
+	for _, network := range d.AutoAccept {
+		doc.AutoAccept = append(doc.AutoAccept, network.String())
+	}
+	if d.On() && c.srv.cfg.Discovery != nil {
+		doc.Discover = d.Name
+		doc.Trust, doc.Line, doc.Warnings = c.srv.cfg.Discovery.Install(c.req, r, d)
+	}
+	return doc
+}
+
+func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest) (_ any, err error) {
+	service := c.srv.cfg.Discovery
+	switch {
+	case service == nil:
+		err = model.Errorf(model.Conflict, "this server has no bus, so machines cannot reach it")
+	case doc.Enabled == nil:
+	case *doc.Enabled:
+		name := at.org.Name + "/" + at.env.Name
+		id, key := service.Token(name)
+		err = orchestrate.StartDiscovery(tx, at.env, name, id, key)
+	default:
+		err = orchestrate.StopDiscovery(tx, at.env.ID)
+	}
+	if err == nil && doc.AutoAccept != nil {
+		err = orchestrate.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept)
+	}
+	if err != nil || doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
+		return c.discovery(tx, at), err
+	}
+	if !service.SeesAddresses() {
+		return nil, model.Errorf(model.Conflict, "autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrolment token")
+	}
+	if guard := at.roleGuard(tx.Untracked()); guard != nil { // a rule creates only new hosts without labels
+		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
+	}
+	return c.discovery(tx, at), err
+}
+
+// mayAccept reports whether the caller has the rights of the other routes of discovery in an environment.
+func (g grants) mayAccept(envID string) bool {
+	for host, env := range g.hosts {
+		if env == envID && !g.role(env, host).May(auth.ReadSecret) {
+			return false
+		}
+	}
+	return g.role(envID, "").May(auth.Manage)
+}
+
+// pending returns the machines that wait to join an environment. It does not ask the leader if discovery is off.
+func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string) ([]orchestrate.Candidate, error) {
+	if d, ok := state.Get[model.DiscoveryRow](r, env.ID); !ok || !d.On() || c.srv.cfg.Discovery == nil {
+		return nil, nil
+	}
+	c.endComputation()
+	return c.srv.cfg.Discovery.Pending(c.req.Context(), env.OrgID, env.ID, codes)
+}
+
+func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
+	matches, err := pendingSelector(c.query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	var docs []spec.PendingMachine
+	for _, env := range lookup.All[model.EnvironmentRow](view, at.org.ID) {
+		if !at.grants.mayAccept(env.ID) {
+			continue
+		}
+		all, err := c.pending(view, env, nil)
+		if err == nil {
+			err = c.holdBytes(len(all) * pendingBytes)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range all {
+			doc := spec.PendingMachine{
+				Code: m.Code, Name: m.Name, Environment: env.Name, OS: strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
+				Since: model.FormatTime(m.Since), Seen: model.FormatTime(m.Seen), Duplicate: m.Duplicate(view), Facts: m.Facts,
+			}
+			if m.Address.IsValid() {
+				doc.Address = m.Address.String()
+			}
+			if matches(doc) && m.Pending(view) { // the leader's state may be older
+				docs = append(docs, doc)
+			}
+		}
+	}
+	slices.SortFunc(docs, func(a, b spec.PendingMachine) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
+	return list(docs), nil
+}
+
+// pendingBytes is the most memory that the facts of a pending machine take.
+const pendingBytes = 4 << 10
+
+// parseCodes returns codes in capitals and without repetitions.
+func parseCodes(given []string) (codes []string, err error) {
+	if len(given) == 0 || len(given) > spec.MaxCodes {
+		return nil, model.Errorf(model.Invalid, "codes: give 1 to %d codes of machines", spec.MaxCodes)
+	}
+	valid := regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){2}$`)
+	for _, text := range given {
+		code := strings.ToUpper(text)
+		if !valid.MatchString(code) {
+			return nil, model.Errorf(model.Invalid, "codes: %.40q is not the code of a machine: give one like 7K2M-9QXD-41BF, which its agent logs", text)
+		}
+		if !slices.Contains(codes, code) {
+			codes = append(codes, code)
+		}
+	}
+	return codes, nil
+}
+
+// fetchCandidates asks the leader for the machines whose codes are in the body.
+func fetchCandidates(c *call) error {
+	doc, err := model.Decode[struct {
+		Codes []string `json:"codes"`
+	}](c.body)
+	if err != nil {
+		return err
+	}
+	codes, err := parseCodes(doc.Codes)
+	if err != nil {
+		return err
+	}
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return err
+	}
+	at, err := c.scope(view)
+	if err == nil {
+		c.candidates, err = c.pending(view, at.env, codes)
+	}
+	return err
+}
+
+// candidatesOf returns the fetched machines with these codes. Errors: Invalid, NotFound.
+func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []orchestrate.Candidate, err error) {
+	codes, err := parseCodes(given)
+	for _, code := range codes {
+		i := slices.IndexFunc(c.candidates, func(m orchestrate.Candidate) bool { return m.Code == code && m.EnvID == at.env.ID })
+		if i < 0 || !c.candidates[i].Pending(r) {
+			return nil, model.Errorf(model.NotFound, "no machine with the code %s is pending in environment %q: see muster host list --pending; "+
+				"after a change of leader, a machine is back within a minute", code, at.env.Name)
+		}
+		found = append(found, c.candidates[i])
+	}
+	return found, err
+}
+
+func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (any, error) {
+	machines, err := c.candidatesOf(tx, at, doc.Codes)
+	if err != nil {
+		return nil, err
+	}
+	if doc.Host != "" && len(machines) > 1 {
+		return nil, model.Errorf(model.Invalid, "host: only one machine can become a host: give one code")
+	}
+	var out spec.Decisions
+	var hosts []*model.HostRow
+	for _, m := range machines {
+		if why := m.Duplicate(tx.Before()); why != "" && len(machines) > 1 {
+			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone", m.Code, m.Name, why)
+		}
+		a, err := orchestrate.AcceptMachine(tx, m, doc.Host)
+		if err != nil {
+			return nil, err
+		}
+		h, _ := state.Get[model.HostRow](tx, a.HostID)
+		hosts, out.Machines = append(hosts, h), append(out.Machines, spec.Decision{Code: m.Code, Host: h.Name})
+	}
+	return out, at.checkMayGiveMachines(tx, hosts)
+}
+
+// checkMayGiveMachines returns Forbidden if the machines of hosts would get secrets that the caller may not see.
+func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error {
+	guard := at.roleGuard(tx.Untracked())
+	if guard == nil {
+		return nil
+	}
+	for _, h := range hosts {
+		if err := guard.CheckHost(nil, h); err != nil {
+			return err
+		}
+		if !at.sees(tx, false).Secrets(plan.HostSecrets(tx, h.ID)) {
+			return model.Errorf(model.Forbidden, "the machine of host %q would get secrets that you may not see: ask an administrator of the organization", h.Name)
+		}
+	}
+	return nil
+}
+
+func rejectMachines(c *call, tx *state.Tx, at scope, doc spec.RejectRequest) (any, error) {
+	codes, err := parseCodes(doc.Codes)
+	if err != nil {
+		return nil, err
+	}
+	var out spec.Decisions
+	for _, code := range codes {
+		out.Machines = append(out.Machines, spec.Decision{Code: code})
+	}
+	if doc.Undo {
+		return out, orchestrate.UndoRejections(tx, at.env.ID, codes)
+	}
+	if _, err := c.candidatesOf(tx, at, codes); err != nil {
+		return nil, err
+	}
+	return out, orchestrate.RejectMachines(tx, at.env.ID, codes)
+}

@@ -1,0 +1,216 @@
+package api_test
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// waitingList stands for the leader's list, since api does not import dispatch.
+type waitingList struct {
+	mu       sync.Mutex
+	all      []orchestrate.Candidate
+	rabbitMQ bool
+}
+
+func (w *waitingList) Pending(_ context.Context, _, envID string, codes []string) ([]orchestrate.Candidate, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(w.all), func(c orchestrate.Candidate) bool {
+		return c.EnvID != envID || codes != nil && !slices.Contains(codes, c.Code)
+	}), nil
+}
+
+func (*waitingList) Token(name string) (string, ed25519.PublicKey) {
+	return name, rulestest.KeyOf(name)
+}
+
+func (*waitingList) Install(*http.Request, state.Reader, *model.DiscoveryRow) (string, string, []string) {
+	return "fingerprint", "line", nil
+}
+
+func (w *waitingList) SeesAddresses() bool { return !w.rabbitMQ }
+
+const devDiscovery = inAcme + "/environments/Dev/discovery"
+
+// newDiscoverySite returns a site in whose environment Dev machines with these names wait. The code of each is codeOf its position.
+func newDiscoverySite(t *testing.T, names ...string) *site {
+	w := &waitingList{}
+	s := newSite(t, func(c *api.Config) { c.Discovery = w }).seed()
+	org, _ := lookup.OrganizationByName(s.db.Local(), "acme")
+	env, _ := lookup.ByName[model.EnvironmentRow](s.db.Local(), org.ID, "Dev")
+	w.mu.Lock()
+	for i, name := range names {
+		w.all = append(w.all, orchestrate.Candidate{
+			Code: codeOf(i), EnvID: env.ID, Name: name, Address: netip.AddrFrom4([4]byte{10, 1, byte(i), 1}), Facts: map[string]string{"os": "debian"},
+			AgentID: fmt.Sprint("agent", i), PublicKey: rulestest.KeyOf(codeOf(i)), Shared: slices.Index(names, name) != i || slices.Contains(names[i+1:], name),
+		})
+	}
+	w.mu.Unlock()
+	s.play([]exchange{{"PUT", devDiscovery, `{"enabled": true}`, 200, `"discover":"acme/Dev","trust":"fingerprint"`}})
+	return s
+}
+
+func codeOf(i int) string { return fmt.Sprintf("AAAA-BBBB-%04d", i) }
+
+// codes returns a body with the codes of some machines, and further fields.
+func codes(more string, positions ...int) string {
+	var all []string
+	for _, i := range positions {
+		all = append(all, codeOf(i))
+	}
+	return `{"codes": ` + string(model.ToJSON(all)) + more + `}`
+}
+
+func (s *site) pendingNames(q string, headers ...string) string {
+	s.t.Helper()
+	a := s.raw("GET", inAcme+"/discovered/?q="+url.QueryEscape(q), "", headers...)
+	var list spec.List[spec.PendingMachine]
+	if err := json.Unmarshal([]byte(a.body), &list); err != nil || a.status != http.StatusOK {
+		s.t.Fatalf("%s: %d %s", q, a.status, a.body)
+	}
+	var names []string
+	for _, m := range list.Items {
+		if m.Duplicate != "" {
+			m.Name += "!"
+		}
+		names = append(names, m.Name)
+	}
+	return strings.Join(names, " ")
+}
+
+func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
+	t.Parallel()
+	s := newDiscoverySite(t, "a1", "a2", "b1", "twin", "twin", "web1")
+	for q, want := range map[string]string{
+		"": "a1 a2 b1 twin! twin! web1!", "a*": "a1 a2", "win": "twin! twin!", "address:10.1.0.0/23 -name:a1": "a2", "os:debian env:dev (a1 or name:b1)": "a1 b1",
+		"code:" + codeOf(2): "b1", "env:other": "",
+	} {
+		if got := s.pendingNames(q); got != want {
+			t.Errorf("%q selects %q, want %q", q, got, want)
+		}
+	}
+	accept, reject := devDiscovery+"/_accept", devDiscovery+"/_reject"
+	s.play([]exchange{
+		{"GET", inAcme + "/discovered/?q=app:web", "", 400, "no host yet"},
+		{"POST", accept, `{"codes": ["a1"]}`, 400, "not the code"},
+		{"POST", accept, codes("", 0, 9), 404, codeOf(9)},
+		{"POST", accept, codes("", 0, 3), 409, "accept it alone"},
+		{"POST", accept, codes("", 5), 409, "--host web1"},
+		{"POST", accept, codes(`, "host": "x"`, 0, 1), 400, "one code"},
+		{"POST", accept + "?dry_run=true", codes("", 0, 1), 200, `"host.created"`},
+		{"GET", inAcme + "/environments/Dev/hosts/a1", "", 404, ""},
+		{"POST", accept, strings.ToLower(codes("", 0, 1, 1)), 200, `"host":"a2"`},
+		{"GET", inAcme + "/hosts/?q=a1", "", 200, `"agent":"offline"`},
+		{"GET", inAcme + "/environments/Dev/enroltokens/", "", 200, `"count":0`},
+		{"POST", accept, codes("", 0), 404, "pending"},
+		{"POST", accept, codes("", 3), 200, `"host":"twin"`},
+		{"POST", accept, codes(`, "host": "twin2"`, 4), 200, `"host":"twin2"`},
+		{"POST", reject, codes("", 2, 5), 200, codeOf(5)},
+		{"POST", accept, codes("", 2), 404, "pending"},
+		{"POST", reject, codes(`, "undo": true`, 0), 404, "rejected"},
+		{"POST", reject, codes(`, "undo": true`, 2), 200, ""},
+		{"PUT", devDiscovery, `{"enabled": false}`, 200, `"rejected":["` + codeOf(5) + `"]`},
+		{"POST", accept, codes("", 2), 404, "pending"},
+	})
+}
+
+func TestRulesOfDiscoveryAreNetworks(t *testing.T) {
+	t.Parallel()
+	newDiscoverySite(t).play([]exchange{
+		{"PUT", devDiscovery, `{"autoAccept": ["10.1.2.3/16"]}`, 400, "not a network"},
+		{"PUT", devDiscovery, `{"autoAccept": ["web*"]}`, 400, "not a network"},
+		{"PUT", devDiscovery, `{"autoAccept": ["10.1.0.0/16"]}`, 200, `"autoAccept":["10.1.0.0/16"]`},
+		{"PUT", devDiscovery, `{"enabled": true}`, 200, `"autoAccept":["10.1.0.0/16"]`},
+		{"PUT", devDiscovery, `{"enabled": false, "autoAccept": ["10.1.0.0/16"]}`, 409, "is off"},
+		{"PUT", devDiscovery, `{"enabled": false}`, 200, `"autoAccept":[]`},
+	})
+	newSite(t, func(c *api.Config) { c.Discovery = &waitingList{rabbitMQ: true} }).seed().play([]exchange{
+		{"PUT", devDiscovery, `{"enabled": true, "autoAccept": ["10.1.0.0/16"]}`, 409, "RabbitMQ"},
+		{"GET", devDiscovery, "", 200, `"enabled":false`},
+	})
+}
+
+func TestDiscoveryKeepsItsNameAfterRenameAndEndsWithItsEnvironment(t *testing.T) {
+	t.Parallel()
+	newDiscoverySite(t).play([]exchange{
+		{"PUT", inAcme + "/environments/Dev", `{"name": "Old"}`, 200, ""},
+		{"GET", inAcme + "/environments/Old/discovery", "", 200, `"discover":"acme/Dev"`},
+		{"POST", inAcme + "/environments/", `{"name": "Dev"}`, 201, ""},
+		{"PUT", devDiscovery, `{"enabled": true}`, 409, "had this name before"},
+		{"PUT", inAcme + "/environments/Old/discovery", `{"enabled": false}`, 200, ""},
+		{"PUT", devDiscovery, `{"enabled": true}`, 200, `"discover":"acme/Dev"`},
+		{"DELETE", inAcme + "/environments/Dev", "", 204, ""},
+		{"POST", inAcme + "/environments/", `{"name": "Dev"}`, 201, ""},
+		{"PUT", devDiscovery, `{"enabled": true}`, 200, ""},
+	})
+}
+
+func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
+	t.Parallel()
+	s, dev := newDiscoverySite(t, "one", "two", "three"), inAcme+"/environments/Dev"
+	s.play([]exchange{
+		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
+		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
+		{"POST", inAcme + "/settings/", secretToken, 201, ""},
+		{"POST", inAcme + "/applications/", `{"name": "db", "format": 2, "files": [{"name": "f", "path": "/f", "content": "${token}"}]}`, 201, ""},
+		{"POST", dev + "/hosts/", `{"name": "db1", "applications": ["db"]}`, 201, ""},
+		{"POST", dev + "/hosts/", `{"name": "plain"}`, 201, ""},
+	})
+	s.user("eve", model.GroupAdmin, "acme/Dev")
+	s.join("eve", model.GroupReadonly, "acme")
+	s.user("bob", model.GroupUsers, "acme")
+	eve, bob := []string{"Authorization", basicAuth("eve", "eve-password")}, []string{"Authorization", basicAuth("bob", "bob-password")}
+	try := func(e exchange) {
+		t.Helper()
+		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
+			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
+		}
+	}
+	accept := devDiscovery + "/_accept"
+	try(exchange{"POST", accept, codes(`, "host": "safe"`, 0), 403, `role \"vault\"`})
+	try(exchange{"POST", accept, codes(`, "host": "db1"`, 0), 403, "may not see"})
+	try(exchange{"POST", accept, codes(`, "host": "plain"`, 0), 200, "plain"})
+	s.play([]exchange{{"PUT", inAcme + "/roles/vault", `{"q": "env:Dev"}`, 200, ""}})
+	try(exchange{"POST", accept, codes("", 1), 403, `role \"vault\"`})
+	try(exchange{"PUT", devDiscovery, `{"autoAccept": ["10.0.0.0/8"]}`, 403, `role \"vault\"`})
+	s.play([]exchange{{"POST", accept, codes(`, "host": "safe"`, 1), 200, "safe"}})
+
+	if got := s.pendingNames("three", eve...); got != "three" || s.pendingNames("", bob...) != "" {
+		t.Errorf("the administrator of the environment sees %q, and a user %q", got, s.pendingNames("", bob...))
+	}
+	s.join("eve", model.GroupNoAccess, "acme/Dev/safe")
+	try(exchange{"POST", accept, codes(`, "host": "safe"`, 2), 403, "all hosts"})
+	if got := s.pendingNames("", eve...); got != "" {
+		t.Errorf("somebody from whom a host is hidden sees %q", got)
+	}
+}
+
+func TestPendingMachineIsNotAcceptedIntoAnotherEnvironment(t *testing.T) {
+	t.Parallel()
+	const other = "/organizations/other"
+	newDiscoverySite(t, "one").play([]exchange{
+		{"POST", "/organizations/", `{"name": "other"}`, 201, ""},
+		{"POST", other + "/environments/", `{"name": "Dev"}`, 201, ""},
+		{"PUT", other + "/environments/Dev/discovery", `{"enabled": true}`, 200, ""},
+		{"GET", other + "/discovered/", "", 200, `"count":0`},
+		{"POST", other + "/environments/Dev/discovery/_accept", codes("", 0), 404, "pending"},
+		{"POST", other + "/environments/Dev/discovery/_reject", codes("", 0), 404, "pending"},
+	})
+}

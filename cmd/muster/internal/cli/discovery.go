@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+func discoveryCommand() command {
+	return command{use: "discovery NAME [STATE]", short: "Let machines without a token ask to join, and print the line that installs them", route: "discovery.show",
+		extra: 1, run: discovery,
+		long: "STATE is on or off. While discovery is on, this prints one line to paste into a shell on each machine. The line has no secret.\n" +
+			"Each machine waits in muster host list --pending until somebody accepts it, or a rule does.",
+		example: "  muster environment discovery Prod on\n  muster environment discovery Prod --auto-accept 10.1.0.0/16\n  muster environment discovery Prod off",
+		flags: func(f *pflag.FlagSet) {
+			f.StringSlice("auto-accept", nil, "accept machines that connect from this `NETWORK` without a person; may be repeated, replaces the former ones; none deletes them")
+		}}
+}
+
+func discovery(s *session) error {
+	var change spec.DiscoveryRequest
+	if len(s.args) > 1 {
+		if s.args[1] != "on" && s.args[1] != "off" {
+			return usagef("give on or off, not %q", s.args[1])
+		}
+		change.Enabled = new(s.args[1] == "on")
+	}
+	if networks := s.list("auto-accept"); slices.Equal(networks, []string{"none"}) {
+		change.AutoAccept = &[]string{}
+	} else if len(networks) > 0 {
+		change.AutoAccept = &networks
+	}
+	op := client.Op{Name: "discovery.show"}
+	if change != (spec.DiscoveryRequest{}) {
+		op = client.Op{Name: "discovery.update", Body: change}
+	}
+	if err := s.fill(&op, s.args[:1]); err != nil {
+		return err
+	}
+	var d spec.Discovery
+	if err := s.cl.Call(s.ctx, op, &d); err != nil {
+		return err
+	}
+	if s.form != formTable {
+		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT", "autoAccept", "DISCOVER", "discover", "TRUST", "trust"))
+	}
+	if !d.Enabled {
+		s.note("Discovery is off in environment %s.", oneLine(s.args[0]))
+		return nil
+	}
+	s.noteWarnings(d.Warnings)
+	s.note("# Discovery is on. Accepted without a person: %s.", cmp.Or(strings.Join(d.AutoAccept, ", "), "none"))
+	s.note("# The agent's settings are discover: %s and trust: %s", oneLine(d.Discover), d.Trust)
+	if d.Line == "" {
+		return nil
+	}
+	s.note("# Paste this line on each machine, then see muster host list --pending. It has no secret.")
+	_, err := fmt.Fprintln(s.w, d.Line)
+	return err
+}
+
+const pendingSelectorHelp = "A selector of pending machines has patterns of names, and the keys name, code, env, address and os."
+
+// pendingCommands returns the subcommands of host that decide about machines without a token.
+func pendingCommands() []command {
+	return []command{
+		{use: "accept [CODE...]", short: "Make pending machines hosts", run: acceptMachines, in: []string{"org", "env"},
+			long: "Compare the code in muster host list --pending with the one that the machine's agent logs: a machine can claim any name.\n" +
+				"-q lists the machines and asks. It leaves out those with a duplicate name.\n" + pendingSelectorHelp,
+			example: "  muster host accept 7K2M-9QXD-41BF\n  muster host accept 7K2M-9QXD-41BF --host db1\n  muster host accept -q 'web* address:10.1.0.0/16'",
+			flags: func(f *pflag.FlagSet) {
+				pendingFlags(f)
+				f.String("host", "", "the host that the machine becomes; an existing one is taken over with its secrets, unless its agent is connected")
+			}},
+		{use: "reject [CODE...]", short: "Keep pending machines out of the waiting list", run: rejectMachines, in: []string{"org", "env"},
+			long:    "A rejected machine keeps asking, but is neither listed nor accepted by a rule.\n" + pendingSelectorHelp,
+			example: "  muster host reject 7K2M-9QXD-41BF\n  muster host reject -q address:192.0.2.7\n  muster host reject --undo 7K2M-9QXD-41BF -E Prod",
+			flags: func(f *pflag.FlagSet) {
+				pendingFlags(f)
+				f.Bool("undo", false, "let rejected machines ask again")
+			}},
+	}
+}
+
+func pendingFlags(f *pflag.FlagSet) {
+	f.VarP(new(queryValue), "query", "q", "instead of codes: selector of pending machines")
+	f.BoolP("yes", "y", false, "with -q: do not ask")
+}
+
+func (s *session) pendingMachines(query string) ([]spec.PendingMachine, error) {
+	op, err := s.fleetOperation("discovery.machines.list", query)
+	if err != nil {
+		return nil, err
+	}
+	op.Query.Del("limit")
+	return client.List[spec.PendingMachine](s.ctx, s.cl, op)
+}
+
+func listPending(s *session) error {
+	if s.cmd.Flags().Changed("sort") || s.cmd.Flags().Changed("limit") {
+		return usagef("--pending takes neither --sort nor --limit")
+	}
+	all, err := s.pendingMachines(s.givenSelector())
+	if err != nil {
+		return err
+	}
+	cols := columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
+	if s.form != formTable {
+		cols = append(cols, columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
+	}
+	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
+}
+
+// chosenCodes returns the codes in the arguments, or those of -q after the user has confirmed them, by environment.
+func (s *session) chosenCodes(verb string) (map[string][]string, error) {
+	if selects := s.cmd.Flags().Changed("query"); selects == (len(s.args) > 0) {
+		return nil, usagef("give the codes that muster host list --pending shows, or -q, but not both")
+	} else if selects {
+		return s.selectedCodes(verb)
+	}
+	if env := s.text("environment"); env != "" {
+		return map[string][]string{env: s.args}, nil
+	}
+	all, err := s.pendingMachines("")
+	if err != nil {
+		return nil, err
+	}
+	codes := map[string][]string{}
+	for _, code := range s.args {
+		found := slices.DeleteFunc(slices.Clone(all), func(m spec.PendingMachine) bool { return !strings.EqualFold(m.Code, code) })
+		if len(found) == 0 {
+			return nil, model.Errorf(model.NotFound, "no machine with the code %q is pending where you may accept machines: see muster host list --pending", code)
+		} else if len(found) > 1 {
+			return nil, usagef("the machine %s is pending in several environments: give --environment", code)
+		}
+		codes[found[0].Environment] = append(codes[found[0].Environment], code)
+	}
+	return codes, nil
+}
+
+func (s *session) selectedCodes(verb string) (map[string][]string, error) {
+	query := s.selector(s.text("query"))
+	all, err := s.pendingMachines(query)
+	if err != nil {
+		return nil, err
+	}
+	codes, n := map[string][]string{}, 0
+	for _, m := range all {
+		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
+		if m.Duplicate != "" && verb == "accept" {
+			s.note("warning: left out, since %s: %s", m.Duplicate, line)
+			continue
+		}
+		s.note("  %s", line)
+		codes[m.Environment], n = append(codes[m.Environment], m.Code), n+1
+	}
+	if n == 0 {
+		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, query)
+	}
+	if s.on("dry-run") {
+		return codes, nil
+	}
+	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, n))
+}
+
+// decide sends the codes of each environment to a route, in parts, and prints each outcome.
+func (s *session) decide(route, done string, codes map[string][]string, body func(codes []string) any) error {
+	org := map[string]string{}
+	if err := s.named("org", org); err != nil {
+		return err
+	}
+	if s.on("dry-run") && (len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
+		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
+	}
+	var all []spec.Decision
+	for _, env := range slices.Sorted(maps.Keys(codes)) {
+		for part := range slices.Chunk(codes[env], spec.MaxCodes) {
+			var out spec.Decisions
+			if err := s.cl.Call(s.ctx, client.Op{Name: route, Params: map[string]string{"org": org["org"], "env": env}, Body: body(part)}, &out); err != nil {
+				return err
+			}
+			for _, m := range out.Machines {
+				if all = append(all, m); m.Host != "" {
+					m.Code += " as host " + m.Host
+				}
+				s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org["org"], done, m.Code, env)))
+			}
+		}
+	}
+	if s.form == formTable {
+		s.note("%d machine(s) will learn it within a minute", len(all))
+		return nil
+	}
+	return s.printList(documentsOf(all), columns("CODE", "code", "HOST", "host"))
+}
+
+func acceptMachines(s *session) error {
+	host := s.text("host")
+	if host != "" && len(s.args) != 1 {
+		return usagef("--host is for one machine: give its code")
+	}
+	codes, err := s.chosenCodes("accept")
+	if err != nil {
+		return err
+	}
+	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any { return spec.AcceptRequest{Codes: codes, Host: host} })
+}
+
+func rejectMachines(s *session) error {
+	if !s.on("undo") {
+		codes, err := s.chosenCodes("reject")
+		if err != nil {
+			return err
+		}
+		return s.decide("discovery.reject", "rejected", codes, func(codes []string) any { return spec.RejectRequest{Codes: codes} })
+	}
+	if len(s.args) == 0 || s.cmd.Flags().Changed("query") {
+		return usagef("--undo takes codes: muster environment discovery NAME -o yaml lists the rejected ones")
+	}
+	params := map[string]string{"org": s.organization()}
+	if err := s.named("env", params); err != nil {
+		return err
+	}
+	return s.decide("discovery.reject", "undid the rejection of", map[string][]string{params["env"]: s.args},
+		func(codes []string) any { return spec.RejectRequest{Codes: codes, Undo: true} })
+}

@@ -1,0 +1,99 @@
+package serve
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/deploy"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// pendingQuestion asks the leader for the machines that wait to join an environment.
+type pendingQuestion struct {
+	OrgID string   `json:"orgId"`
+	EnvID string   `json:"envId"`
+	Codes []string `json:"codes"` // nil: all
+	After string   `json:"after"` // the last code of the previous page
+}
+
+// pendingPage answers a pendingQuestion.
+type pendingPage[T any] struct {
+	Machines []T  `json:"machines"`
+	More     bool `json:"more"`
+}
+
+// pendingPageBytes is the size at which a page ends. A message between nodes has at most 1 MiB.
+const pendingPageBytes = 512 << 10
+
+// page returns the encoded page of machines that the question asks for.
+func (q pendingQuestion) page(all []orchestrate.Candidate) ([]byte, error) {
+	all = slices.DeleteFunc(all, func(c orchestrate.Candidate) bool { return c.Code <= q.After })
+	slices.SortFunc(all, func(a, b orchestrate.Candidate) int { return strings.Compare(a.Code, b.Code) })
+	var page pendingPage[json.RawMessage]
+	size := 0
+	for _, c := range all {
+		if page.More = size >= pendingPageBytes; page.More {
+			break
+		}
+		data, err := json.Marshal(c)
+		if err != nil {
+			return nil, err
+		}
+		page.Machines, size = append(page.Machines, data), size+len(data)
+	}
+	return json.Marshal(page)
+}
+
+// discoveryAPI implements api.Discovery.
+type discoveryAPI struct {
+	n        *cluster.Node
+	tokens   enrolTokens
+	installs installs
+}
+
+// Pending implements api.Discovery.
+func (a discoveryAPI) Pending(ctx context.Context, orgID, envID string, codes []string) (all []orchestrate.Candidate, err error) {
+	for q := (pendingQuestion{OrgID: orgID, EnvID: envID, Codes: codes}); ; q.After = all[len(all)-1].Code {
+		question, _ := json.Marshal(agentQuestion{Pending: &q}) // strings cannot fail
+		answer, err := a.n.QueryLeader(ctx, question)
+		if err != nil {
+			return nil, err
+		}
+		var page pendingPage[orchestrate.Candidate]
+		if err := json.Unmarshal(answer, &page); err != nil {
+			return nil, fmt.Errorf("read the leader's response: %w", err)
+		}
+		if all = append(all, page.Machines...); !page.More {
+			return all, nil
+		}
+	}
+}
+
+// Token implements api.Discovery.
+func (discoveryAPI) Token(name string) (string, ed25519.PublicKey) {
+	t := wire.DiscoveryToken(name)
+	return t.ID, t.PrivateKey().Public().(ed25519.PublicKey)
+}
+
+// Install implements api.Discovery.
+func (a discoveryAPI) Install(req *http.Request, r state.Reader, d *model.DiscoveryRow) (trust, line string, warnings []string) {
+	keys, ok := state.Get[model.OrgKey](r, d.OrgID)
+	if !ok {
+		return "", "", []string{"there is no line to paste, since the organization has no key"}
+	}
+	trust = wire.EnrolToken{CA: a.tokens.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation}.Trust()
+	line, warnings = a.installs.lineFor(req, deploy.Enrolment{Discover: d.Name, Trust: trust})
+	return trust, line, warnings
+}
+
+// SeesAddresses implements api.Discovery.
+func (a discoveryAPI) SeesAddresses() bool { return a.tokens.hubs }

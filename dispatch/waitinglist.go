@@ -1,0 +1,128 @@
+package dispatch
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+// Limits of the waiting list.
+const (
+	maxPending           = 20_000 // an organization may use as many as are left
+	maxPendingPerEnv     = 1000
+	maxPendingPerAddress = 50              // in an environment
+	pendingSilence       = 5 * time.Minute // after which a machine is dropped
+	pendingSweep         = time.Second     // least time between the sweeps that new requests cause
+)
+
+// waitingList has the machines that ask to join. It is safe for concurrent use.
+type waitingList struct {
+	mu     sync.Mutex
+	byOrg  map[string]map[string]map[string]orchestrate.Candidate // by organization, environment and code
+	places *limits.Shares                                         // by organization
+	swept  time.Time
+}
+
+func newWaitingList() *waitingList {
+	return &waitingList{byOrg: map[string]map[string]map[string]orchestrate.Candidate{}, places: limits.NewShares(maxPending)}
+}
+
+// network returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can use.
+func network(a netip.Addr) netip.Prefix {
+	p, _ := a.Prefix(min(a.BitLen(), 64)) // zero for no address
+	return p
+}
+
+// put adds a machine or renews its entry, and sets its Shared. It returns why there is no place for it, or "".
+func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate) (full string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c.Seen.Sub(w.swept) >= pendingSweep {
+		w.swept = c.Seen
+		for id := range w.byOrg {
+			w.drop(id, func(other orchestrate.Candidate) bool { return c.Seen.Sub(other.Seen) > pendingSilence })
+		}
+		w.drop(orgID, func(other orchestrate.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
+	}
+	all, neighbours, own := w.byOrg[orgID][c.EnvID], 0, network(c.Address)
+	for code, other := range all {
+		if code == c.Code {
+			continue
+		}
+		c.Shared = c.Shared || other.Name == c.Name && other.Pending(r)
+		if own.Contains(other.Address) {
+			neighbours++
+		}
+	}
+	old, known := all[c.Code]
+	switch {
+	case known && old.AgentID != c.AgentID:
+		c.Shared = true // so that no rule accepts it
+		return "another machine has the same code"
+	case neighbours >= maxPendingPerAddress:
+		return "too many machines with this address are pending"
+	case known:
+		c.Since = old.Since
+	case len(all) >= maxPendingPerEnv || !w.places.Take(1, orgID):
+		return "the waiting list is full"
+	}
+	if w.byOrg[orgID] == nil {
+		w.byOrg[orgID] = map[string]map[string]orchestrate.Candidate{}
+	}
+	if all == nil {
+		w.byOrg[orgID][c.EnvID] = map[string]orchestrate.Candidate{}
+	}
+	w.byOrg[orgID][c.EnvID][c.Code] = *c
+	return ""
+}
+
+// drop deletes the machines of an organization for which gone returns true. The caller holds mu.
+func (w *waitingList) drop(orgID string, gone func(orchestrate.Candidate) bool) {
+	for envID, all := range w.byOrg[orgID] {
+		before := len(all)
+		maps.DeleteFunc(all, func(_ string, c orchestrate.Candidate) bool { return gone(c) })
+		if len(all) < before {
+			w.places.Add(len(all)-before, orgID)
+		}
+		if len(all) == 0 {
+			delete(w.byOrg[orgID], envID)
+		}
+	}
+	if len(w.byOrg[orgID]) == 0 {
+		delete(w.byOrg, orgID)
+	}
+}
+
+// list implements Dispatcher.Pending.
+func (w *waitingList) list(r state.Reader, now time.Time, orgID, envID string, codes []string) (out []orchestrate.Candidate) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.drop(orgID, func(c orchestrate.Candidate) bool {
+		return c.EnvID == envID && (now.Sub(c.Seen) > pendingSilence || !c.Pending(r))
+	})
+	all, names := w.byOrg[orgID][envID], map[string]int{}
+	for _, c := range all {
+		names[c.Name]++
+	}
+	for _, c := range all {
+		if c.Shared = names[c.Name] > 1; codes == nil {
+			c.Inventory = nil
+		}
+		if codes == nil || slices.Contains(codes, c.Code) {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// Pending returns the machines with these codes that wait to join an environment, in no order. If codes is nil it returns all,
+// without their inventories.
+func (d *Dispatcher) Pending(orgID, envID string, codes []string) []orchestrate.Candidate {
+	return d.waiting.list(d.cfg.Store.Local(), time.Now(), orgID, envID, codes)
+}

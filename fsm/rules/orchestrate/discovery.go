@@ -1,0 +1,267 @@
+package orchestrate
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of a discovery.
+const (
+	maxAutoAccept     = 100     // networks
+	maxRejected       = 2000    // codes; beyond it the oldest is forgotten
+	maxCandidateBytes = 4 << 10 // of the facts and the inventory of a machine
+	// closedLogins is how long machines can log in after discovery was turned off, so that accepted ones still get their Welcome.
+	closedLogins = 24 * time.Hour
+)
+
+// Candidate is a machine that asks to join an environment. Only its keys and its address were verified.
+type Candidate struct {
+	Code    string     `json:"code"` // derived from PublicKey
+	EnvID   string     `json:"envId"`
+	Name    string     `json:"name"`
+	Address netip.Addr `json:"address,omitzero"` // zero if the broker does not report it
+	Since   time.Time  `json:"since"`
+	Seen    time.Time  `json:"seen"`
+	Shared  bool       `json:"shared,omitempty"` // another candidate of the environment has the same name
+
+	Facts      map[string]string   `json:"facts,omitempty"`
+	Inventory  json.RawMessage     `json:"inventory,omitempty"`
+	AgentID    string              `json:"agentId"`
+	PublicKey  ed25519.PublicKey   `json:"publicKey,omitempty"`
+	SealingKey []byte              `json:"sealingKey,omitempty"`
+	Trusted    model.OrgPublicKeys `json:"trusted,omitzero"`
+}
+
+// Trim drops invalid facts, and the facts and the inventory that exceed the limit. It returns Invalid if the name is invalid.
+func (c *Candidate) Trim() error {
+	if err := checkRequestedName(c.Name); err != nil {
+		return err
+	}
+	left, facts := maxCandidateBytes, map[string]string{}
+	for _, p := range properties(c.Facts) {
+		if size := len(p.Key) + len(p.Value); size <= left {
+			facts[p.Key], left = p.Value, left-size
+		}
+	}
+	if c.Facts = facts; len(c.Inventory) > left {
+		c.Inventory = nil // the agent is asked for it when it is connected
+	}
+	return nil
+}
+
+// Duplicate returns who else has the name of a candidate, or "".
+func (c *Candidate) Duplicate(r state.Reader) string {
+	if _, ok := state.Find[model.HostRow](r, model.ObjectNamed(c.EnvID, c.Name)); ok {
+		return "a host has this name"
+	}
+	if c.Shared {
+		return "another pending machine has this name"
+	}
+	return ""
+}
+
+// Pending reports whether nobody has accepted or rejected a candidate.
+func (c *Candidate) Pending(r state.Reader) bool {
+	d, ok := state.Get[model.DiscoveryRow](r, c.EnvID)
+	_, enrolled := state.Get[model.Agent](r, c.AgentID)
+	return ok && d.On() && !enrolled && !slices.Contains(d.Rejected, c.Code)
+}
+
+// MatchesRule reports whether a rule accepts a candidate. Rules use only the address, since a machine can claim all else.
+func (c *Candidate) MatchesRule(r state.Reader) bool {
+	d, ok := state.Get[model.DiscoveryRow](r, c.EnvID)
+	return ok && c.Pending(r) && c.Duplicate(r) == "" && slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool { return p.Contains(c.Address) })
+}
+
+// DiscoveryOfToken returns the discovery for which machines may log in with a token.
+func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow, ok bool) {
+	for _, d := range state.List[model.DiscoveryRow](r, model.DiscoveriesWithToken(tokenID)) {
+		if _, err := lookup.EnvironmentByID(r, d.OrgID, d.EnvID); err != nil || !lookup.OrgKept(r, d.OrgID) {
+			continue
+		}
+		if d.On() {
+			return d, true
+		}
+		if r.Now().Sub(d.Closed) < closedLogins && (found == nil || d.Closed.After(found.Closed)) {
+			found = d
+		}
+	}
+	return found, found != nil
+}
+
+// StartDiscovery lets machines ask to join an environment under a name, with the token that is derived from it. If discovery is on, it
+// keeps its name. Error: Conflict (a renamed environment still uses the name).
+func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID string, key ed25519.PublicKey) error {
+	d, ok := state.Edit[model.DiscoveryRow](tx, env.ID)
+	if !ok {
+		d = &model.DiscoveryRow{EnvID: env.ID, OrgID: env.OrgID}
+	} else if d.On() {
+		return nil
+	}
+	if other, ok := DiscoveryOfToken(tx, tokenID); ok && other.On() {
+		return model.Errorf(model.Conflict, "machines that ask for %q reach an environment that had this name before: turn discovery off there, or choose another name", name)
+	}
+	d.Name, d.TokenID, d.PublicKey, d.Closed = name, tokenID, key, time.Time{}
+	return state.Put(tx, d)
+}
+
+// StopDiscovery turns the discovery of an environment off, and deletes its rules. Rejected machines stay rejected.
+func StopDiscovery(tx *state.Tx, envID string) error {
+	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	if !ok || !d.On() {
+		return nil
+	}
+	d.Closed, d.AutoAccept = tx.Now(), nil
+	return state.Put(tx, d)
+}
+
+// SetAutoAccept replaces the networks whose machines are accepted without a person. Errors: Invalid, Conflict (discovery is off).
+func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
+	if len(networks) > maxAutoAccept {
+		return model.Errorf(model.Invalid, "autoAccept: give at most %d networks", maxAutoAccept)
+	}
+	var all []netip.Prefix
+	for _, text := range networks {
+		p, err := netip.ParsePrefix(text)
+		if err != nil || p != p.Masked() || p.Addr().Is4In6() {
+			return model.Errorf(model.Invalid, "autoAccept: %.60q is not a network: give one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
+		}
+		if !slices.Contains(all, p) {
+			all = append(all, p)
+		}
+	}
+	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	switch {
+	case !ok && len(all) == 0, ok && slices.Equal(d.AutoAccept, all):
+		return nil
+	case !ok || !d.On():
+		return errDiscoveryOff()
+	}
+	d.AutoAccept = all
+	return state.Put(tx, d)
+}
+
+func errDiscoveryOff() error {
+	return model.Errorf(model.Conflict, "discovery is off in this environment: turn it on with muster environment discovery")
+}
+
+// RejectMachines keeps the machines with these codes out of an environment's waiting list. Error: Conflict (discovery is off).
+func RejectMachines(tx *state.Tx, envID string, codes []string) error {
+	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	if !ok || !d.On() {
+		return errDiscoveryOff()
+	}
+	for _, code := range codes {
+		if !slices.Contains(d.Rejected, code) {
+			d.Rejected = append(d.Rejected, code)
+		}
+	}
+	d.Rejected = d.Rejected[max(0, len(d.Rejected)-maxRejected):]
+	return state.Put(tx, d)
+}
+
+// UndoRejections lets rejected machines ask again. Error: NotFound.
+func UndoRejections(tx *state.Tx, envID string, codes []string) error {
+	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
+	for _, code := range codes {
+		if !ok || !slices.Contains(d.Rejected, code) {
+			return model.Errorf(model.NotFound, "no machine with the code %s is rejected in this environment", code)
+		}
+	}
+	if len(codes) == 0 {
+		return nil
+	}
+	d.Rejected = slices.DeleteFunc(d.Rejected, func(code string) bool { return slices.Contains(codes, code) })
+	return state.Put(tx, d)
+}
+
+// AcceptMachine enrols a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of that name, which may
+// exist, and may have a machine that is offline. The agent counts as offline until it has asked again and connected.
+//
+// Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the name).
+func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
+	a, err := enrolCandidate(tx, c, host, AskedBy(tx))
+	if err != nil {
+		return nil, err
+	}
+	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
+}
+
+// AcceptByRule enrols a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no rule accepts it), and
+// those of AcceptMachine and CheckQuota.
+func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
+	if !c.MatchesRule(tx) {
+		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
+	}
+	a, err := enrolCandidate(tx, c, "", " by a rule")
+	if err != nil {
+		return nil, err
+	}
+	return a, CheckQuota(tx)
+}
+
+func enrolCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {
+	if !c.Pending(tx) {
+		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", c.Code)
+	}
+	d, _ := state.Get[model.DiscoveryRow](tx, c.EnvID)
+	e := Enrolment{
+		TokenID: d.TokenID, AgentID: c.AgentID, PublicKey: c.PublicKey, SealingKey: c.SealingKey, Trusted: c.Trusted, Name: c.Name, Facts: c.Facts,
+		Report: ReportFacts(c.Inventory),
+	}
+	if host != "" {
+		e.Name = host
+	}
+	token := &model.EnrolToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID} // it is not stored
+	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
+		if host == "" {
+			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+
+				"if it is the machine of that host, accept it with --host %[2]s; otherwise give --host another name", c.Code, c.Name)
+		}
+		if err := releaseHost(tx, h, token); err != nil {
+			return nil, err
+		}
+	}
+	a, err := enrolWith(tx, token, e)
+	if err != nil {
+		return nil, err
+	}
+	text := "the machine " + c.Code
+	if c.Address.IsValid() {
+		text += " at " + c.Address.String()
+	}
+	return a, notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, text+" was accepted"+by)
+}
+
+// releaseHost binds a token to an existing host, and revokes the keys of the host's agent.
+func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrolToken) error {
+	token.HostID = h.ID
+	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {
+		return nil
+	}
+	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok {
+		if p, ok := state.Get[model.Presence](tx, a.ID); ok && p.Up {
+			return model.Errorf(model.Conflict, "the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
+		}
+	}
+	return reenrol(tx, h.OrgID, h.ID, token)
+}
+
+// ReportFacts returns an Enrolment.Report that stores facts. Invalid ones are left out: the agent is asked for them again.
+func ReportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
+	return func(tx *state.Tx, h *model.HostRow) error {
+		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {
+			return err
+		}
+		return nil
+	}
+}

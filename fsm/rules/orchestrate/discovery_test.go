@@ -1,0 +1,56 @@
+package orchestrate_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	w.Content(w.App(rulestest.WebApp), "conf", "${port}")
+	host := w.Enrol("old", "web1")
+	w.Do(w.Install(host, "web"))
+	w.Do(func(tx *state.Tx) error {
+		env, _ := state.Get[model.EnvironmentRow](tx, w.Env)
+		return orchestrate.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
+	})
+	accept := func(tx *state.Tx) error {
+		_, err := orchestrate.AcceptMachine(tx, orchestrate.Candidate{Code: "C", EnvID: w.Env, Name: "web1", AgentID: "new", PublicKey: rulestest.KeyOf("new")}, "web1")
+		return err
+	}
+	w.Refused(model.Conflict, "is connected", accept)
+	w.Refused(model.NotFound, "unknown enrolment token", enrolAs("public", "web2")) // the public key alone enrols nothing
+	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "old"}) })
+	w.Do(accept)
+	view := w.DB.Local()
+	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(host)); !ok || a.ID != "new" {
+		t.Errorf("the agent of the host is %+v", a)
+	}
+	if _, err := orchestrate.AgentKey(view, "old"); err == nil {
+		t.Error("the former agent can log in")
+	}
+	if open := state.Keys[model.Change](view, model.OpenChangesOf(host)); len(open) != 1 {
+		t.Errorf("the host has %d open changes, want its installation", len(open))
+	}
+}
+
+func TestCandidateKeepsOnlySmallAndValidFacts(t *testing.T) {
+	t.Parallel()
+	c := orchestrate.Candidate{Name: "web1", Facts: map[string]string{"os": "debian", "a": "two\nlines"}, Inventory: make([]byte, 4<<10)}
+	for i := range 100 {
+		c.Facts[fmt.Sprint("z", i)] = strings.Repeat("x", 1000)
+	}
+	if err := c.Trim(); err != nil || c.Facts["os"] != "debian" || len(c.Facts) != 5 || c.Inventory != nil {
+		t.Errorf("%d facts and %d bytes of inventory are left: %v", len(c.Facts), len(c.Inventory), err)
+	}
+	if c.Name = "a\x1b[2J"; model.CodeOf(c.Trim()) != model.Invalid {
+		t.Error("a name with control characters is valid")
+	}
+}
