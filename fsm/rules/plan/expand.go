@@ -121,7 +121,7 @@ func addUses(to, more freemarker.Uses) freemarker.Uses {
 	return to
 }
 
-// template returns a template of a field or default. Only an address that Expand has made is parsed anew.
+// template returns a template of a field or default. Only an address that Expand has made is parsed again.
 func (c *compiled) template(text string) (*freemarker.Template, error) {
 	if p, ok := c.templates[text]; ok {
 		return p.template, p.err
