@@ -1,8 +1,9 @@
 # nginx on any number of hosts, HAProxy before them, and an administrator on all.
 #
-#   muster enrol-token create -O acme -E Prod --label role=web    # paste its line on the web servers
-#   muster enrol-token create -O acme -E Prod --label role=lb     # and this one on the balancer
 #   muster apply -f examples/shop --wait
+#   muster enrol-token create -O acme -E Prod --label role=lb                 # paste its line on the balancer,
+#   muster enrol-token create -O acme -E Prod --label role=web --host web1    # this one on web1,
+#   muster enrol-token create -O acme -E Prod --label role=web                # and this one on the other web servers
 site: shop
 organization: acme
 library: [base, nginx, haproxy]
@@ -31,6 +32,6 @@ roles:
     settings:
       backends: !hosts "role:web env:Prod"
 
-# Only hosts that need something of their own. If you apply this first, enrol the machine with a token for --host web1.
+# Only hosts that need something of their own. A machine needs a token with --host to become such a host.
 hosts:
   Prod/web1: {settings: {workers: 8}}
