@@ -59,9 +59,12 @@ func (f File) MarshalJSON() ([]byte, error) { return marshalPreserved(&f, nil) }
 type Package struct {
 	Name    string            `json:"name"`              // name of the package; required
 	Names   map[string]string `json:"names,omitempty"`   // other names by package manager: `apt`, `dnf` (also for yum), `zypper`, `pacman`, `apk`
-	Ensure  string            `json:"ensure,omitempty"`  // `present` or `absent`; default present
+	Ensure  string            `json:"ensure,omitempty"`  // `present`, `absent` or, in format 2, `latest`: the newest version in the index of the machine; default present
 	Version string            `json:"version,omitempty"` // as the package manager writes it; another version is upgraded or downgraded; default any
 	Hold    *bool             `json:"hold,omitempty"`    // true: upgrades of the machine skip the package; false: they do not; default left as it is
+
+	Recommends *bool  `json:"recommends,omitempty"` // format 2: whether apt, dnf or zypper also installs the packages that it recommends; default as the machine is set up
+	Repository string `json:"repository,omitempty"` // format 2: the release that apt prefers, the repositories that dnf also enables, or the one that zypper installs from
 	Handling
 	Declaration
 
@@ -72,6 +75,8 @@ type Package struct {
 type Service struct {
 	Name    string `json:"name"`    // name of the systemd unit, with or without .service, or of the script in /etc/init.d; required
 	Enabled *bool  `json:"enabled"` // true: runs now and at boot; false: neither; default left as it is
+
+	Running *bool `json:"running,omitempty"` // format 2: whether it runs now, so that enabled is only about the boot; default as enabled
 	Handling
 	Declaration
 

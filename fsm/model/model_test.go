@@ -197,7 +197,7 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","packages":[{"name":"a","names":{"dnf":"b,apt=c"}}]}`, "cannot be used on a machine"},
 		{`{"name":"x","packages":[{"name":"a","version":"1.*"}]}`, "cannot be the version"},
 		{`{"name":"x","packages":[{"name":"a","ensure":"absent","hold":true}]}`, "no version and no hold"},
-		{`{"name":"x","packages":[{"name":"a","ensure":"latest"}]}`, "use present or absent"},
+		{`{"name":"x","packages":[{"name":"a","ensure":"newest"}]}`, "use present or absent"},
 		{`{"name":"x","repositories":[{"name":"a","location":"http://example.com","managers":["brew"]}]}`, "not a package manager"},
 		{`{"name":"x","packages":[{"name":"--force"}]}`, "cannot be used on a machine"},
 		{`{"name":"x","packages":[{"name":"a"},{"name":"a"}]}`, "twice"},

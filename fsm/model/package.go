@@ -10,6 +10,9 @@ import (
 // Absent reports whether the package must not be installed.
 func (p *Package) Absent() bool { return p.Ensure == "absent" }
 
+// Latest reports whether the package must have the newest version.
+func (p *Package) Latest() bool { return p.Ensure == "latest" }
+
 // Ref implements Resource. The key has all names, since only the agent knows which one applies.
 func (p *Package) Ref() ResourceRef {
 	return ResourceRef{TypePackages, pkgname.ID(p.Name, p.Names), p.Name}
@@ -20,6 +23,15 @@ func (p *Package) Apply() (string, map[string]any) {
 	title, want := "Install package "+p.Name, present(nil)
 	if p.Absent() {
 		title, want["ensure"] = "Remove package "+p.Name, p.Ensure
+	}
+	if p.Latest() {
+		title, want["ensure"] = "Install or upgrade package "+p.Name, p.Ensure
+	}
+	if p.Recommends != nil && !p.Absent() { // a template may decide on ensure
+		want["recommends"] = *p.Recommends
+	}
+	if p.Repository != "" && !p.Absent() {
+		want["repository"] = p.Repository
 	}
 	if p.Version != "" {
 		want["version"] = p.Version
@@ -42,11 +54,16 @@ func (p *Package) validate(c *checker) {
 	if err := pkgname.CheckVersion(p.Version); p.Version != "" && err != nil {
 		c.fail("package %q: %v", p.Name, err)
 	}
+	if err := pkgname.CheckRepository(p.Repository); p.Repository != "" && err != nil {
+		c.fail("package %q: %v", p.Name, err)
+	}
 	switch {
+	case p.Latest() && p.Version != "":
+		c.fail("package %q: ensure is latest, but a version is stated: remove one of them", p.Name)
 	case p.Absent() && (p.Version != "" || p.Hold != nil && *p.Hold):
 		c.fail("package %q: an absent package has no version and no hold: remove them", p.Name)
-	case !p.Absent() && p.Ensure != "" && p.Ensure != "present":
-		c.fail("package %q: ensure is %q: use present or absent", p.Name, p.Ensure)
+	case !p.Absent() && !p.Latest() && p.Ensure != "" && p.Ensure != "present":
+		c.fail("package %q: ensure is %q: use present or absent, or in format 2 latest", p.Name, p.Ensure)
 	}
 }
 

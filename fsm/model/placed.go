@@ -98,6 +98,10 @@ func stateField(v preserver) string {
 		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent), stated("validate", len(v.Validator) > 0), stated("place", v.Place != ""))
 	case *Directory:
 		return cmp.Or(stated("ensure", v.Ensure != ""), stated("place", v.Place != ""))
+	case *Package:
+		return cmp.Or(stated("ensure", v.Latest()), stated("recommends", v.Recommends != nil), stated("repository", v.Repository != ""))
+	case *Service:
+		return stated("running", v.Running != nil)
 	case *UserResource:
 		return stated("ensure", v.Ensure != "")
 	case *GroupResource:

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"path"
 	"strconv"
 )
@@ -123,13 +124,35 @@ func (f *File) Apply() (string, map[string]any) {
 
 func (s *Service) Ref() ResourceRef { return ResourceRef{TypeServices, s.Name, s.Name} }
 
-// Apply implements Resource: the service runs now and at boot, or neither. If Enabled is not stated, it stays as it is.
+// Runs returns whether the service should run now, or nil if that is left as it is.
+func (s *Service) Runs() *bool { return cmp.Or(s.Running, s.Enabled) }
+
+// Switched reports whether the service should run now and at boot (on), or neither.
+func (s *Service) Switched(on bool) bool {
+	return s.Enabled != nil && *s.Enabled == on && *s.Runs() == on
+}
+
+// Apply implements Resource. What is not stated stays as it is.
 func (s *Service) Apply() (string, map[string]any) {
-	switch {
-	case s.Enabled == nil:
+	runs := s.Runs()
+	if runs == nil {
 		return "Keep service " + s.Name + " as it is", map[string]any{}
-	case !*s.Enabled:
-		return "Stop and disable service " + s.Name, map[string]any{"enabled": false, "running": false}
 	}
-	return "Enable and start service " + s.Name, map[string]any{"enabled": true, "running": true}
+	verb, want := "Stop", map[string]any{"running": *runs}
+	if s.Enabled != nil {
+		want["enabled"] = *s.Enabled
+	}
+	switch {
+	case s.Switched(true):
+		verb = "Enable and start"
+	case s.Switched(false):
+		verb = "Stop and disable"
+	case s.Enabled != nil && *runs:
+		verb = "Disable but start"
+	case s.Enabled != nil:
+		verb = "Enable but stop"
+	case *runs:
+		verb = "Start"
+	}
+	return verb + " service " + s.Name, want
 }

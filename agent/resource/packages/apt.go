@@ -18,12 +18,15 @@ const (
 	retryPause = 300 * time.Millisecond
 	// exactNames keeps apt from reading an unknown name as a regular expression.
 	exactNames = "-oAPT::Cmd::Pattern-Only=true"
+	// unknownRelease is in the error for a target release that the index lacks.
+	unknownRelease = "is invalid for APT::Default-Release"
 )
 
 // aptGet is the provider for Debian.
 type aptGet struct {
 	sys      System
 	lockWait time.Duration
+	options  []string // for installing; see withOptions
 }
 
 // query returns the output of apt-cache or apt-mark. It retries while dpkg is replacing the files that they read ("out of sync").
@@ -46,8 +49,8 @@ func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 
 // candidate returns the version that apt would install, or "".
 func (p aptGet) candidate(ctx context.Context, name string) (string, error) {
-	text, err := p.query(ctx, "apt-cache", "policy", exactNames, "--", name)
-	return parseCandidate(text, name), err
+	text, err := p.query(ctx, slices.Concat([]string{"apt-cache", "policy", exactNames}, p.options, []string{"--", name})...)
+	return parseCandidate(text, name), outdatedIf(err, unknownRelease)
 }
 
 // parseCandidate ignores a response about another package: apt falls back to foreign architectures.
@@ -122,7 +125,7 @@ func (p aptGet) hold(ctx context.Context, s status, on bool) error {
 	return err
 }
 
-func (aptGet) arguments(t transaction) []string {
+func (p aptGet) arguments(t transaction) []string {
 	var options []string
 	switch {
 	case t.orphans:
@@ -139,7 +142,7 @@ func (aptGet) arguments(t transaction) []string {
 	if t.version != "" {
 		options = append(options, "--allow-downgrades")
 	}
-	return append(options, "install", "--", t.target("="))
+	return slices.Concat(options, p.options, []string{"install", "--", t.target("=")})
 }
 
 // commit also completes a dpkg run that was interrupted.
@@ -193,7 +196,7 @@ func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if removed := parseSection(r.Stdout, "will be REMOVED:"); removed != "" {
 		return nil, fmt.Errorf("this would remove %s, and apt refuses: %s", removed, apt.ErrorText(r))
 	}
-	return nil, fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r))
+	return nil, outdatedIf(fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r)), unknownRelease)
 }
 
 // parseRemoved returns the packages that a simulation removes and does not install again.

@@ -33,6 +33,7 @@ func TestApt(t *testing.T) {
 			r.Add(t, guest.Deb{Name: "demo", Version: v, Files: map[string]string{"/etc/demo.conf": "shipped " + v + "\n", "/usr/bin/demo": "#!/bin/sh\n"}})
 		}
 		r.Add(t, guest.Deb{Name: "demo++", Version: "1:3~rc1-1"})
+		r.Add(t, deb("fan", "Recommends: idol"), deb("idol"))
 		r.Add(t, guest.Deb{Name: "needy", Version: "1", Depends: "not-to-be-had"})
 		r.Add(t, guest.Deb{Name: "sulky", Version: "1", Scripts: map[string]string{"postinst": "#!/bin/sh\ntest -e /root/may-install || { echo sulking >&2; exit 1; }\n"}})
 		g := guest.Boot(t, guest.Options{})
@@ -59,6 +60,7 @@ func TestApt(t *testing.T) {
 		BadIDs:  map[string]string{"demo-": "name of a package", "-o": "name of a package"},
 	})
 	t.Run("latest and configuration files", func(t *testing.T) { latest(t, c) })
+	t.Run("recommends", func(t *testing.T) { recommends(machine{t, c, t.Context()}) })
 	t.Run("purged", func(t *testing.T) { purged(t, c) })
 	t.Run("failures", func(t *testing.T) { failures(t, c, snapshot) })
 	t.Run("a dpkg that was cut off", func(t *testing.T) { cutOff(t, c) })
@@ -140,6 +142,14 @@ func latest(t *testing.T, c *packages.Collection) {
 	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "demo demo++ ") {
 		t.Errorf("List = %v, %v", names, err)
 	}
+}
+
+func recommends(m machine) {
+	m.apply("fan", `{"recommends":false}`)
+	m.hasState("not-installed", "idol")
+	m.apply("fan", absent)
+	m.apply("fan", `{"recommends":true}`)
+	m.hasState("installed", "idol")
 }
 
 func purged(t *testing.T, c *packages.Collection) {

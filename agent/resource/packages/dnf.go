@@ -16,6 +16,7 @@ type dnf struct {
 	sys     System
 	rpm     *rpmDatabase
 	program string
+	options []string // for installing; see withOptions
 }
 
 // holds returns the excluded packages. Locking versions would need a plugin that most machines lack.
@@ -44,7 +45,7 @@ func (p dnf) hold(_ context.Context, s status, on bool) error {
 
 // command returns a command line. With obsoletes, dnf would install the successor of the named package.
 func (p dnf) command(args ...string) []string {
-	return append([]string{p.program, "--setopt=*.skip_if_unavailable=1", "--setopt=obsoletes=0"}, args...)
+	return slices.Concat([]string{p.program, "--setopt=*.skip_if_unavailable=1", "--setopt=obsoletes=0"}, p.options, args)
 }
 
 const dnfIgnoreHolds = "--setopt=disable_excludes=main"
@@ -57,7 +58,7 @@ func (p dnf) search(ctx context.Context, args ...string) (string, error) {
 	if r.ExitCode == 1 && dnfFoundNothing.MatchString(r.Stderr+r.Stdout) {
 		return "", nil
 	}
-	return r.Stdout, err
+	return r.Stdout, outdatedIf(err, "Unknown repo")
 }
 
 func (p dnf) versions(ctx context.Context, name string) ([]string, error) {

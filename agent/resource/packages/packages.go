@@ -67,6 +67,10 @@ type Want struct {
 	Version string `json:"version"`
 	// Hold says whether upgrades of the machine skip the package. If it is not stated, a package on hold is not changed.
 	Hold *bool `json:"hold"`
+	// Recommends says whether an installation brings the recommended packages. It is not compared.
+	Recommends *bool `json:"recommends"`
+	// Repository is apt's target release, the repositories that dnf also enables, or the one that zypper installs from. It is not compared.
+	Repository string `json:"repository"`
 
 	uninstalls bool // the package goes with its application
 }
@@ -100,6 +104,9 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, err error) {
 	if m, err = c.manager(); err == nil {
 		w, err = parse(id, m.name, raw)
+	}
+	if err == nil && (w.Recommends != nil || w.Repository != "") {
+		m.provider, err = m.withOptions(w)
 	}
 	if err != nil {
 		return m, w, fmt.Errorf("package %s: %w", id, err)

@@ -58,6 +58,9 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 		`{"version":"1.*"}`:                 "version of a package",
 		`{"version":"-1"}`:                  "version of a package",
 		`{"version":"1","ensure":"latest"}`: `goes with "present" only`,
+		`{"repository":"-oX=y"}`:            "repository of a package",
+		`{"repository":"/.*/"}`:             "repository of a package",
+		`{"repository":"a,b"}`:              "repository of a package for apt",
 		`{"ensure":"held"}`:                 "ensure",
 		`{"installed":true}`:                `unknown attribute "installed"`,
 	} {

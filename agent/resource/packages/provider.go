@@ -98,11 +98,11 @@ func (c *Collection) manager() (manager, error) {
 	m := manager{name: found.Name, sys: c.sys, lockWait: c.options.LockWait}
 	switch found.Name {
 	case pkgname.Apt:
-		m.provider = aptGet{c.sys, m.lockWait}
+		m.provider = aptGet{sys: c.sys, lockWait: m.lockWait}
 	case pkgname.Dnf:
-		m.provider = dnf{c.sys, c.rpm, found.Program}
+		m.provider = dnf{sys: c.sys, rpm: c.rpm, program: found.Program}
 	case pkgname.Zypper:
-		m.provider = zypper{c.sys, c.rpm}
+		m.provider = zypper{sys: c.sys, rpm: c.rpm}
 	case pkgname.Pacman:
 		m.provider = pacman{c.sys}
 	case pkgname.Apk:

@@ -13,8 +13,9 @@ import (
 
 // zypper is the provider for SUSE.
 type zypper struct {
-	sys System
-	rpm *rpmDatabase
+	sys     System
+	rpm     *rpmDatabase
+	options []string // for installing; see withOptions
 }
 
 const zypperLocks = "/etc/zypp/locks"
@@ -140,13 +141,13 @@ func (p zypper) candidate(ctx context.Context, name string) (string, error) {
 	return "", err
 }
 
-func (zypper) arguments(t transaction, options ...string) []string {
+func (p zypper) arguments(t transaction, options ...string) []string {
 	verb, names := []string{"remove", "--no-clean-deps"}, t.remove
 	if t.orphans {
 		verb[1] = "--clean-deps"
 	}
 	if t.install != "" {
-		verb, names = []string{"install", "--no-force-resolution"}, []string{t.target("=")}
+		verb, names = append([]string{"install", "--no-force-resolution"}, p.options...), []string{t.target("=")}
 	}
 	if t.version != "" {
 		verb = append(verb, "--oldpackage")
@@ -161,7 +162,7 @@ func (p zypper) simulate(ctx context.Context, t transaction) (removed []string, 
 			removed = append(removed, s.name)
 		}
 	}
-	return sorted(removed), outdatedIf(err, "not found on medium") // a dry run downloads
+	return sorted(removed), outdatedIf(err, "not found on medium", "not found by its alias") // a dry run downloads
 }
 
 func (p zypper) commit(ctx context.Context, t transaction) error {

@@ -117,6 +117,14 @@ func suite(t *testing.T, c *services.Collection) {
 	if a, e := systemctl(t, "is-active", "demo"), systemctl(t, "is-enabled", "demo"); a != "inactive" || e != "enabled" {
 		t.Errorf("only running was stated; systemctl says %s, %s", a, e)
 	}
+	for want, state := range map[string]string{`{"running":true,"enabled":false}`: "active disabled", `{"running":false,"enabled":true}`: "inactive enabled"} {
+		_, err := c.Apply(t.Context(), "demo", json.RawMessage(want))
+		if got := systemctl(t, "is-active", "demo") + " " + systemctl(t, "is-enabled", "demo"); err != nil || got != state {
+			t.Errorf("Apply(%s) = %v; systemctl says %s", want, err, got)
+		}
+	}
+	systemctl(t, "stop", "demo")
+	systemctl(t, "enable", "demo")
 	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "dbus") {
 		t.Errorf("List = %v, %v", names, err)
 	}

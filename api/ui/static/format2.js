@@ -74,7 +74,8 @@ const EACH = textField("For each", { code: true, description: "A list or an obje
 export function partForm(doc, list, { properties }, part) {
   if (!isFormat2(doc)) return formOf(properties);
   const added = {
-    ...(["files", "directories", "users", "groups", "packages"].includes(list) && { ensure: ENSURE }),
+    ...(["files", "directories", "users", "groups"].includes(list) && { ensure: ENSURE }),
+    ...(list === "packages" && { ensure: { ...ENSURE, enum: [...ENSURE.enum, "latest"], enumNames: [...ENSURE.enumNames, "Latest"] } }),
     when: WHEN,
     ...(!["trees", "handlers"].includes(list) && { each: EACH }),
   };

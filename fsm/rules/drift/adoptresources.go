@@ -74,6 +74,9 @@ func (p *Proposal) editResource(res model.Resource) error {
 			p.describe("make %s in application %s present instead of absent", p.noun(), p.app.Name)
 			return nil
 		}
+		if r.Latest() && p.observed["version"] != nil {
+			return errors.New("the package is described as the latest, and a newer version is available: edit the application, reapply or waive")
+		}
 		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
 		r.Components = nil // the observed location has them
@@ -127,11 +130,14 @@ func without[T any, P interface {
 
 // switchService overrides a service on the host. It follows whether the service runs, so that an adoption never starts or stops one.
 func (p *Proposal) switchService(s *model.Service) error {
+	if plan.ServiceOn(p.ctx, s).Running != nil {
+		return errors.New("the service states running apart from enabled, which one host cannot override: edit the application, reapply or waive")
+	}
 	var running bool
 	if json.Unmarshal(p.observed["running"], &running) != nil {
 		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop it: reapply or waive")
 	}
-	was := plan.Enabled(p.ctx, s)
+	was := plan.ServiceOn(p.ctx, s).Enabled
 	if was != nil && *was == running {
 		return nil
 	}

@@ -61,9 +61,9 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 	case "enable", "disable":
 		ctx, _ = state.Edit[model.ContextRow](tx, ctx.ID)
 		on := verb == "enable"
-		if is := plan.Enabled(ctx, s); is == nil || *is != on {
+		if !plan.ServiceOn(ctx, s).Switched(on) {
 			ctx.Services = slices.DeleteFunc(ctx.Services, func(o model.ServiceSwitch) bool { return o.Name == service })
-			if s.Enabled == nil || *s.Enabled != on {
+			if !s.Switched(on) {
 				ctx.Services = append(ctx.Services, model.ServiceSwitch{Name: service, Enabled: &on})
 			}
 			ctx.Version++
@@ -90,6 +90,9 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 	}
 	if verb != "install" && verb != "update" {
 		return nil, model.Errorf(model.Invalid, "action %q on a package: use install or update", verb)
+	}
+	if pkg.Latest() && release != "" {
+		return nil, model.Errorf(model.Conflict, "application %q keeps package %q at the latest version: state the version there", appName, name)
 	}
 	if pkg.Absent() {
 		return nil, model.Errorf(model.Conflict, "application %q states that package %q is absent: change the application instead", appName, name)

@@ -58,12 +58,12 @@ func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []strin
 			continue
 		}
 		for _, p := range app.Document.Packages {
-			if !p.Absent() && len(p.Names) == 0 { // only the agent can choose among several names
+			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" { // only the agent knows names and options
 				packages = append(packages, p.Name)
 			}
 		}
 		for _, s := range app.Document.Services {
-			if mayRun(serviceOn(ctx, &s)) {
+			if on := ServiceOn(ctx, &s); mayRun(on) && (on.Enabled == nil || *on.Enabled) {
 				services = append(services, s.Name)
 			}
 		}

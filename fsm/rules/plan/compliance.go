@@ -85,10 +85,8 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	case *model.UserResource:
 		return userState(res)
 	case *model.Service:
-		if on := Enabled(ctx, res); on != nil {
-			return map[string]any{"running": *on, "enabled": *on}
-		}
-		return map[string]any{}
+		_, want := ServiceOn(ctx, res).Apply()
+		return want
 	}
 	_, out := res.Apply()
 	if e, ok := res.(*model.Entry); ok { // rendered values are in the agent's report, if they differ

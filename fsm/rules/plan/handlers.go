@@ -54,8 +54,8 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 		}
 	case kind == "service" && s != nil && do.Action == "update":
 		p.apply(s)
-	case kind == "service" && s != nil && mayRun(serviceOn(p.ctx, s)):
-		act(p.serviceHandler(serviceOn(p.ctx, s), do.Action))
+	case kind == "service" && s != nil && mayRun(ServiceOn(p.ctx, s)):
+		act(p.serviceHandler(ServiceOn(p.ctx, s), do.Action))
 	}
 	p.markAction(h.Risky, do)
 }
@@ -79,7 +79,7 @@ const ifRunning = "try-"
 // serviceHandler returns the task that restarts or reloads a service for a handler. One that is not described as running is not started.
 func (p *planner) serviceHandler(s *model.Service, action string) model.Task {
 	t := p.serviceAction(s, action)
-	if s.Enabled == nil {
+	if s.Runs() == nil {
 		t.Action = ifRunning + action
 		t.Description += " if it runs"
 	}
@@ -148,7 +148,7 @@ func SwitchServices(r state.Reader, was, is *model.ContextRow) Draft {
 	p.draft.Description = "Switch services of application " + p.app.Name
 	for i := range p.app.Document.Services {
 		s := &p.app.Document.Services[i]
-		if !reflect.DeepEqual(Enabled(was, s), Enabled(is, s)) {
+		if !reflect.DeepEqual(ServiceOn(was, s), ServiceOn(is, s)) {
 			p.apply(s)
 		}
 	}

@@ -182,7 +182,7 @@ func Rebuild(r state.Reader, hostID string) Draft {
 // this one. first has the services as they were first declared, and gets the new ones.
 func (p *planner) restartShared(first map[string]*model.Service) {
 	for i := range p.app.Document.Services {
-		own := serviceOn(p.ctx, &p.app.Document.Services[i])
+		own := ServiceOn(p.ctx, &p.app.Document.Services[i])
 		s, shared := first[own.Name]
 		if !shared {
 			first[own.Name] = own
@@ -321,7 +321,7 @@ func (p *planner) plan(r model.Resource) model.Task {
 func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	switch r := r.(type) {
 	case *model.Service:
-		return serviceOn(p.ctx, r), nil
+		return ServiceOn(p.ctx, r), nil
 	case *model.UserResource:
 		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
@@ -364,26 +364,20 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	return nil
 }
 
-// Enabled returns whether a service should run: as in the context's override, or else in the application. It returns nil if neither
-// states it.
-func Enabled(ctx *model.ContextRow, s *model.Service) *bool {
+// ServiceOn returns a service with the override of a context, which replaces both enabled and running.
+func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
+	on := *s
 	for _, o := range ctx.Services {
 		if o.Name == s.Name && o.Enabled != nil {
-			return o.Enabled
+			on.Enabled, on.Running = o.Enabled, nil
+			break
 		}
 	}
-	return s.Enabled
-}
-
-// serviceOn returns a service with the override of a context.
-func serviceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
-	on := *s
-	on.Enabled = Enabled(ctx, s)
 	return &on
 }
 
 // mayRun returns false for a service that should be stopped.
-func mayRun(s *model.Service) bool { return s.Enabled == nil || *s.Enabled }
+func mayRun(s *model.Service) bool { return s.Runs() == nil || *s.Runs() }
 
 // isText reports whether a content is text, and so a template. Other contents are not rendered.
 func isText(content []byte) bool { return utf8.Valid(content) && !slices.Contains(content, 0) }

@@ -181,7 +181,7 @@ func (p *planner) addRestarts() {
 		}
 	}
 	for i := range own.doc.Services {
-		s := serviceOn(p.ctx, &own.doc.Services[i])
+		s := ServiceOn(p.ctx, &own.doc.Services[i])
 		if len(files) == 0 || !mayRun(s) || own.reapplied[resourceKey{model.TypeServices, s.Ref().Key}] {
 			continue
 		}

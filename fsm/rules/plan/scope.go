@@ -331,7 +331,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
 		}
-		if t.Collection == model.TypeServices && mayRun(serviceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
+		if t.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
 			t.Restart = append(t.Restart, removal.files...)
 		}
 		if same && !isOwed && len(t.Restart) == 0 && !p.writesInput(&t) {

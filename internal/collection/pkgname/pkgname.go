@@ -30,6 +30,8 @@ func CheckManager(name string) error {
 var (
 	nameForm    = regexp.MustCompile(`^\w([\w+.-]*[\w+.])?(:[a-z0-9]([a-z0-9-]*[a-z0-9])?)?$`)
 	versionForm = regexp.MustCompile(`^[0-9A-Za-z][\w.+:~^-]*$`)
+	// Without "/" and "*", no tool takes it for a URL or a pattern.
+	repositoryForm = regexp.MustCompile(`^\w[\w.:-]*(,\w[\w.:-]*)*$`)
 )
 
 const maxLength = 200
@@ -41,6 +43,14 @@ func Valid(name string) bool { return len(name) <= maxLength && nameForm.MatchSt
 func CheckVersion(version string) error {
 	if len(version) > maxLength || !versionForm.MatchString(version) {
 		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it", version)
+	}
+	return nil
+}
+
+// CheckRepository returns an error unless some package manager accepts a repository to install from. dnf takes several, with commas.
+func CheckRepository(name string) error {
+	if len(name) > maxLength || !repositoryForm.MatchString(name) {
+		return fmt.Errorf("%.80q cannot be the repository of a package; use letters, digits and - . : _", name)
 	}
 	return nil
 }

@@ -53,6 +53,7 @@ func TestPackageManagers(t *testing.T) {
 				{"uninstalling restores", uninstalling},
 				{"a transaction outlives the agent", transactions},
 				{"pacman neither upgrades in part nor trusts its cache", pacmanTraps},
+				{"recommends and repository are obeyed or refused", options},
 				{"a broken repository does not matter", brokenRepository},
 				{"shared suite for packages", packageSuite},
 				{"shared suite for repositories", repositorySuite},
@@ -215,6 +216,27 @@ func pacmanTraps(m machine) {
 	m.fails(m.try(m.packages, "new", `{}`), "pacman -Syu")
 	m.sh("index $repo/app-1.0*.gz $repo/lib-1.0*.gz; pacman -Syy")
 	m.apply("app", absent)
+}
+
+func options(m machine) {
+	if m.manager == "pacman" || m.manager == "apk" {
+		m.refuses("demo", `{"recommends":false}`, "has no option")
+		m.refuses("demo", `{"repository":"extra"}`, "has no option")
+		return
+	}
+	m.must(m.packages.Preview(m.Context(), "demo", []byte(`{"repository":"extra"}`))) // an earlier step may add it
+	m.fails(m.try(m.packages, "demo", `{"repository":"extra"}`), "extra")
+	m.sh("repo=/srv/extra; mkdir $repo; package demo 3.0 recommends=postman; add_extra")
+	m.apply("demo", `{"ensure":"latest"}`)
+	m.has("demo 2.0 lib 1.0 slow 1.0")
+	m.apply("demo", `{"ensure":"latest","repository":"extra","recommends":false}`)
+	m.has("demo 3.0 lib 1.0 slow 1.0")
+	m.apply("demo", absent)
+	m.apply("demo", `{"repository":"extra","recommends":true}`)
+	m.has("demo 3.0 lib 1.0 postman 1.0 slow 1.0")
+	m.apply("demo", absent)
+	m.apply("postman", absent)
+	m.sh("rm -f /etc/apt/sources.list.d/extra.* /etc/yum.repos.d/extra.* /etc/zypp/repos.d/extra.*")
 }
 
 func brokenRepository(m machine) {

@@ -66,6 +66,9 @@ function cellText(field, value = null) {
   return value === -1 ? "" : [value].flat().map(toText); // -1 is an id that the machine chooses
 }
 
+/** The state of a service that states running apart from enabled. */
+const switchesText = ({ running, enabled }) => `Running: ${running}, at boot: ${enabled ?? "as it is"}`;
+
 function Resources({ definition, kind }) {
   const { doc, path, flags, writable } = definition;
   const { edit, menu } = itemActions(definition, kind.list, kind.noun, formOf({ ...kind.fields, ...handlingFields }));
@@ -73,7 +76,7 @@ function Resources({ definition, kind }) {
   const shown = Object.entries(kind.fields).filter(([, field]) => !field.advanced);
   const columns = shown.map(([key, field]) => ({
     title: field.pretty,
-    value: (row) => cellText(field, row[key]),
+    value: (row) => (key === "enabled" && "running" in row ? switchesText(row) : cellText(field, row[key])),
     class: field.code ? "mono truncate" : "truncate",
     width: key === "name" && shown.length > 1 ? "22%" : undefined,
   }));

@@ -9,6 +9,7 @@ build() {
 	{
 		printf '%s\n' "Package: $name" "Version: $version" 'Architecture: all' 'Maintainer: test' 'Description: test'
 		field 'Depends: ' "$needs"
+		field 'Recommends: ' "$recommends"
 		field 'Provides: ' "$provides"
 		field 'Conflicts: ' "$conflicts"
 	} >DEBIAN/control
@@ -29,3 +30,15 @@ by_hand() { apt-get -y install "$1"; }
 upgrade() { apt-get -y -o Dpkg::Options::=--force-confold upgrade; }
 listing() { dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\n' | sed -n 's/^installed //p'; }
 add_broken() { echo "deb $1 ./" >/etc/apt/sources.list.d/broken.list; }
+
+add_extra() {
+	cd "$repo"
+	apt-ftparchive packages . >Packages
+	{
+		printf '%s\n' 'Suite: extra' 'NotAutomatic: yes'
+		apt-ftparchive release .
+	} >/tmp/Release
+	cp /tmp/Release .
+	echo "deb [trusted=yes] file:$repo ./" >/etc/apt/sources.list.d/extra.list
+	apt-get update
+}

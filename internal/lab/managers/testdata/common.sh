@@ -6,6 +6,7 @@
 #   upgrade   upgrades the whole machine
 #   listing   prints the installed packages as NAME VERSION
 #   add_broken  adds a repository by hand
+#   add_extra   adds $repo as "extra", which is used only on request (apt, dnf, zypper)
 set -e
 repo=/srv/repo
 

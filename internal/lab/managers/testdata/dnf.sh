@@ -11,3 +11,8 @@ setup() {
 by_hand() { dnf -y install "$1"; }
 upgrade() { dnf -y upgrade; }
 add_broken() { printf "[broken]\nname=broken\nbaseurl=%s\nskip_if_unavailable=0\n" "$1" >/etc/yum.repos.d/broken.repo; }
+
+add_extra() {
+	publish
+	printf '%s\n' '[extra]' name=extra "baseurl=file://$repo" enabled=0 >/etc/yum.repos.d/extra.repo
+}

@@ -8,3 +8,9 @@ setup() {
 by_hand() { ZYPP_LOCK_TIMEOUT=60 zypper -n install "$1"; }
 upgrade() { zypper -n update; }
 add_broken() { zypper -n addrepo "$1" broken; }
+
+add_extra() {
+	publish
+	zypper -n addrepo --priority 200 "$repo" extra
+	zypper -n refresh extra
+}
