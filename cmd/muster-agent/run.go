@@ -316,6 +316,9 @@ func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
 	if o.Name == "" {
 		o.Name = o.Facts["hostname"]
 	}
+	if f.simulate {
+		o.Facts["simulated"] = f.root
+	}
 	text, err := os.ReadFile(f.tokenFile)
 	if err != nil {
 		return o, fmt.Errorf("--token-file: %w", err)

@@ -73,7 +73,7 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
 	if UnknownTag(n) != "" {
-		return nil, fmt.Errorf("line %d: only a site has tags like !env: write the value itself, and quote one that begins with !", n.Line)
+		return nil, fmt.Errorf("line %d: only a site has tags like !env: write the value itself, and quote it if ! is its first character", n.Line)
 	}
 	switch n.Kind {
 	case yaml.DocumentNode:

@@ -49,7 +49,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 			l.apps = true
 		case key != keyRole && !isTrusted(key):
 			return nil, fmt.Errorf("a list of hosts cannot select by %s, also not through a role, since a machine or an outage could change the list: "+
-				"select only by env:, label.KEY:, role: and app:", key)
+				"only env:, label.KEY:, role: and app: are allowed", key)
 		}
 	}
 	if !l.apps {

@@ -150,7 +150,7 @@ func checkAssignable(key string, given map[string]string) error {
 		return fmt.Errorf("a role that gives applications or settings cannot select by %s, which the role %q gives: repeat the terms of that role", key, given[key])
 	case isTrusted(key), slices.Contains([]string{keyName, keyID, keyAddress, keyOS}, key):
 	case !strings.HasPrefix(key, keyFact+".") || key == keyFact+".uptime":
-		return fmt.Errorf("a role that gives applications or settings cannot select by %s: use name:, env:, label.KEY: and fact.NAME:", key)
+		return fmt.Errorf("a role that gives applications or settings cannot select by %s: only name:, env:, label.KEY: and fact.NAME: are allowed", key)
 	}
 	return nil
 }

@@ -19,7 +19,21 @@ import (
 
 func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 	t.Parallel()
-	s := lab.Organization(t, "First run").NewUser("newcomer", "{O}/groups/admin")
+	followGuide(t, "First run", "newcomer", false)
+}
+
+func TestGuideShowsWhichFileOfASimulatedMachineToEdit(t *testing.T) {
+	t.Parallel()
+	followGuide(t, "Trial", "beginner", true)
+}
+
+// followGuide signs in as a new user of a new organization, and does what the guide says.
+func followGuide(t *testing.T, org, user string, simulated bool) {
+	s := lab.Organization(t, org).NewUser(user, "{O}/groups/admin")
+	inspect := inspect
+	if simulated { // the other test does it
+		inspect = func(*Page, string) {}
+	}
 	p := s.Browser()
 	p.Go("/")
 	p.Fill("User name", s.User)
@@ -34,7 +48,12 @@ func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 	p.Click("Create command")
 	p.See("Waiting for an agent")
 	inspect(p, "guide-command")
-	terminal := exec.Command("sh", "-c", p.Eval(`document.querySelector(".guide .command code").innerText`))
+	const shownLine = `document.querySelector(".guide .command code").innerText`
+	line := p.Eval(shownLine)
+	if !simulated {
+		line = strings.Replace(line, " --simulate", "", 1)
+	}
+	terminal := exec.Command("sh", "-c", line)
 	terminal.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must(t, terminal.Start())
 	t.Cleanup(func() {
@@ -45,8 +64,13 @@ func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 	p.Click("Create example")
 	p.See("Hello from agent-")
 	p.Click("Install example")
-	p.Click("Edit it for me")
-	submit(p)
+	if simulated {
+		p.See("This machine is simulated")
+		must(t, exec.Command("sh", "-c", p.Eval(shownLine)).Run())
+	} else {
+		p.Click("Edit it for me")
+		submit(p)
+	}
 	waitText(p, ".diff .add b", "Somebody added this line.")
 	inspect(p, "guide")
 	p.Click("Reapply")

@@ -5,7 +5,7 @@ import { onHosts, useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { setPreference } from "../preferences.js";
 import { hostURL, orgURL } from "../router.js";
-import { command, sentence } from "../text.js";
+import { command, sentence, shellWord } from "../text.js";
 import { CommandLine } from "../parts/copy.js";
 import { Icon } from "../parts/icon.js";
 import { Page } from "../parts/page.js";
@@ -76,11 +76,17 @@ function Configure({ org, host }) {
 function CauseDrift({ org, host }) {
   const { environment: env, name } = host;
   const properties = useData(hostPath(org, env, name, "instance", ""), { on: [] }).data?.properties;
-  if (properties?.some(({ key }) => key === "simulated")) {
+  const simulated = properties?.find(({ key }) => key === "simulated")?.value; // the root directory of an agent, or "true" on a platform
+  if (simulated) {
+    const hasRoot = simulated.startsWith("/");
+    const file = hasRoot ? shellWord(simulated + greeting) : `muster-dev/machines/*/root${greeting}`;
     return html`
       <div class="form">
-        <p>This machine is simulated, so its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:</p>
-        <${CommandLine} text="echo 'Somebody added this line.' | tee -a muster-dev/machines/*/root${greeting}" />
+        <p>
+          This machine is simulated, so it runs no script.${" "}
+          ${hasRoot ? "Edit its file:" : html`Its files are in the directory <code>muster-dev</code>, or that of <code>--data</code>. Edit one:`}
+        </p>
+        <${CommandLine} text=${`echo 'Somebody added this line.' | tee -a ${file}`} />
         <${Status} kind="running">The agent is watching the file<//>
       </div>
     `;

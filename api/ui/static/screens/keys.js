@@ -51,7 +51,9 @@ function actionsOf(org, { name }) {
 }
 
 const enrolFields = {
-  host: textField("Only for host", { description: "An existing host without a machine. One with secrets or labels needs a token of its own." }),
+  host: textField("Only for host", {
+    description: "An existing host without a machine. One with secrets or labels needs a token of its own.",
+  }),
   takeOver: {
     type: "boolean",
     pretty: "Take over hosts with secrets",
