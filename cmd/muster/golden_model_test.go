@@ -241,9 +241,9 @@ func goldenDefinitions() []golden {
 	return out
 }
 
-// goldenNotBuilt returns commands for routes that return 501.
+// goldenNotBuilt returns commands for routes that return 501, and one for an application that the store lacks.
 func goldenNotBuilt() []golden {
-	out := once([][2]string{{`app-store|show|0`, "Unable to retrieve entity"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
+	out := once([][2]string{{`app-store|show|0`, "Entity not found"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
 	for _, line := range []string{
 		`dist-store|list`, `dist-store|purchase|0|acme`,
 		`applications|publish|acme|web`, `distributions|publish|acme|os`,
