@@ -69,6 +69,18 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	}
 }
 
+func TestPlatformOfEC2IsAddedWithItsDefaults(t *testing.T) {
+	t.Parallel()
+	p := lab.Organization(t, "Cloud").Open("{O}/platforms")
+	p.Click("Add platform")
+	p.Fill("Name", "aws")
+	p.Click("EC2")
+	p.Fill("Region", "eu-west-1")
+	p.Axe()
+	submitDialog(p)
+	p.See("ec2.region", "eu-west-1", "t3.micro")
+}
+
 func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 	t.Parallel()
 	s := lab.Dev(t)
