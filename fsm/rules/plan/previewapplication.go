@@ -39,6 +39,12 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 	re.load(host, vars)
 	doc := expanded.Document
 	doc.Files, doc.Entries, doc.Parameters = slices.Clone(doc.Files), slices.Clone(doc.Entries), slices.Clone(doc.Parameters)
+	doc.Users = slices.Clone(doc.Users)
+	for i, u := range doc.Users {
+		if u.Password != "" {
+			doc.Users[i].Password = model.MaskText
+		}
+	}
 	for i := range doc.Parameters {
 		doc.Parameters[i].Value = vars[doc.Parameters[i].Key]
 	}
