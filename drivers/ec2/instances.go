@@ -188,7 +188,7 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 	})
 }
 
-// Destroy implements drivers.Driver. If the response to RunInstances was lost, only waiting tells whether there is an instance.
+// Destroy implements drivers.Driver. If the response to RunInstances was lost, an instance may become visible later.
 func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	_, err := with(c, func(s *session) (*response, error) {
 		all, err := s.find(ctx)

@@ -151,14 +151,8 @@ func (o *Object) writeSeparately(doc *ordered.Object, file func(string, []byte) 
 	if doc = whole.withInlineContents(doc); len(rest)+len(o.trees) == 0 {
 		return writeYAML(o.home+".yaml", doc, file)
 	}
-	for _, name := range rest {
-		dir, last := path.Split(name)
-		if err := model.CheckName("file", last); err != nil {
-			return err
-		}
-		if err := file(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
-			return err
-		}
+	if err := o.eachContent(rest, file); err != nil {
+		return err
 	}
 	if err := o.eachTree(tree); err != nil {
 		return err

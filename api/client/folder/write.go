@@ -30,14 +30,8 @@ func (t *Tree) each(file func(name string, content []byte) error, folder func(na
 				return err
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
-			dir, last := path.Split(name)
-			if err := model.CheckName("file", last); err != nil {
-				return err
-			}
-			if err := file(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
-				return err
-			}
+		if err := o.eachContent(slices.Sorted(maps.Keys(o.Contents)), file); err != nil {
+			return err
 		}
 		if err := o.eachTree(tree); err != nil {
 			return err
@@ -49,6 +43,20 @@ func (t *Tree) each(file func(name string, content []byte) error, folder func(na
 			if err := folder(path.Join(o.home, sub.Path)); err != nil { // an empty folder means that there are no objects
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// eachContent calls f with the path of each of the named contents.
+func (o *Object) eachContent(names []string, f func(name string, content []byte) error) error {
+	for _, name := range names {
+		dir, last := path.Split(name)
+		if err := model.CheckName("file", last); err != nil {
+			return err
+		}
+		if err := f(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -19,7 +19,7 @@ import (
 
 func TestGuideLeadsToRepairedDriftWithOnePastedLine(t *testing.T) {
 	t.Parallel()
-	followGuide(t, "First run", "newcomer", false)
+	followGuide(t, "First run", "first-admin", false)
 }
 
 func TestGuideShowsWhichFileOfASimulatedMachineToEdit(t *testing.T) {
