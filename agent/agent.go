@@ -66,6 +66,8 @@ type Options struct {
 	Binary *upgrade.Binary
 	// Guard undoes a risky change if the agent cannot. It may be nil.
 	Guard *risky.Guard
+	// Access limits what the server may do.
+	Access Access
 	// Inventory answers inventory commands. If it is nil, the agent ignores them.
 	Inventory inventory.Machine
 
@@ -77,6 +79,7 @@ type Options struct {
 type Agent struct {
 	log          *slog.Logger
 	identity     Identity
+	access       Access
 	keys         *keyring
 	version      string
 	started      time.Time
@@ -126,7 +129,7 @@ func Open(o Options) (*Agent, error) {
 		return nil, errors.New("the agent's identity is incomplete: enrol it first")
 	}
 	a := &Agent{
-		log: o.Log, identity: o.Identity, version: o.Version, started: time.Now(),
+		log: o.Log, identity: o.Identity, access: o.Access, version: o.Version, started: time.Now(),
 		interval: o.CheckInterval, stepTimeout: o.StepTimeout, heartbeat: o.Heartbeat,
 		collections: resource.Set{}, locks: newLocks(),
 		journalErr: make(chan error, 1),
@@ -295,10 +298,14 @@ func (a *Agent) deliver(envelope []byte) error {
 	}
 }
 
-// handle passes the body of a message to f if the organization has sealed it for this agent.
+// handle passes the body of a message to f if the organization has sealed it for this agent, and the machine allows it.
 func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
 	var body T
-	if err := a.keys.open(envelope, kind, &body); err != nil {
+	err := a.keys.open(envelope, kind, &body)
+	if err == nil {
+		err = a.access.check(body)
+	}
+	if err != nil {
 		a.log.Warn("dropped a message", "kind", kind, "error", err)
 		return nil
 	}

@@ -99,7 +99,7 @@ func openEnforcer(a *Agent) *enforcer {
 	if err != nil || e.stored.Attempts == nil || e.stored.Restarts == nil {
 		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]restart{}}
 	}
-	e.rules = indexRules(e.policy.Rules)
+	e.rules = e.allowedRules()
 	a.clock.advance(e.stored.Seen.Epoch, newClock(e.stored.Seen, a.clock.boot).now())
 	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
 	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
@@ -225,7 +225,7 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	for key := range e.findings {
 		pending = pending || !e.stored.Attempts[key].exhausted(e.rules[key].Attempts)
 	}
-	if !pending {
+	if !pending || len(e.rules) == 0 {
 		return nil, 0
 	}
 	if wait := time.Until(e.notBefore); wait > 0 {

@@ -172,6 +172,9 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	}
 	names = names[:0]
 	for _, s := range steps {
+		if err := a.access.check(s.Step); err != nil { // nothing of the order runs
+			return nil, nil, err
+		}
 		if s.Content != "" {
 			names = append(names, s.Content)
 		} else if binary := a.neededBinary(s); binary != "" {

@@ -52,7 +52,6 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 		{broken, "line 3, column 4"},
 		{apply("files", "/panics", "1"), "bug in the agent's collection files: boom"},
 		{apply("nothing", "/b", "1"), `no collection "nothing"; it has: files, services`},
-		{wire.Step{Collection: "files", Resource: "/b", Verb: "dance"}, `verb "dance"`},
 	}
 	for i, c := range cases {
 		o := s.order(i+1, apply("files", "/a", "1"), c.step, apply("files", "/after", "1"), act("files", "/run", "run"))

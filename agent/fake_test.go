@@ -332,6 +332,7 @@ type testAgent struct {
 	files     *FakeCollection
 	services  *FakeCollection
 	disk      journal.Disk
+	access    Access
 	log       *slog.Logger
 	agent     *Agent
 	publisher *FakePublisher
@@ -373,7 +374,7 @@ func (s *testAgent) start() {
 func (s *testAgent) tryStart() error {
 	a, err := Open(Options{
 		State: s.dir, Identity: s.id, Key: s.key, Collections: []resource.Collection{s.files, s.services},
-		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot,
+		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot, Access: s.access,
 	})
 	if err != nil {
 		return err

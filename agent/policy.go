@@ -51,7 +51,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.policy, e.estimate = p, newClock(e.a.clock.lastSeen(), e.a.clock.boot)
 	if p.Digest != old.Digest {
 		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
-		rearmed = e.setRules(indexRules(p.Rules))
+		rearmed = e.setRules(e.allowedRules())
 	}
 	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
 		// The previous policy may lack a pause.
@@ -80,6 +80,15 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 	}
 	e.rules, e.notBefore = rules, time.Now().Add(orderDelay)
 	return rearmed
+}
+
+// allowedRules returns the rules of the policy as indexRules does, or none if the machine refuses them. The policy stays whole, since
+// the owner may allow them later.
+func (e *enforcer) allowedRules() map[string]wire.Rule {
+	if e.a.access.check(*e.policy.Rules) != nil {
+		return nil
+	}
+	return indexRules(e.policy.Rules)
 }
 
 // indexRules returns the rules by journal.Key, and an empty one for each notification. A resource of several applications gets the rule

@@ -168,6 +168,9 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 
 // answer answers a query. Errors become refusals.
 func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
+	if err := a.access.check(q); err != nil {
+		return wire.Answer{Code: wire.RefusedForbidden, Text: err.Error()}
+	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	switch q.Subject {

@@ -91,7 +91,7 @@ func TestQueriesAreAnswered(t *testing.T) {
 		{sensor("nothing", "nginx"), wire.RefusedNotFound, `no collection "nothing"; it has: files, services`},
 		{sensor("hosts", "hostname"), "", `"sim"`},
 		{sensor("hosts", "none"), wire.RefusedNotFound, "cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform, uptime"},
-		{wire.Question{Subject: "future"}, wire.RefusedUnsupported, "older than"},
+		{wire.Question{Subject: "future"}, wire.RefusedForbidden, "older than"},
 	} {
 		q, key := s.newQuery("q"+strconv.Itoa(i), c.q)
 		s.sendQuery(q)

@@ -10,8 +10,10 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
 )
 
 // Limits of the questions of one dry run.
@@ -33,6 +35,10 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 	running := make(chan struct{}, previewsAtOnce)
 	for i := range p.Hosts {
 		h := &p.Hosts[i]
+		if err := refusal(r, h); err != nil {
+			h.Warning = "this will fail, since " + err.Error()
+			continue
+		}
 		tasks, shown := tasksToPredict(h)
 		if len(tasks) == 0 {
 			continue
@@ -53,6 +59,19 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 			}
 		})
 	}
+}
+
+// refusal returns why the agent of a host will refuse its changes.
+func refusal(r state.Reader, h *model.PlanHost) error {
+	allowed := inventory.Allowed(r, h.ID)
+	for _, change := range h.Changes {
+		for _, t := range change.Planned {
+			if p, known := allow.ForVerb(t.Verb); known && allowed.Check(p) != nil {
+				return allowed.Check(p)
+			}
+		}
+	}
+	return nil
 }
 
 // tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none unless one releases a

@@ -91,7 +91,7 @@ func TestImportTable(t *testing.T) {
 			}
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
 			may = append(may, "internal/filetree")                                                                                                                 // imports only the model
-			may = append(may, "internal/collection", "internal/jsonschema", "internal/pattern", "internal/selector", "internal/typo")                              // check strings and values
+			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema", "internal/pattern", "internal/selector", "internal/typo")            // check strings and values
 			if strings.HasSuffix(p, "test") {                                                                                                                      // test helpers may ask for ports and wait
 				may = append(may, "internal/freeport", "internal/poll")
 			}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-hq/muster/internal/allow"
 	"github.com/muster-hq/muster/internal/osrelease"
 )
 
@@ -45,6 +46,7 @@ func (l Linux) Facts() map[string]any {
 		"vendor":         vendor,
 		"product":        product,
 		"timezone":       zone,
+		allow.Fact:       l.Allow.String(),
 	}
 	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
 		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339) // it moves when the clock is set

@@ -17,12 +17,14 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/allow"
 )
 
 // Linux is the machine that this process runs on.
 type Linux struct {
 	Root      string // directory with the package databases and os-release; "" for /
 	PluginDir string
+	Allow     allow.List // what the server may do
 }
 
 // Plugins implements Machine.

@@ -14,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-hq/muster/internal/allow"
 	"github.com/muster-hq/muster/internal/ordered"
 )
 
@@ -71,8 +72,14 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 			return nil, fmt.Errorf("line %d: there is no setting %q; the keys are the flags in muster-agent run --help", node.Line, name)
 		}
 		items := []*yaml.Node{&node}
-		if _, repeats := f.Value.(*list); repeats && node.Kind == yaml.SequenceNode {
-			items = node.Content
+		switch f.Value.(type) {
+		case *list, *allow.List:
+			if node.Kind == yaml.SequenceNode {
+				items = node.Content
+			}
+		}
+		if len(items) == 0 { // the default would apply, which allows everything
+			return nil, fmt.Errorf("line %d: %s is an empty list; give a value, such as inventory for allow, or delete the line", node.Line, name)
 		}
 		for _, item := range items {
 			if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {

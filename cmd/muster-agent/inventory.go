@@ -27,7 +27,7 @@ func (f *runFlags) definePluginDir(fs *flag.FlagSet) {
 }
 
 func (f *runFlags) machine() inventory.Linux {
-	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir)}
+	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir), Allow: f.access.Allow}
 }
 
 // inventoryCommand lists the inventory commands of this machine, or executes the one that args begin with.
@@ -36,6 +36,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
 	f.definePluginDir(fs)
+	f.defineAllow(fs)
 	f.manager.define(fs)
 	name := ""
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {

@@ -41,6 +41,7 @@ const causeTimeout = time.Second
 
 type runFlags struct {
 	simulate  bool
+	access    agent.Access
 	manager   managerFlags
 	urls      list
 	proxy     string
@@ -92,10 +93,16 @@ func (f *runFlags) defineState(fs *flag.FlagSet) {
 	fs.StringVar(&f.state, "state", "/var/lib/muster-agent", "`DIR` of the keys, the journal and the expected resources")
 }
 
+func (f *runFlags) defineAllow(fs *flag.FlagSet) {
+	fs.Var(&f.access.Allow, "allow", "let the server do only these `KINDS` of work, separated by commas: changes, files, patch, commands, sessions; inventory is always allowed")
+}
+
 // define defines the flags of the run command, which are also the keys of the configuration file.
 func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineConnection(fs)
 	f.definePluginDir(fs)
+	f.defineAllow(fs)
+	fs.Var((*list)(&f.access.Users), "session-users", "run sessions and commands only as this `ACCOUNT`; repeat it for more (default: any)")
 	f.manager.define(fs)
 	fs.BoolVar(&f.simulate, "simulate", false, "with --root: write only files and directories, record all other resources, and run no program of an application")
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
@@ -241,7 +248,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	a, err := agent.Open(agent.Options{
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
+		Access: f.access, Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

@@ -10,13 +10,14 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
 )
 
 // FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes them.
 func FactNames() []string {
 	return []string{
 		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel",
-		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac",
+		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac", allow.Fact,
 	}
 }
 
@@ -89,6 +90,12 @@ func (f *Facts) UnmarshalJSON(data []byte) error {
 // Fact returns a fact of a host by its name or alias.
 func Fact(r state.Reader, hostID, name string) (string, bool) {
 	return FactsOf(r, hostID).Get(name, r.Now())
+}
+
+// Allowed returns what a host's machine has reported to allow; everything, if it has reported nothing. Only the agent decides.
+func Allowed(r state.Reader, hostID string) (l allow.List) {
+	_ = l.Set(FactsOf(r, hostID)[allow.Fact]) // the words before an unknown one count
+	return l
 }
 
 // FactsOf returns the facts that a host has last reported. Do not change them.

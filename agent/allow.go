@@ -1,0 +1,55 @@
+package agent
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/allow"
+)
+
+// Access is what the owner of the machine lets the server do. The zero value has all permissions, for all accounts.
+type Access struct {
+	Allow allow.List
+	Users []string // the accounts of sessions and commands; nil: any
+}
+
+// check returns why the machine refuses a message, a step of an order or the question of a query. It refuses what it does not know.
+func (c Access) check(message any) error {
+	switch m := message.(type) {
+	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.SealingKey:
+		return nil
+	case wire.Order, wire.Query: // their steps and questions are checked, so that the server gets the refusal
+		return nil
+	case wire.Policy: // it also has the pause; its rules are checked
+		return nil
+	case wire.Rules:
+		return c.Allow.Check(allow.Changes)
+	case wire.Step:
+		p, known := allow.ForVerb(string(m.Verb))
+		if !known {
+			return fmt.Errorf("this agent does not know the verb %q; update it", m.Verb)
+		}
+		if m.Risky != nil || m.Monitor != nil || m.Content != "" || m.Notifies != nil || m.Restart != nil { // these act beside the verb
+			p = allow.Changes
+		}
+		return c.Allow.Check(p)
+	case wire.Question:
+		switch m.Subject {
+		case wire.SubjectFile, wire.SubjectSensor:
+			return c.Allow.Check(allow.Files)
+		case wire.SubjectPreview:
+			return c.Allow.Check(allow.Changes)
+		}
+	}
+	return fmt.Errorf("this agent does not know this kind of request (%T): it is older than the orchestrator", message)
+}
+
+// checkAs returns why the machine refuses a command or a session of an account.
+func (c Access) checkAs(p allow.Permission, account string) error {
+	if err := c.Allow.Check(p); err != nil || c.Users == nil || slices.Contains(c.Users, account) {
+		return err
+	}
+	return fmt.Errorf("the machine allows %s only as %s, not as %.40q: see session-users in /etc/muster-agent/agent.yaml", p, strings.Join(c.Users, ", "), account)
+}
