@@ -1,0 +1,164 @@
+// Package bmc controls the power and the boot device of a physical machine through its baseboard management controller (BMC),
+// by IPMI or Redfish. DESIGN.md explains the design.
+package bmc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Keys of settings.
+const (
+	KeyType        = "power.type"
+	KeyAddress     = "power.address"
+	KeyUser        = "power.user"
+	KeyPassword    = "power.password"
+	KeyCertificate = "power.certificate"
+)
+
+// callTimeout limits each method of BMC.
+const callTimeout = 30 * time.Second
+
+// Device is a boot device.
+type Device int
+
+// The boot devices.
+const (
+	Disk    Device = iota // for all later boots
+	Network               // for the next boot only
+)
+
+// session is a connection to a BMC.
+type session interface {
+	isOn(ctx context.Context) (bool, error)
+	// power sends Start, Stop, Off or Reboot.
+	power(ctx context.Context, a drivers.Action) error
+	setBoot(ctx context.Context, d Device, firmware string) error
+}
+
+// protocol opens a session, and closes it when do returns.
+type protocol interface {
+	with(ctx context.Context, do func(session) error) error
+}
+
+// BMC is the controller of one machine. Each method opens its own connection, and returns within 30 seconds. Errors name the setting to
+// change. They are final if the BMC refuses the credentials or the request.
+type BMC struct{ protocol protocol }
+
+// New returns the BMC that the settings of a call describe, or nil if they have none. It does not contact the BMC.
+func New(c drivers.Call) (*BMC, error) {
+	var (
+		p    protocol
+		errs [3]error
+	)
+	login := credentials{user: drivers.Text(c.Settings, KeyUser)}
+	if json.Unmarshal(c.Settings[KeyPassword], &login.password) != nil { // space is part of a password
+		login.password = drivers.Text(c.Settings, KeyPassword)
+	}
+	switch kind := drivers.Text(c.Settings, KeyType); kind {
+	case "", "none":
+		if drivers.Text(c.Settings, KeyAddress) != "" {
+			return nil, drivers.Invalid(KeyType, "give ipmi or redfish, since %s is set", KeyAddress)
+		}
+		return nil, nil
+	case "ipmi":
+		p, errs[0] = newIPMI(c, login)
+	case "redfish":
+		p, errs[0] = newRedfish(c, login)
+	default:
+		return nil, drivers.Invalid(KeyType, "%.40q is not one of none, ipmi and redfish", kind)
+	}
+	if login.user == "" {
+		errs[1] = drivers.Invalid(KeyUser, "give a user of the BMC")
+	}
+	if login.password == "" {
+		errs[2] = drivers.Invalid(KeyPassword, "give the password of the BMC's user")
+	}
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, err
+	}
+	return &BMC{p}, nil
+}
+
+type credentials struct{ user, password string }
+
+// Parameters returns the settings that New reads, for the defaults of a platform.
+func Parameters() []model.Parameter {
+	const text = `{"type":"string"}`
+	var all []model.Parameter
+	for _, p := range []struct{ key, name, value, schema, description string }{
+		{KeyType, "Power control", `"none"`, `{"type":"string","enum":["none","ipmi","redfish"]}`, "protocol of the BMC; with none, a person turns the machine on"},
+		{KeyAddress, "BMC address", `""`, text, "HOST or HOST:PORT; for Redfish also the URL of a system"},
+		{KeyUser, "BMC user", `""`, text, "needs the role of an operator"},
+		{KeyPassword, "BMC password", `""`, `{"type":"string","secret":true}`, "the password of that user"},
+		{KeyCertificate, "BMC certificate", `""`, text, "for Redfish: sha256:FINGERPRINT of its certificate, or its CA as PEM; default: the CAs of the server"},
+	} {
+		all = append(all, model.Parameter{
+			Key: p.key, Name: p.name, Description: p.description, Value: json.RawMessage(p.value), Schema: json.RawMessage(p.schema),
+		})
+	}
+	return all
+}
+
+// IsOn reports whether the machine has power.
+func (b *BMC) IsOn(ctx context.Context) (on bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err = b.protocol.with(ctx, func(s session) (err error) {
+		on, err = s.isOn(ctx)
+		return err
+	})
+	return on, err
+}
+
+// Power begins an action, unless the machine is in its state already. Stop asks the operating system to shut down. Reboot resets the
+// machine without asking it, or starts it if it is off.
+func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
+	if a != drivers.Start && a != drivers.Stop && a != drivers.Off && a != drivers.Reboot {
+		return drivers.Final(fmt.Errorf("a BMC cannot %s a machine", a))
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return b.protocol.with(ctx, func(s session) error {
+		on, err := s.isOn(ctx)
+		switch {
+		case err != nil:
+			return err
+		case on && a != drivers.Start:
+			return s.power(ctx, a)
+		case !on && (a == drivers.Start || a == drivers.Reboot):
+			return s.power(ctx, drivers.Start)
+		}
+		return nil
+	})
+}
+
+// SetBoot selects the boot device. firmware is "bios" or "uefi"; any other value keeps the mode that the BMC has.
+// An IPMI controller forgets the choice unless the machine starts within a minute.
+func (b *BMC) SetBoot(ctx context.Context, d Device, firmware string) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return b.protocol.with(ctx, func(s session) error { return s.setBoot(ctx, d, firmware) })
+}
+
+// unreachable converts the error of a connection.
+func unreachable(err error) error {
+	if drivers.IsFinal(err) {
+		return drivers.Invalid(KeyAddress, "%v", err)
+	}
+	return drivers.Unavailable(KeyAddress, "the BMC does not respond: %.300s", err.Error())
+}
+
+func wrongPassword() error {
+	return drivers.Invalid(KeyPassword, "the BMC refuses this password for the user in %s", KeyUser)
+}
+
+func missingRole() error {
+	return drivers.Invalid(KeyUser, "the BMC does not let this user control the machine: give it the role of an operator")
+}

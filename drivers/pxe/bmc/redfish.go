@@ -1,0 +1,277 @@
+package bmc
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/drivers"
+)
+
+const (
+	systemsPath = "/redfish/v1/Systems"
+	// maxResponse is in bytes. A tenant chooses the address, so what it sends is bounded.
+	maxResponse = 256 << 10
+)
+
+// redfish is DMTF's Redfish over HTTPS, with basic authentication.
+type redfish struct {
+	credentials
+	host  string
+	path  string // of the system; "" for the only one
+	tls   *tls.Config
+	reach drivers.Reach
+}
+
+func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
+	p := &redfish{credentials: login, reach: c.Reach}
+	address := drivers.Text(c.Settings, KeyAddress)
+	if !strings.Contains(address, "://") {
+		address = "https://" + address
+	}
+	u, err := url.Parse(address)
+	if err == nil {
+		p.host, p.path = u.Host, strings.TrimSuffix(u.Path, "/")
+	}
+	if p.path == "/redfish/v1" || p.path == systemsPath {
+		p.path = ""
+	}
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/") {
+		return nil, drivers.Invalid(KeyAddress, "give the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
+	}
+	p.tls, err = trust(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
+	return p, err
+}
+
+// trust returns a configuration that accepts the certificate which the setting names or contains, or else one for host from the
+// setting's CAs. Controllers often have certificates without a usable name, which only the first way accepts.
+func trust(host, setting string) (*tls.Config, error) {
+	var pinned []byte
+	options := x509.VerifyOptions{DNSName: host}
+	if digits, ok := strings.CutPrefix(strings.ToLower(setting), "sha256:"); ok {
+		var err error
+		if pinned, err = hex.DecodeString(strings.ReplaceAll(digits, ":", "")); err != nil || len(pinned) != sha256.Size {
+			return nil, drivers.Invalid(KeyCertificate, "a fingerprint has 64 hexadecimal digits")
+		}
+	} else if setting != "" {
+		if options.Roots = x509.NewCertPool(); !options.Roots.AppendCertsFromPEM([]byte(setting)) {
+			return nil, drivers.Invalid(KeyCertificate, "give sha256:FINGERPRINT, or certificates as PEM")
+		}
+	}
+	verify := func(state tls.ConnectionState) error {
+		leaf, options := state.PeerCertificates[0], options
+		sum := sha256.Sum256(leaf.Raw)
+		if bytes.Equal(pinned, sum[:]) || containsCertificate(setting, leaf) {
+			return nil
+		}
+		options.Intermediates = x509.NewCertPool()
+		for _, c := range state.PeerCertificates[1:] {
+			options.Intermediates.AddCert(c)
+		}
+		reason := "it has another fingerprint"
+		if pinned == nil {
+			_, err := leaf.Verify(options)
+			if err == nil {
+				return nil
+			}
+			reason = err.Error()
+		}
+		return untrustedError{drivers.Invalid(KeyCertificate, "the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
+	}
+	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify, MinVersion: tls.VersionTLS12}, nil // verify replaces the default check
+}
+
+// containsCertificate reports whether a text in PEM contains a certificate.
+func containsCertificate(text string, c *x509.Certificate) bool {
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		if bytes.Equal(block.Bytes, c.Raw) {
+			return true
+		}
+	}
+	return false
+}
+
+// untrustedError carries a finding through the HTTP transport.
+type untrustedError struct{ error }
+
+// link refers to a resource.
+type link struct {
+	Path string `json:"@odata.id"`
+}
+
+// system has the properties of a ComputerSystem that are used here.
+type system struct {
+	ETag       string `json:"@odata.etag"`
+	PowerState string
+	Boot       struct {
+		Mode string `json:"BootSourceOverrideMode"`
+	}
+	Actions struct {
+		Reset struct {
+			Target  string   `json:"target"`
+			Allowed []string `json:"ResetType@Redfish.AllowableValues"`
+		} `json:"#ComputerSystem.Reset"`
+	}
+}
+
+// redfishSession has the system as it was when the session began.
+type redfishSession struct {
+	redfish
+	http   http.RoundTripper // follows no redirect and uses no proxy
+	system system
+}
+
+func (p *redfish) with(ctx context.Context, do func(session) error) error {
+	transport := &http.Transport{
+		DialContext: p.reach.DialContext, TLSClientConfig: p.tls, TLSHandshakeTimeout: callTimeout, DisableCompression: true, MaxResponseHeaderBytes: 32 << 10,
+	}
+	defer transport.CloseIdleConnections()
+	s := &redfishSession{redfish: *p, http: transport}
+	if err := s.readSystem(ctx); err != nil {
+		return err
+	}
+	return do(s)
+}
+
+func (s *redfishSession) readSystem(ctx context.Context) error {
+	if s.path == "" {
+		var systems struct{ Members []link }
+		if _, err := s.send(ctx, http.MethodGet, systemsPath, nil, &systems); err != nil {
+			return err
+		}
+		switch n := len(systems.Members); {
+		case n == 0:
+			return drivers.Invalid(KeyAddress, "the BMC lists no system")
+		case n > 1:
+			return drivers.Invalid(KeyAddress, "the BMC has %d systems: give the URL of one, such as %.200q", n, "https://"+s.host+systems.Members[0].Path)
+		}
+		s.path = systems.Members[0].Path
+	}
+	header, err := s.send(ctx, http.MethodGet, s.path, nil, &s.system)
+	s.system.ETag = cmp.Or(header.Get("ETag"), s.system.ETag)
+	return err
+}
+
+// send sends a request to a path of the BMC. body and result may be nil.
+func (s *redfishSession) send(ctx context.Context, method, path string, body, result any) (http.Header, error) {
+	var content []byte
+	if body != nil {
+		content, _ = json.Marshal(body) // maps of strings
+	}
+	ref, err := url.Parse(path)
+	if err != nil {
+		return nil, drivers.Invalid(KeyAddress, "the BMC refers to %.100q, which is not a path", path)
+	}
+	target := url.URL{Scheme: "https", Host: s.host, Path: ref.Path} // the credentials go to no other host
+	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(content))
+	if err != nil {
+		return nil, drivers.Invalid(KeyAddress, "%.300s", err.Error())
+	}
+	req.SetBasicAuth(s.user, s.password)
+	req.Header.Set("Accept", "application/json")
+	if body != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	if method == http.MethodPatch && s.system.ETag != "" {
+		req.Header.Set("If-Match", s.system.ETag)
+	}
+	resp, err := s.http.RoundTrip(req)
+	if untrusted, ok := errors.AsType[untrustedError](err); ok {
+		return nil, untrusted.error
+	} else if err != nil {
+		return nil, unreachable(err)
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+	switch {
+	case err != nil:
+		return nil, unreachable(err)
+	case resp.StatusCode/100 != 2:
+		return nil, s.refusal(fmt.Sprintf("%s %.100s", method, target.EscapedPath()), resp.StatusCode, data)
+	case len(data) > maxResponse || result != nil && json.Unmarshal(data, result) != nil:
+		return nil, drivers.Invalid(KeyAddress, "the response is not from a Redfish service")
+	}
+	return resp.Header, nil
+}
+
+// refusal converts a response with an error status.
+func (s *redfishSession) refusal(request string, status int, data []byte) error {
+	var r struct {
+		Error struct {
+			Message string
+			Details []struct{ Message string } `json:"@Message.ExtendedInfo"`
+		}
+	}
+	_ = json.Unmarshal(data, &r) // the message is optional
+	message := r.Error.Message
+	if len(r.Error.Details) > 0 {
+		message = cmp.Or(r.Error.Details[0].Message, message)
+	}
+	text := fmt.Sprintf("the BMC responds to %s with status %d", request, status)
+	if message != "" {
+		text += fmt.Sprintf(": %.200q", strings.ReplaceAll(message, s.password, "***"))
+	}
+	switch {
+	case status == http.StatusUnauthorized:
+		return wrongPassword()
+	case status == http.StatusForbidden:
+		return missingRole()
+	case status >= 500 && status != http.StatusNotImplemented,
+		slices.Contains([]int{http.StatusRequestTimeout, http.StatusConflict, http.StatusPreconditionFailed, http.StatusTooManyRequests}, status):
+		return drivers.Unavailable(KeyAddress, "%s", text)
+	}
+	return drivers.Invalid(KeyAddress, "%s", text)
+}
+
+func (s *redfishSession) isOn(context.Context) (bool, error) {
+	switch s.system.PowerState {
+	case "On", "PoweringOn", "PoweringOff", "Paused":
+		return true, nil
+	case "Off":
+		return false, nil
+	}
+	return false, drivers.Unavailable(KeyAddress, "the BMC reports no power state")
+}
+
+func (s *redfishSession) power(ctx context.Context, a drivers.Action) error {
+	reset := s.system.Actions.Reset
+	kinds := map[drivers.Action][]string{
+		drivers.Start: {"On", "ForceOn"}, drivers.Stop: {"GracefulShutdown", "PushPowerButton"},
+		drivers.Off: {"ForceOff"}, drivers.Reboot: {"ForceRestart", "PowerCycle"},
+	}[a]
+	i := slices.IndexFunc(kinds, func(kind string) bool { return len(reset.Allowed) == 0 || slices.Contains(reset.Allowed, kind) })
+	if i < 0 || reset.Target == "" {
+		return drivers.Invalid(KeyType, "the BMC does not offer the reset %s", strings.Join(kinds, " or "))
+	}
+	_, err := s.send(ctx, http.MethodPost, reset.Target, map[string]string{"ResetType": kinds[i]}, nil)
+	return err
+}
+
+func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string) error {
+	boot := map[string]string{"BootSourceOverrideTarget": "Hdd", "BootSourceOverrideEnabled": "Continuous"}
+	if d == Network {
+		boot = map[string]string{"BootSourceOverrideTarget": "Pxe", "BootSourceOverrideEnabled": "Once"}
+	}
+	if mode := map[string]string{"bios": "Legacy", "uefi": "UEFI"}[firmware]; mode != "" && s.system.Boot.Mode != "" && mode != s.system.Boot.Mode {
+		boot["BootSourceOverrideMode"] = mode // many controllers have it read-only
+	}
+	_, err := s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+	if d == Disk && drivers.IsFinal(err) { // some controllers have no lasting override
+		boot["BootSourceOverrideEnabled"] = "Once"
+		_, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+	}
+	return err
+}
