@@ -145,7 +145,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	}
 	state.Admit(tx, at.org.ID)
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) { // actions are tried on the state before this write
-		return nil, model.Errorf(model.Invalid, "only the library has the application %q: add it first, with muster library add %[1]s", req.Application)
+		return nil, model.Errorf(model.Invalid, "only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
 	}
 	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err

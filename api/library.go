@@ -122,7 +122,7 @@ func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
 		return nil
 	}
 	if !at.grants.role("", "").May(auth.Design) {
-		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow adding it: ask for muster library add %[1]s", name)
+		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow adding it: ask for muster application library add %[1]s", name)
 	}
 	app, err := library.Get(name)
 	if err == nil {

@@ -77,7 +77,7 @@ func TestCommandsNameHostsByOneRule(t *testing.T) {
 			t.Errorf("%s: HOST is not the first argument", path)
 		case has("host") && (at == 0 || !owned.MatchString(path)):
 			t.Errorf("%s: --host is only for what belongs to a host; take HOST as the first argument", path)
-		case has("node") && path != "muster inventory run", has("hosts") && !strings.HasPrefix(path, "muster hostgroup") && path != "muster setting set": // there, hosts are the value
+		case has("node") && path != "muster inventory run", has("hosts") && !strings.HasPrefix(path, "muster host group") && path != "muster setting set": // there, hosts are the value
 			t.Errorf("%s: take HOST or -q", path)
 		case slices.Contains(arguments, "SELECTOR...") && path != "muster host list" && path != "muster host count":
 			t.Errorf("%s: take the selector with -q", path)

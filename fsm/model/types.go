@@ -254,7 +254,7 @@ func hostgroupType() Type {
 		New: func() any { return &Hostgroup{} }, Settings: true,
 		Command: Command{
 			Noun: "hostgroup", Argument: "HOSTGROUP", Summary: "Host groups: hosts in an order, with settings between those of host and environment",
-			Example: "  muster hostgroup create frontends -f frontends.yaml -O acme\n  muster setting set port 8080 --hostgroup frontends -O acme",
+			Example: "  muster host group create frontends -f frontends.yaml -O acme\n  muster setting set port 8080 --hostgroup frontends -O acme",
 			Columns: []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"SETTINGS", "settings"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()}, Waits: true,
 		},
@@ -267,7 +267,7 @@ func orchestrationType() Type {
 		New: func() any { return &Orchestration{} },
 		Command: Command{
 			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations over host groups, as stored definitions; they cannot be run yet",
-			Example: "  muster hostgroup orchestration create roll -f roll.yaml -O acme\n  muster hostgroup orchestration clone roll roll2",
+			Example: "  muster rollout orchestration create roll -f roll.yaml -O acme\n  muster rollout orchestration clone roll roll2",
 			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
 		},
@@ -280,7 +280,7 @@ func orchestrationHandlerType() Type {
 		NameField: "name", New: func() any { return &OrchestrationHandler{} }, Embedded: true,
 		Command: Command{
 			Noun: "handler", Argument: "HANDLER", Summary: "Settings that trigger an orchestration",
-			Example: "  muster hostgroup orchestration handler create on-port --orchestration roll -f handler.yaml",
+			Example: "  muster rollout orchestration handler create on-port --orchestration roll -f handler.yaml",
 			Columns: []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
 			Flags:   []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
 		},

@@ -81,7 +81,7 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 const nextSteps = `
 What to try next:
   make demo KEEP=1            the same, and leave it running for your own commands and the browser
-  bin/muster library list     the applications that come with Muster
+  bin/muster application library list     the applications that come with Muster
   bin/muster dev --simulate   your own installation in one process: docs/tutorial/first-steps.md
   docs/tutorial/cluster.md    three nodes with TLS, and a real host
 `

@@ -34,7 +34,7 @@ function writeOf(org, entry, { name, description }) {
     return { request, line: command("application", "create", { f: `${name}.yaml`, org }) };
   }
   const request = { method: "POST", path: orgPath(org, "purchased", "applications", ""), body: { published: entry.uuid, name } };
-  return { request, line: command("library", "add", entry.name, { name: name !== entry.name && name, org }) };
+  return { request, line: command("application", "library", "add", entry.name, { name: name !== entry.name && name, org }) };
 }
 
 /** AddApplication calls onDone with the name of the new application. */

@@ -81,7 +81,7 @@ function editMembers(org, { name, path }) {
     }),
     pick: (group) => ({ hosts: group.hosts.map((member) => member.canonicalName) }),
     toRequest: ({ hosts }) => ({ body: { hosts: hosts.map(toMember) } }),
-    command: command("hostgroup", "edit", name, { org }),
+    command: command("host", "group", "edit", name, { org }),
   });
 }
 

@@ -82,23 +82,23 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "organizations", "organization", all)
 	nounLines(lines, "environments", "environment", all+" clone")
 	nounLines(lines, "hosts", "host -E e", all)
-	for rows, noun := range map[string]string{"applications": "application", "platforms": "platform", "distributions": "distribution", "orchestrations": "hostgroup orchestration"} {
+	for rows, noun := range map[string]string{"applications": "application", "platforms": "platform", "distributions": "distribution", "orchestrations": "rollout orchestration"} {
 		nounLines(lines, rows, noun, all+" clone")
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
-	nounLines(lines, "hostgroups", "hostgroup", all)
+	nounLines(lines, "hostgroups", "host group", all)
 	nounLines(lines, "roles", "host role", all)
 	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "organization search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)
-	lines["store.list@application"], lines["purchased.list@application"], lines["store.show@application"] = "library list", "library list", "library show x"
-	lines["purchased.create@application"] = "library add x"
+	lines["store.list@application"], lines["purchased.list@application"], lines["store.show@application"] = "application library list", "application library list", "application library show x"
+	lines["purchased.create@application"] = "application library add x"
 	lines["actions.list"] = "job actions"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
-	nounLines(lines, "orchestrations.handlers", "hostgroup orchestration handler --orchestration o", all)
+	nounLines(lines, "orchestrations.handlers", "rollout orchestration handler --orchestration o", all)
 	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
 	nounLines(lines, "applications.gits", "application git --application a", all)
 	nounLines(lines, "flavors", "distribution flavor", "list show")
@@ -144,7 +144,7 @@ func commandLines(file string) map[string]string {
 			lines[row] += " -f " + file
 		}
 	}
-	lines["purchased.show@application"], lines["purchased.update@application"] = "library update x", "library update x"
+	lines["purchased.show@application"], lines["purchased.update@application"] = "application library update x", "application library update x"
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)

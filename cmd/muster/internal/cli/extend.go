@@ -42,12 +42,12 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), searchCommand(), typeCommand("quota"),
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
 	case "hostgroup":
-		c.sub = append(c.sub, typeCommand("orchestration"))
+		c.use = "group"
 	case "environment":
 		c.alias, c.sub = "env", append(c.sub, discoveryCommand())
 	case "application":
 		c.alias = "app"
-		c.sub = append(c.sub, treeCommand(), collectionCommand())
+		c.sub = append(c.sub, treeCommand(), collectionCommand(), libraryCommand())
 	case "platform":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.String("driver", "", "libvirt, ec2, free, program.NAME, or the full name of a driver's class; implies --default")

@@ -29,9 +29,9 @@ func (sh *shell) fill() *shell {
 		"host create web2 --install web --platform cloud --distribution os -E Dev",
 		"setting set greeting hello --host web2 --application web -E Dev",
 		"setting set size big --host web2 --platform cloud -E Dev",
-		"hostgroup create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
-		"hostgroup orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
-		"hostgroup orchestration handler create on --trigger domain --orchestration roll",
+		"host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
+		"rollout orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
+		"rollout orchestration handler create on --trigger domain --orchestration roll",
 		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
 		"notification create chat --channel chat",
 	} {

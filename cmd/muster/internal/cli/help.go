@@ -17,7 +17,7 @@ func helpGroups() map[string][]helpGroup {
 		"muster": {
 			{"Daily work", "host application setting apply rollout drift machine inventory"},
 			{"Begin", "dev login logout web context account completion"},
-			{"Describe", "library organization environment hostgroup file parameter template platform distribution"},
+			{"Describe", "organization environment file parameter template platform distribution"},
 			{"Operate", "change log enrol-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},
@@ -27,7 +27,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Look", "list show timeline count trend render link orchestrations"},
 			{"Act", "install uninstall reapply run-handler pause resume service package"},
 			{"Pending machines", "accept reject"},
-			{"Describe", "create update edit clone label move delete application platform distribution role"},
+			{"Describe", "create update edit clone label move delete application platform distribution role group"},
 		},
 		"muster cluster": {
 			{"Members", "status token join leave remove transfer-leadership reset-time"},

@@ -65,7 +65,7 @@ func hostCommands() []command {
 		link("HOST APPLICATION FILE", "host.applications.files.link.show"),
 		{use: "orchestrations HOST", short: "List the orchestrations that it is in", route: "host.orchestrations.list", list: true, columns: columns("NAME", "name")},
 		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
-		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("role", "environment"),
+		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("role", "environment"), typeCommand("hostgroup", "environment"),
 	}
 }
 

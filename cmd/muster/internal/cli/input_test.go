@@ -54,7 +54,7 @@ func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.ok("host install web1 web -E Dev")
-	sh.ok("hostgroup create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]"))
+	sh.ok("host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]"))
 	changes := func() int { return len(strings.Fields(sh.ok("change list --host Dev/web1 -o name"))) }
 	sh.ok("setting set greeting a --hostgroup G --no-handlers")
 	sh.ok("setting delete greeting --hostgroup G --no-handlers")

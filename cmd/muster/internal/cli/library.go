@@ -16,14 +16,14 @@ import (
 
 func libraryCommand() command {
 	ofApplications := func(*session) (string, error) { return "application", nil }
-	return command{use: "library", short: "Applications that come with Muster", example: "  muster library list\n  muster host install web1 nginx --wait", sub: []command{
+	return command{use: "library", short: "Applications that come with Muster", example: "  muster application library list\n  muster host install web1 nginx --wait", sub: []command{
 		{use: "list", short: "List the applications of the library, and your copies of them", route: "purchased.list", level: ofApplications, run: listLibrary,
-			example: "  muster library list"},
+			example: "  muster application library list"},
 		{use: "show APPLICATION", short: "Print an application of the library: an example, its parameters and its resources", route: "store.show", level: ofApplications,
-			example: "  muster library show nginx\n  muster library show nginx > applications/nginx.yaml   # your own, to edit", send: showLibrary},
+			example: "  muster application library show nginx\n  muster application library show nginx > applications/nginx.yaml   # your own, to edit", send: showLibrary},
 		{use: "add APPLICATION", short: "Copy an application of the library into the organization", route: "purchased.create", level: ofApplications, extra: 1,
 			long:    "Copy an application of the library into the organization. muster host install does that, too, if the organization lacks it.",
-			example: "  muster library add nginx\n  muster library add nginx --name intranet",
+			example: "  muster application library add nginx\n  muster application library add nginx --name intranet",
 			flags:   func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
 			send: func(s *session, op client.Op) error {
 				op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
@@ -32,7 +32,7 @@ func libraryCommand() command {
 		{use: "update APPLICATION", short: "Replace your copy with the library's version", route: "purchased.update", level: ofApplications, waits: waitsForAll,
 			long: "Print what differs between your copy and the library of the server, and replace the copy. Its hosts are changed as after an edit.\n" +
 				"Its name, its drift mode and all settings stay. A copy that was edited is refused.",
-			example: "  muster library update nginx --dry-run\n  muster library update nginx --batch 10% --wait",
+			example: "  muster application library update nginx --dry-run\n  muster application library update nginx --batch 10% --wait",
 			flags:   func(f *pflag.FlagSet) { f.Bool("force", false, "overwrite edits") }, send: updateFromLibrary},
 	}}
 }

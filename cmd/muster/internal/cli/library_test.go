@@ -22,22 +22,22 @@ func (sh *shell) prints(line string, status int, parts ...string) {
 
 func TestLibraryUpdateShowsADiffAndKeepsEdits(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.prints("library show node-exporter", 0, "# settings:", "format: 2")
-	sh.prints("library add node-exporter --name metrics", 0, "added application metrics")
-	sh.prints("library update metrics", 0, "nothing differs")
+	sh.prints("application library show node-exporter", 0, "# settings:", "format: 2")
+	sh.prints("application library add node-exporter --name metrics", 0, "added application metrics")
+	sh.prints("application library update metrics", 0, "nothing differs")
 	sh.ok("file upload defaults " + sh.file("defaults", "ARGS=mine\n") + " --application metrics")
-	sh.prints("library list", 0, "metrics (edited)")
-	sh.prints("library update metrics", exitConflict, "ARGS=mine", "+", "was edited", "--force")
-	sh.prints("library update metrics --force --dry-run", 0, "ARGS=mine")
+	sh.prints("application library list", 0, "metrics (edited)")
+	sh.prints("application library update metrics", exitConflict, "ARGS=mine", "+", "was edited", "--force")
+	sh.prints("application library update metrics --force --dry-run", 0, "ARGS=mine")
 	sh.prints("file download defaults - --application metrics", 0, "ARGS=mine")
-	sh.ok("library update metrics --force")
+	sh.ok("application library update metrics --force")
 	sh.prints("file download defaults - --application metrics", 0, "ARGS=@")
 }
 
 func TestInstallAddsAnApplicationThatOnlyTheLibraryHas(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("host install web1 node-exporter -E Dev --dry-run")
-	sh.prints("host install node-exporter -q name:web1", exitFailed, "muster library add node-exporter")
+	sh.prints("host install node-exporter -q name:web1", exitFailed, "muster application library add node-exporter")
 	sh.ok("host install web1 node-exporter -E Dev")
 	sh.prints("host application list web1 -E Dev", 0, "node-exporter")
 }
@@ -48,7 +48,7 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 	e.ok("validate " + e.folder)
 	e.ok("apply -f " + e.folder)
 	e.ok("diff --detailed-exitcode " + e.folder)
-	if out := e.ok("library list -O acme"); strings.Contains(out, "(edited)") || strings.Contains(out, "(outdated)") {
+	if out := e.ok("application library list -O acme"); strings.Contains(out, "(edited)") || strings.Contains(out, "(outdated)") {
 		t.Errorf("the site's copies differ from the library:\n%s", out)
 	}
 	e.ok("file upload defaults " + e.file("defaults", "mine") + " --application node-exporter -O acme")

@@ -71,7 +71,7 @@ func rolloutCommand() command {
 				}},
 			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
 				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
-			pause, retry, revert,
+			pause, retry, revert, typeCommand("orchestration"),
 			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),
 			control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back."),
 			{use: "default", short: "Show or set the waves of all writes that change several hosts", run: defaultWaves, flags: limitFlags,

@@ -40,7 +40,7 @@ func TestWaitForRollout(t *testing.T) {
 		{"application update web -f " + doc + " --wait --timeout 1ms", "c1.c2", []string{pending}, exitWaitOver, "not done after 1ms"},
 		{"application update web -f " + doc + " --wait --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver, "Dev/web1, change 4 waits: agent offline"},
 		{"application update web -f " + doc + " --wait", "c1.c2", []string{pending, signal}, exitFailed, "interrupted while waiting; the work continues"},
-		{"hostgroup update g -f " + doc + " --wait", "i1", []string{well}, exitDone, ""},
+		{"host group update g -f " + doc + " --wait", "i1", []string{well}, exitDone, ""},
 		{"environment update e -f " + doc + " --wait", "i1", []string{badly}, exitTasksFailed, ""},
 		{"application update web -f " + doc + " --wait", "", nil, exitDone, ""}, // one that causes nothing
 	} {

@@ -55,7 +55,7 @@ settings:
 #     drift: enforce
 #     waves: {batch: 25%%, maxFailures: 1}
 
-# Applications that come with Muster: see muster library list. Your own are in applications/.
+# Applications that come with Muster: see muster application library list. Your own are in applications/.
 library: [nginx]
 
 # A host has the applications and settings of its roles, now and later.
@@ -68,7 +68,7 @@ roles:
     hosts: label.role:web
     applications: [nginx]
     settings:
-      sites: [{name: www}] # see muster library show nginx
+      sites: [{name: www}] # see muster application library show nginx
 
 # Only hosts that need something of their own.
 # hosts:
