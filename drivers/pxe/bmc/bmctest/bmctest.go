@@ -1,0 +1,154 @@
+// Package bmctest has a fake BMC that speaks Redfish, for tests.
+package bmctest
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// The credentials of a new FakeRedfish.
+const (
+	User     = "admin"
+	Password = "bmc-s3cret"
+)
+
+const (
+	systemPath = "/redfish/v1/Systems/1"
+	resetPath  = systemPath + "/Actions/ComputerSystem.Reset"
+)
+
+// Machine is the state of a FakeRedfish.
+type Machine struct {
+	On       bool
+	Target   string   // of the boot override: None, Pxe or Hdd
+	Override string   // Disabled, Once or Continuous
+	Mode     string   // Legacy or UEFI
+	Boots    []string // the target of each start
+	Resets   []string // the type of each accepted reset
+	Password string
+	// Status, unless it is 0, is that of all responses.
+	Status int
+	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a response.
+	CutAfter int
+	// Requests counts all requests.
+	Requests int
+}
+
+// FakeRedfish is a BMC with one system. Like strict real ones, it needs If-Match, and refuses resets that do not fit the power state.
+type FakeRedfish struct {
+	*httptest.Server
+	mu      sync.Mutex
+	machine Machine
+	version int
+}
+
+// NewFakeRedfish starts a BMC on the loopback address until the test ends. Its machine is off.
+func NewFakeRedfish(t testing.TB) *FakeRedfish {
+	f := &FakeRedfish{machine: Machine{Target: "None", Override: "Disabled", Mode: "Legacy", Password: Password}}
+	f.Server = httptest.NewUnstartedServer(http.HandlerFunc(f.serve))
+	f.Config.ErrorLog = log.New(io.Discard, "", 0)
+	f.StartTLS()
+	t.Cleanup(f.Close)
+	return f
+}
+
+// Settings returns the settings of a host with this BMC.
+func (f *FakeRedfish) Settings() map[string]string {
+	return map[string]string{
+		"power.type": "redfish", "power.address": strings.TrimPrefix(f.URL, "https://"), "power.user": User, "power.password": Password,
+		"power.certificate": fmt.Sprintf("sha256:%x", sha256.Sum256(f.Certificate().Raw)),
+	}
+}
+
+// Machine returns a copy of the state.
+func (f *FakeRedfish) Machine() Machine {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.machine
+	m.Boots, m.Resets = slices.Clone(m.Boots), slices.Clone(m.Resets)
+	return m
+}
+
+// Update changes the state.
+func (f *FakeRedfish) Update(change func(*Machine)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change(&f.machine)
+}
+
+func (f *FakeRedfish) serve(w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.machine.Requests++
+	status, body := f.respond(r)
+	if f.machine.CutAfter > 0 {
+		if f.machine.CutAfter--; f.machine.CutAfter == 0 {
+			panic(http.ErrAbortHandler)
+		}
+	}
+	w.Header().Set("ETag", f.etag())
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, body) // the client may be gone
+}
+
+func (f *FakeRedfish) etag() string { return strconv.Quote(strconv.Itoa(f.version)) }
+
+func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
+	m := &f.machine
+	var doc struct {
+		ResetType string
+		Boot      struct{ BootSourceOverrideTarget, BootSourceOverrideEnabled, BootSourceOverrideMode string }
+	}
+	_ = json.NewDecoder(r.Body).Decode(&doc) // a GET has no body
+	user, password, _ := r.BasicAuth()
+	switch request := r.Method + " " + r.URL.Path; {
+	case m.Status != 0:
+		return m.Status, `{"error": {"message": "the BMC is busy"}}`
+	case user != User || password != m.Password:
+		return http.StatusUnauthorized, ""
+	case request == "GET /redfish/v1/Systems":
+		return http.StatusOK, `{"Members": [{"@odata.id": "` + systemPath + `"}]}`
+	case request == "GET "+systemPath:
+		return http.StatusOK, fmt.Sprintf(`{"PowerState": %q, "Boot": {"BootSourceOverrideMode": %q}, "Actions": {"#ComputerSystem.Reset": {"target": %q,
+			"ResetType@Redfish.AllowableValues": ["On", "ForceOff", "GracefulShutdown", "PowerCycle"]}}}`, map[bool]string{true: "On", false: "Off"}[m.On], m.Mode, resetPath)
+	case request == "PATCH "+systemPath && r.Header.Get("If-Match") != f.etag():
+		return http.StatusPreconditionFailed, ""
+	case request == "PATCH "+systemPath:
+		m.Target, m.Override = doc.Boot.BootSourceOverrideTarget, doc.Boot.BootSourceOverrideEnabled
+		if doc.Boot.BootSourceOverrideMode != "" {
+			m.Mode = doc.Boot.BootSourceOverrideMode
+		}
+		f.version++
+		return http.StatusNoContent, ""
+	case request == "POST "+resetPath:
+		return m.reset(doc.ResetType), ""
+	}
+	return http.StatusNotFound, ""
+}
+
+func (m *Machine) reset(kind string) (status int) {
+	switch {
+	case !slices.Contains([]string{"On", "ForceOff", "GracefulShutdown", "PowerCycle"}, kind):
+		return http.StatusBadRequest
+	case m.On == (kind == "On"):
+		return http.StatusConflict
+	}
+	m.Resets, m.On = append(m.Resets, kind), kind == "On" || kind == "PowerCycle"
+	if m.On {
+		m.Boots = append(m.Boots, m.Target)
+	}
+	if m.On && m.Override == "Once" {
+		m.Target, m.Override = "None", "Disabled"
+	}
+	return http.StatusNoContent
+}
