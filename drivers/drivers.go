@@ -142,6 +142,10 @@ type Spec struct {
 	URLs      map[string]string
 	ReportURL string
 	Installer InstallerReport
+	// Installations counts the network boots that got the installer since the last of the Retries.
+	Installations int
+	// Enrolled is set once the machine's agent has enrolled.
+	Enrolled bool
 	// Retries counts how often provisioning was restarted after a failure.
 	Retries int
 	// PlatformFiles holds the names of the platform's files, for Render.
@@ -168,6 +172,15 @@ type Distribution struct {
 	// Origins says who has chosen the image, kernel and initrd, by key. A driver accepts a path on the platform only from the
 	// distribution, and a path on the node only from an administrator of the site.
 	Origins map[string]model.PathOrigin
+}
+
+// BelowMirror returns the setting for kernel or initrd. A path is below the setting mirror, if there is one.
+func (d *Distribution) BelowMirror(key string) string {
+	place, mirror := Text(d.Settings, key), Text(d.Settings, model.FlavorMirror)
+	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" || ok && scheme != "" && !strings.Contains(scheme, "/") {
+		return place
+	}
+	return strings.TrimSuffix(mirror, "/") + "/" + strings.TrimPrefix(place, "/")
 }
 
 // State is the state of a machine.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -91,6 +92,28 @@ type Cleaner interface {
 	// CleanUp removes token and seed after the agent has enrolled. The machine may be in any state. It is called again
 	// after each stop, for what a running machine still needed.
 	CleanUp(ctx context.Context, c Call) error
+}
+
+// BootRequest is what a machine says of itself when it boots from the network. Nothing proves it.
+type BootRequest struct {
+	MAC                                 string // in lower case with colons
+	UUID, Serial, Manufacturer, Product string
+	Firmware                            string // "bios" or "uefi"
+	From                                netip.Addr
+	// ID is the same for the repeated requests of one boot, and known only to the machine.
+	ID string
+	// FailureURL is where the machine reports that it cannot start the installer. That request has Failed set.
+	FailureURL string
+	Failed     bool
+}
+
+// Booter is a driver whose machines boot from the network. Any node calls it.
+type Booter interface {
+	// Addresses returns the MAC addresses in a handle, in lower case with colons. The caller keeps them unique in the cluster.
+	Addresses(handle string) []string
+	// Boot returns the iPXE script that starts the installer, which is secret. It changes nothing. The caller decides whether
+	// the machine gets the script.
+	Boot(ctx context.Context, c Call, s Spec, r BootRequest) ([]byte, error)
 }
 
 // Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already stays.

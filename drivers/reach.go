@@ -23,6 +23,8 @@ type Reach struct {
 	Networks []netip.Prefix
 	// Programs are the classes of the programs that are allowed as drivers. They connect where they like.
 	Programs []string
+	// NetworkBoot allows to install any machine that boots from the site's network, unless it belongs to a host.
+	NetworkBoot bool
 }
 
 // CheckProgram returns a final error unless the program of a class may be run.
@@ -31,6 +33,14 @@ func (r Reach) CheckProgram(class string) error {
 		return nil
 	}
 	return Final(fmt.Errorf("the driver %s runs on the server's own machine: the site's operator allows that with muster server --platform-allow %s", class, class))
+}
+
+// CheckNetworkBoot returns a final error unless machines may be installed over the site's network.
+func (r Reach) CheckNetworkBoot() error {
+	if r.Local || r.NetworkBoot {
+		return nil
+	}
+	return Final(errors.New("PXE can erase any machine that boots from the site's network: the site's operator allows that with muster server --platform-allow ORGANIZATION=pxe"))
 }
 
 // CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt socket".

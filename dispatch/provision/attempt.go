@@ -114,6 +114,11 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	} else {
 		answer, err = a.create(ctx)
 	}
+	if err == nil {
+		if answer.Addresses, err = claimAddresses(a.view, a.driver, a.id, answer.Handle); err != nil {
+			return result{}, err
+		}
+	}
 	_, cleans := a.driver.(drivers.Cleaner)
 	answer.Seeded = cleans && a.w.Do == model.ActionCreate
 	return answer, err
@@ -144,7 +149,8 @@ func (a *attempt) resumeIfAsked(ctx context.Context) error {
 
 // create makes one call that creates or attaches the machine.
 func (a *attempt) create(ctx context.Context) (result, error) {
-	if a.previous.Step == drivers.StepInstall || a.w.Stage == string(drivers.StepInstall) {
+	_, physical := a.driver.(drivers.Booter)
+	if !physical && (a.previous.Step == drivers.StepInstall || a.w.Stage == string(drivers.StepInstall)) {
 		// Create would silently begin again with a machine that somebody has deleted.
 		if m, err := a.driver.Status(ctx, a.call); err == nil && m.State == drivers.Gone {
 			return resultOf(m), nil

@@ -62,6 +62,11 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 			return nil, c, model.Errorf(model.Conflict, "%s: only the platform or its organization may set this: delete it from the host and its environment", key)
 		}
 	}
+	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
+		if err := setPowerSettings(r, w, c.Settings); err != nil {
+			return nil, c, err
+		}
+	}
 	if key := driver.Describe().Connection; key != "" {
 		c.Connection = textOf(valueAt(r, platformOwners(p), key))
 		c.Reach.Unapproved = !p.Approved || !isApproved(r, driver, owners, key)

@@ -161,7 +161,9 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		}))
 		return text, cmp.Or(refused, err)
 	}
-	_, findings := checker.Check(ctx, call, s)
+	handle, findings := checker.Check(ctx, call, s)
+	_, err = claimAddresses(tx, driver, i.ID, handle)
+	findings = append(findings, drivers.Findings(err)...)
 	if _, err := enrolLimit(tx, w, driver.Describe(), call); err != nil {
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
 	}

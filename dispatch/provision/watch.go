@@ -21,6 +21,9 @@ const (
 	slowestRejoin = 15 * time.Second
 )
 
+// errAwaitsList means that a machine is not asked again before the next list. Repeating a wrong password may lock its account.
+var errAwaitsList = errors.New("the query cannot succeed with these settings")
+
 // placeKey identifies a hypervisor or region of a platform. It is zero for machines that are not watched.
 type placeKey struct{ platformID, name string }
 
@@ -224,7 +227,7 @@ func (p *place) observe(ctx context.Context) {
 		for id := range stale {
 			if _, waits := failed[id]; waits {
 				p.markStale(id)
-			} else if err := p.refresh(ctx, id, hosts[id]); err != nil {
+			} else if err := p.refresh(ctx, id, hosts[id]); err != nil && !errors.Is(err, errAwaitsList) {
 				p.markStale(id)
 				if model.CodeOf(err) != model.Conflict {
 					failed[id] = time.Now()
@@ -252,6 +255,9 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
 	m, err := driver.Status(ctx, call)
+	if drivers.IsFinal(err) && driver.Describe().ListEvery > 0 {
+		return errAwaitsList
+	}
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,6 @@ const (
 	keyKernel   = "vmlinuzPath"
 	keyInitrd   = "initrdPath"
 	keyArgs     = "kernelParams"
-	keyMirror   = "mirror"
 
 	domainFile   = "libvirt.domain.fmt"
 	diskFile     = "libvirt.disk.fmt"

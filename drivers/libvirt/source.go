@@ -48,7 +48,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		}
 	}
 	if src.image == "" {
-		src.kernel, src.initrd = belowMirror(s, keyKernel), belowMirror(s, keyInitrd)
+		src.kernel, src.initrd = d.BelowMirror(keyKernel), d.BelowMirror(keyInitrd)
 		return src, nil
 	}
 	if s.text(keyChecksum) == "" && !isURL(src.image) {
@@ -101,14 +101,6 @@ func (s source) checkPaths(local bool) (err error) {
 		}
 	}
 	return err
-}
-
-func belowMirror(s settings, key string) string {
-	place, mirror := s.text(key), s.text(keyMirror)
-	if place == "" || mirror == "" || isURL(place) {
-		return place
-	}
-	return strings.TrimSuffix(mirror, "/") + "/" + strings.TrimPrefix(place, "/")
 }
 
 func (s source) newHash() hash.Hash {

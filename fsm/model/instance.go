@@ -68,6 +68,9 @@ type InstanceRow struct {
 	Reason       string `json:"reason,omitempty"`       // why the platform has paused or stopped the machine
 	Gone         bool   `json:"gone,omitempty"`         // the machine was deleted on the platform
 	Seeded       bool   `json:"seeded,omitempty"`       // its token may still be on the platform
+
+	// Addresses are the MAC addresses with which the machine boots from the network. No other machine of the cluster has one of them.
+	Addresses []string `json:"addresses,omitempty"`
 }
 
 // Table names the table of instances.
@@ -76,7 +79,7 @@ func (*InstanceRow) Table() string { return "machine" }
 // Key returns the host's id.
 func (i *InstanceRow) Key() string { return i.HostID }
 
-// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same machine id.
+// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same machine id or address.
 func (i *InstanceRow) Ranges() []string {
 	ranges := []string{InstancesOf(i.OrgID), InstanceWithID(i.ID)}
 	if i.Handle != "" {
@@ -85,8 +88,14 @@ func (i *InstanceRow) Ranges() []string {
 	if id, _ := i.Property(MachineIDProperty); id != "" {
 		ranges = append(ranges, InstancesWithMachineID(i.OrgID, id))
 	}
+	for _, address := range i.Addresses {
+		ranges = append(ranges, WithAddress(address))
+	}
 	return ranges
 }
+
+// WithAddress returns the range of the instance, or of the destruction, that holds a MAC address in lower case with colons.
+func WithAddress(mac string) string { return "mac/" + mac }
 
 // InstanceWithID returns the range of the one instance with an id.
 func InstanceWithID(id string) string { return "id/" + id }

@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"encoding/json"
 	"strings"
 	"time"
 )
@@ -62,11 +63,27 @@ type MachineWork struct {
 	Since     time.Time `json:"since,omitzero"`      // when the machine was started; the time limit counts from here
 	Installer string    `json:"installer,omitempty"` // the installer's last report: started, done or failed
 	Console   string    `json:"console,omitempty"`   // the end of the console output or the installer's log, once it has failed
+	Boots     []string  `json:"boots,omitempty"`     // ids of the network boots that got the installer since a person's request
 
-	Handle     string     `json:"handle,omitempty"` // the driver's id of a machine to be destroyed
-	Properties []Property `json:"properties,omitempty"`
-	Image      *Image     `json:"image,omitempty"` // to be created
+	Remains
+	Image *Image `json:"image,omitempty"` // to be created
 }
+
+// Remains is what the destruction of a machine needs after its instance or its host was deleted.
+type Remains struct {
+	Handle     string                     `json:"handle,omitempty"` // the driver's id of the machine
+	Properties []Property                 `json:"properties,omitempty"`
+	Addresses  []string                   `json:"addresses,omitempty"` // see InstanceRow
+	Power      map[string]json.RawMessage `json:"power,omitempty"`     // the settings that begin with PowerPrefix
+}
+
+// Settings of the power control of a machine that boots from the network.
+const (
+	PowerPrefix   = "power."
+	PowerType     = PowerPrefix + "type"
+	PowerAddress  = PowerPrefix + "address"
+	PowerPassword = PowerPrefix + "password"
+)
 
 // Table names the table of work on machines.
 func (*MachineWork) Table() string { return "machinework" }
@@ -74,9 +91,12 @@ func (*MachineWork) Table() string { return "machinework" }
 // Key returns the id of the instance.
 func (w *MachineWork) Key() string { return w.InstanceID }
 
-// Ranges returns the work of the organization, of the platform and of the host, and all open or all failed work.
+// Ranges returns the work of the organization, of the platform and of the host, that which holds an address, and all open or all failed work.
 func (w *MachineWork) Ranges() []string {
 	rs := []string{MachineWorkOf(w.OrgID), MachineWorkOfPlatform(w.PlatformID), MachineWorkOfHost(w.HostID)}
+	for _, address := range w.Addresses {
+		rs = append(rs, WithAddress(address))
+	}
 	if w.Failed {
 		return append(rs, FailedMachineWork)
 	}

@@ -25,10 +25,11 @@ type MachineStatus struct {
 // DriverResult is the result of a step of the work on a machine.
 type DriverResult struct {
 	MachineStatus
-	Handle string            // the driver's id of the machine; "": unchanged
-	Next   model.MachineStep // "": the work is done
-	Seeded bool              // the driver has to clean up after the enrolment
-	Image  string            // id of the image that was made
+	Handle    string            // the driver's id of the machine; "": unchanged
+	Next      model.MachineStep // "": the work is done
+	Seeded    bool              // the driver has to clean up after the enrolment
+	Image     string            // id of the image that was made
+	Addresses []string          // see model.InstanceRow; nil: unchanged
 
 	Error      string        // "": no error
 	Final      bool          // retrying is useless
@@ -103,6 +104,9 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	if len(a.Handle) > maxHandle {
 		a = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
 	}
+	if err := CheckAddresses(tx, instanceID, a.Addresses); err != nil { // another machine was faster
+		a = DriverResult{Error: err.Error(), RetryAfter: time.Second}
+	}
 	if instanceOfWork(tx, w) != nil {
 		if err := SetProperties(tx, w.HostID, properties(a.Properties)); err != nil {
 			return err
@@ -111,6 +115,9 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	i := instanceOfWork(tx, w)
 	if i != nil {
 		i.Handle, i.Seeded = cmp.Or(a.Handle, i.Handle), i.Seeded || a.Seeded
+		if a.Addresses != nil { // they change only with the handle
+			i.Addresses = a.Addresses
+		}
 	}
 	switch {
 	case a.Error != "":

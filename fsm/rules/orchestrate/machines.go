@@ -167,7 +167,7 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	if w.Failed {
 		w.Retries++
-		w.Begun, w.Actor = tx.Now(), tx.Actor()
+		w.Begun, w.Actor, w.Boots = tx.Now(), tx.Actor(), nil
 		if w.Installer != "done" {
 			w.Installer = ""
 		}
@@ -353,8 +353,11 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	if !ok {
 		return nil
 	}
-	return beginWork(tx, h, i, p.Document.Driver.ClassName,
-		model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall, Handle: i.Handle, Properties: i.Properties})
+	remains := model.Remains{Handle: i.Handle, Properties: i.Properties, Addresses: i.Addresses}
+	if len(i.Addresses) > 0 {
+		remains.Power, _ = PowerSettings(tx, orgID, hostID) // without them the machine stays on
+	}
+	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall, Remains: remains})
 }
 
 // deleteMachineWork deletes the work on the machine of a host and its token.

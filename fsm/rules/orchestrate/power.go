@@ -27,6 +27,9 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 	if slices.Contains(info.Lacks, do) {
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
 	}
+	if err := checkHasPowerControl(tx, h, i); err != nil {
+		return err
+	}
 	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
 		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
 			return err

@@ -59,6 +59,7 @@ type config struct {
 	WebhookAllow string
 
 	PlatformAllow, DriverDir string
+	PXE                      pxeConfig
 
 	version string       // of this program
 	scratch string       // of muster dev: the directory for agents on this machine
@@ -108,6 +109,7 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.Pprof, "pprof", "", "serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineWeb(s)
 	c.defineDuties(s)
+	c.PXE.define(s)
 	s.check(c.checkNode)
 	s.check(c.checkWeb)
 	s.check(c.checkLogin)

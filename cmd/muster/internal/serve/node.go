@@ -277,6 +277,9 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 	installs := m.installs(n)
 	machines := duties.queries(n)
+	if err := m.serveBoot(run, c, machines); err != nil {
+		return nil, errors.Join(err, c.shutdown(ctx))
+	}
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: m.cfg.enrolTokens().CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,

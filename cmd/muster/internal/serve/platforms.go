@@ -11,15 +11,16 @@ import (
 	"github.com/muster-hq/muster/drivers/free"
 	"github.com/muster-hq/muster/drivers/libvirt"
 	"github.com/muster-hq/muster/drivers/program"
+	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
 const platformAllowHelp = "what platforms may use besides public addresses: private networks like 10.1.0.0/16, or local for the node's own " +
-	"libvirt, all addresses and all programs, or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
+	"libvirt, all addresses and all programs, or pxe for machines that boot from the network, or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
-	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New(), ec2.Class: ec2.New()}
+	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New(), ec2.Class: ec2.New(), pxe.Class: pxe.New()}
 }
 
 // loadPrograms adds the programs of --driver-dir to the drivers of an ordinary server.
@@ -56,11 +57,13 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 		isProgram := strings.HasPrefix(what, drivers.ProgramPrefix) && what != drivers.ProgramPrefix
 		switch {
 		case entry == "":
-		case err != nil && what != "local" && !isProgram, named && name == "":
-			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, program.NAME, a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
+		case err != nil && what != "local" && what != "pxe" && !isProgram, named && name == "":
+			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, pxe, program.NAME, a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
 		case name != organization:
 		case what == "local":
 			reach.Local = true
+		case what == "pxe":
+			reach.NetworkBoot = true
 		case isProgram:
 			reach.Programs = append(reach.Programs, what)
 		default:

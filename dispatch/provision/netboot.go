@@ -1,0 +1,92 @@
+package provision
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// bootViewTimeout is how long a machine that boots waits for a leader, before the node's own state decides.
+const bootViewTimeout = 3 * time.Second
+
+// BootScript returns the installer's script for a machine that boots from the network, or nil if it is to boot from its disk. It works on
+// every node. Only an installation needs a leader, since it is counted before the machine gets the script.
+func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.BootRequest) ([]byte, error) {
+	limited, cancel := context.WithTimeout(ctx, bootViewTimeout)
+	defer cancel()
+	view, err := d.View(limited)
+	if err != nil {
+		view = store.Local()
+	}
+	i, known := state.Find[model.InstanceRow](view, model.WithAddress(req.MAC))
+	if !known {
+		return nil, nil
+	}
+	w, awaited := orchestrate.AwaitedBoot(view, i)
+	if !awaited {
+		return nil, nil
+	}
+	script, err := d.installerScript(ctx, view, w, req)
+	if err != nil {
+		return nil, err
+	}
+	install := false
+	err = store.Update(ctx, func(tx *state.Tx) (err error) {
+		tx.SetActor("installer")
+		install, err = orchestrate.RecordNetworkBoot(tx, i.ID, orchestrate.NetworkBoot{MAC: req.MAC, From: req.From.String(), ID: req.ID, Failed: req.Failed})
+		return err
+	})
+	if err != nil || !install {
+		return nil, err
+	}
+	return script, nil
+}
+
+func (d DriverQueries) installerScript(ctx context.Context, r state.Reader, w *model.MachineWork, req drivers.BootRequest) ([]byte, error) {
+	driver, call, err := d.callOf(r, w)
+	if err != nil {
+		return nil, err
+	}
+	booter, ok := driver.(drivers.Booter)
+	if !ok {
+		return nil, model.Errorf(model.Conflict, "the machines of %s do not boot from the network", w.Class)
+	}
+	s, err := d.spec(r, w)
+	if err != nil {
+		return nil, err
+	}
+	return booter.Boot(ctx, call, s, req)
+}
+
+// claimAddresses returns the MAC addresses in the handle of an instance, or an error if another machine holds one of them.
+func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle string) ([]string, error) {
+	booter, ok := driver.(drivers.Booter)
+	if !ok {
+		return nil, nil
+	}
+	addresses := booter.Addresses(handle)
+	err := orchestrate.CheckAddresses(r, instanceID, addresses)
+	if err != nil && model.CodeOf(err) == model.Conflict {
+		err = drivers.Final(err)
+	}
+	return addresses, err
+}
+
+// setPowerSettings gives a call the power control of its machine. A destruction keeps the settings with which it began, unless the host
+// still has that address: it may have been deleted, or stand for other hardware by now.
+func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
+	power, err := orchestrate.PowerSettings(r, w.OrgID, w.HostID)
+	if w.Do == model.ActionDestroy && (err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
+		power, err = w.Power, nil
+	}
+	maps.DeleteFunc(settings, func(key string, _ json.RawMessage) bool { return strings.HasPrefix(key, model.PowerPrefix) })
+	maps.Copy(settings, power)
+	return err
+}

@@ -1,0 +1,122 @@
+package pxe
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/insomniacslk/dhcp/dhcpv4"
+	"github.com/insomniacslk/dhcp/dhcpv4/server4"
+	"github.com/insomniacslk/dhcp/iana"
+)
+
+const (
+	// bootServerPort is where firmware asks a proxy for its file once it has an address.
+	bootServerPort = 4011
+	vendorClass    = "PXEClient"
+	// featureHTTP is the part of option 175 with which iPXE says that it speaks HTTP.
+	featureHTTP = 19
+)
+
+// listenDHCP listens for the broadcasts on the interface of the service's address, and for requests to that address.
+func (s *Service) listenDHCP() error {
+	own := s.cfg.Address.Addr()
+	name, err := interfaceOf(own)
+	if err != nil {
+		return err
+	}
+	broadcasts, err := server4.NewIPv4UDPConn(name, &net.UDPAddr{Port: dhcpv4.ServerPort})
+	if err != nil {
+		return err
+	}
+	s.dhcp = append(s.dhcp, broadcasts)
+	requests, err := net.ListenPacket("udp4", netip.AddrPortFrom(own, bootServerPort).String())
+	if err == nil {
+		s.dhcp = append(s.dhcp, requests)
+	}
+	return err
+}
+
+func interfaceOf(address netip.Addr) (string, error) {
+	all, err := net.Interfaces()
+	if err != nil {
+		return "", fmt.Errorf("list the interfaces: %w", err)
+	}
+	for _, card := range all {
+		addresses, _ := card.Addrs() // it may just have been removed
+		if slices.ContainsFunc(addresses, func(a net.Addr) bool { return strings.HasPrefix(a.String(), address.String()+"/") }) {
+			return card.Name, nil
+		}
+	}
+	return "", fmt.Errorf("no interface has the address %s", address)
+}
+
+func (s *Service) serveDHCP(conn net.PacketConn) error {
+	direct := conn.LocalAddr().(*net.UDPAddr).Port != dhcpv4.ServerPort
+	for packet := make([]byte, 4096); ; {
+		n, to, err := conn.ReadFrom(packet)
+		if err != nil {
+			return fmt.Errorf("read a DHCP request: %w", err)
+		}
+		reply := proxyReply(packet[:n], s.cfg.Address, direct)
+		switch {
+		case reply == nil:
+			continue
+		case direct:
+		case reply.GatewayIPAddr.IsUnspecified():
+			to = &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ClientPort}
+		default:
+			to = &net.UDPAddr{IP: reply.GatewayIPAddr, Port: dhcpv4.ServerPort}
+		}
+		if _, err := conn.WriteTo(reply.ToBytes(), to); err != nil {
+			s.cfg.Log.Debug("a DHCP reply was not sent", "mac", reply.ClientHWAddr, "error", err)
+		}
+	}
+}
+
+// proxyReply returns the reply that names a boot file and gives no address, or nil. direct is set for requests to bootServerPort.
+// Only firmware gets a reply: Debian's installer would take the file for its preseed.
+func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCPv4 {
+	req, err := dhcpv4.FromBytes(packet)
+	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
+		return nil
+	}
+	kind, file := dhcpv4.MessageTypeOffer, bootFile(req, service)
+	switch asked := req.MessageType(); {
+	case file == "":
+		return nil
+	case direct && (asked == dhcpv4.MessageTypeRequest || asked == dhcpv4.MessageTypeInform):
+		kind = dhcpv4.MessageTypeAck
+	case direct, asked != dhcpv4.MessageTypeDiscover:
+		return nil
+	}
+	own := net.IP(service.Addr().AsSlice())
+	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(kind), dhcpv4.WithServerIP(own), dhcpv4.WithClientIP(req.ClientIPAddr),
+		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(own)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(vendorClass)),
+		dhcpv4.WithOptionCopied(req, dhcpv4.OptionClientMachineIdentifier), dhcpv4.WithBroadcast(!direct))
+	if err != nil {
+		return nil
+	}
+	reply.BootFileName = file
+	if file != UEFIFile { // "use this file, and look for no boot server"; some UEFI firmware drops an offer that says so
+		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, []byte{6, 1, 8, 255}))
+	}
+	return reply
+}
+
+// bootFile returns what a client has to load, or "" for an architecture without a file.
+func bootFile(req *dhcpv4.DHCPv4, service netip.AddrPort) string {
+	features := dhcpv4.Options{}
+	_ = features.FromBytes(req.GetOneOption(dhcpv4.OptionEtherboot)) // without them the client gets another iPXE
+	switch arch := req.ClientArch(); {
+	case features.Has(dhcpv4.GenericOptionCode(featureHTTP)):
+		return ScriptURL(service)
+	case len(arch) == 0 || arch[0] == iana.INTEL_X86PC:
+		return BIOSFile
+	case arch[0] == iana.EFI_X86_64 || arch[0] == iana.EFI_BC:
+		return UEFIFile
+	}
+	return ""
+}

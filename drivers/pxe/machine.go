@@ -1,0 +1,178 @@
+package pxe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/pxe/bmc"
+)
+
+// restartAfter is how long a machine may take from the installer's last report to the enrolment of its agent, before it is restarted.
+// The installer still writes after that report, and the firmware of a server takes minutes.
+const restartAfter = 15 * time.Minute
+
+// stepEnrol is the step from the end of the installation until the agent enrols.
+const stepEnrol drivers.Step = "enrol"
+
+// handle has the addresses of a machine, and what its BMC was asked for. A BMC does not show that afterwards.
+type handle struct {
+	Addresses []string `json:"mac"`
+	Retries   int      `json:"retries,omitempty"`   // of the attempt to which the other fields belong
+	Started   bool     `json:"started,omitempty"`   // from the network
+	Installed int64    `json:"installed,omitempty"` // when the disk became the boot device, in seconds since 1970
+	Restarted bool     `json:"restarted,omitempty"` // after the installation
+}
+
+func parseHandle(text string) (h handle) {
+	if json.Unmarshal([]byte(text), &h) != nil {
+		return handle{}
+	}
+	return h
+}
+
+func (h handle) String() string {
+	text, _ := json.Marshal(h) // strings and numbers always encode
+	return string(text)
+}
+
+func (h handle) machine(state drivers.State) drivers.Machine {
+	return drivers.Machine{Handle: h.String(), State: state}
+}
+
+func (h handle) preparing(step drivers.Step, progress string) drivers.Machine {
+	m := h.machine(drivers.Preparing)
+	m.Step, m.Progress = step, progress
+	return m
+}
+
+// Create implements drivers.Driver. It reports Preparing until the agent has enrolled, so that no answer of a BMC ends the wait.
+func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
+	h := parseHandle(c.Handle)
+	if h.Retries != s.Retries {
+		h = handle{Addresses: h.Addresses, Retries: s.Retries}
+	}
+	switch {
+	case c.Key == "":
+		return drivers.Machine{}, drivers.Final(errors.New("the machine has no id"))
+	case s.Enrolled:
+		return h.machine(drivers.Running), nil
+	case s.Installer == drivers.InstallerFailed:
+		return drivers.Machine{}, drivers.Final(errors.New("the installer has failed"))
+	case s.Installer == drivers.InstallerDone:
+		return d.startSystem(ctx, c, h)
+	case s.Installations > 0:
+		return h.preparing(drivers.StepInstall, "the installer is running"), nil
+	}
+	return d.startInstaller(ctx, c, s, h)
+}
+
+// startInstaller boots the machine from the network once per attempt, or asks a person to.
+func (d *Driver) startInstaller(ctx context.Context, c drivers.Call, s drivers.Spec, h handle) (drivers.Machine, error) {
+	addresses, err := d.validate(ctx, c, s)
+	control, powerErr := bmc.New(c)
+	if err = errors.Join(err, powerErr); err != nil {
+		return drivers.Machine{}, err
+	}
+	if h.Addresses != nil && !slices.Equal(h.Addresses, addresses) { // they must be the host's before the machine asks
+		return handle{Addresses: addresses, Retries: h.Retries}.preparing(drivers.StepStart, keyMAC+" has changed"), nil
+	}
+	h.Addresses = addresses
+	awaited := "waiting for " + strings.Join(addresses, " or ") + " to ask a node with --pxe-listen"
+	if control == nil {
+		return h.preparing(drivers.StepInstall, "turn the machine on and boot it from the network; "+awaited), nil
+	}
+	if !h.Started {
+		c.Report(drivers.StepStart, "asking the BMC to boot from the network")
+		if err := setBoot(ctx, c, control, bmc.Network); err != nil {
+			return drivers.Machine{}, err
+		}
+		if err := control.Power(ctx, drivers.Reboot); err != nil {
+			return drivers.Machine{}, err
+		}
+		h.Started = true
+	}
+	return h.preparing(drivers.StepInstall, "the machine boots from the network; "+awaited), nil
+}
+
+// startSystem makes the disk the boot device, and restarts a machine whose installer has not done that.
+func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (drivers.Machine, error) {
+	control, err := bmc.New(c)
+	switch {
+	case err != nil:
+	case control == nil:
+		return h.preparing(stepEnrol, "the installer is done: restart the machine unless it restarts by itself"), nil
+	case h.Installed == 0:
+		err = setBoot(ctx, c, control, bmc.Disk)
+		h.Installed = d.now().Unix()
+	case !h.Restarted && d.now().Sub(time.Unix(h.Installed, 0)) >= restartAfter:
+		if err = setBoot(ctx, c, control, bmc.Disk); err == nil {
+			err = control.Power(ctx, drivers.Reboot)
+		}
+		h.Restarted = true
+	}
+	if err != nil {
+		return drivers.Machine{}, err
+	}
+	if h.Restarted {
+		return h.preparing(stepEnrol, "the agent did not enrol after the installation, so the BMC has restarted the machine from its disk"), nil
+	}
+	return h.preparing(stepEnrol, "the installer is done; the machine restarts from its disk"), nil
+}
+
+func setBoot(ctx context.Context, c drivers.Call, control *bmc.BMC, device bmc.Device) error {
+	firmware, err := firmwareOf(c)
+	if err != nil {
+		return err
+	}
+	return control.SetBoot(ctx, device, firmware)
+}
+
+// Status implements drivers.Driver. A machine without a BMC counts as running.
+func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, error) {
+	if c.Handle == "" {
+		return drivers.Machine{State: drivers.Gone}, nil
+	}
+	on := true
+	control, err := bmc.New(c)
+	if control != nil {
+		on, err = control.IsOn(ctx)
+	}
+	switch {
+	case err != nil:
+		return drivers.Machine{}, err
+	case on:
+		return drivers.Machine{Handle: c.Handle, State: drivers.Running}, nil
+	}
+	return drivers.Machine{Handle: c.Handle, State: drivers.Stopped}, nil
+}
+
+// Power implements drivers.Power.
+func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
+	control, err := bmc.New(c)
+	switch {
+	case err != nil:
+		return err
+	case c.Handle == "":
+		return drivers.Final(errors.New("only a machine that was installed over the network has power actions"))
+	case control == nil:
+		return drivers.Invalid(bmc.KeyType, "the machine has no power control: give ipmi or redfish")
+	}
+	return control.Power(ctx, a)
+}
+
+// Destroy implements drivers.Driver. It turns the machine off if it has a BMC, and leaves its disks as they are.
+func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
+	if parseHandle(c.Handle).Addresses == nil {
+		return nil
+	}
+	control, err := bmc.New(c)
+	if control == nil {
+		return err
+	}
+	return control.Power(ctx, drivers.Off)
+}

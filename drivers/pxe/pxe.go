@@ -1,0 +1,182 @@
+// Package pxe installs physical machines that boot from the network. Driver turns them on and renders the script that starts their
+// installer; Service answers them by DHCP, TFTP and HTTP. DESIGN.md explains how.
+package pxe
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/pxe/bmc"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Class is the class name of platforms that use this driver.
+const Class = drivers.ClassPrefix + "PxeDriver"
+
+// Keys of settings, and the name of the template.
+const (
+	keyMAC      = "mac_address"
+	keyFirmware = "pxe.firmware"
+	scriptFile  = "pxe.ipxe.fmt"
+)
+
+const maxAddresses = 16 // of one machine
+
+//go:embed pxe.ipxe.fmt
+var scriptTemplate string
+
+// Driver implements drivers.Driver, drivers.Booter, and the optional interfaces for checks, defaults and power.
+type Driver struct{ now func() time.Time }
+
+// New returns a driver.
+func New() *Driver { return &Driver{now: time.Now} }
+
+// Describe implements drivers.Driver.
+func (*Driver) Describe() drivers.Description {
+	return drivers.Description{
+		Name: "PXE", Text: "physical machines that boot from the network",
+		EnrolWithin: 90 * time.Minute, StopWithin: 10 * time.Minute, ListEvery: 5 * time.Minute,
+		AtCreate: []string{keyMAC},
+		Lacks:    []drivers.Action{drivers.Pause, drivers.Resume},
+	}
+}
+
+// Defaults implements drivers.Defaulter.
+func (*Driver) Defaults() drivers.Defaults {
+	own := []model.Parameter{{
+		Key: keyMAC, Name: "MAC address", Value: json.RawMessage(`""`), Schema: json.RawMessage(`{"type":"string"}`),
+		Description: "set it on each host: the card that boots from the network, like 52:54:00:12:34:56; several separated by commas",
+	}, {
+		Key: keyFirmware, Name: "Firmware", Value: json.RawMessage(`"auto"`), Schema: json.RawMessage(`{"type":"string","enum":["auto","bios","uefi"]}`),
+		Description: "the mode in which the BMC boots the machine; auto keeps its present one",
+	}}
+	return drivers.Defaults{Parameters: append(own, bmc.Parameters()...), Files: map[string][]byte{scriptFile: []byte(scriptTemplate)}}
+}
+
+// Test implements drivers.Tester. The other settings belong to hosts.
+func (*Driver) Test(_ context.Context, c drivers.Call) []drivers.Finding {
+	_, err := firmwareOf(c)
+	return drivers.Findings(c.Reach.CheckNetworkBoot(), err)
+}
+
+// Check implements drivers.Checker.
+func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (string, []drivers.Finding) {
+	if err := c.Reach.CheckNetworkBoot(); err != nil {
+		return "", drivers.Findings(err)
+	}
+	addresses, err := d.validate(ctx, c, s)
+	control, powerErr := bmc.New(c)
+	if control != nil {
+		_, powerErr = control.IsOn(ctx)
+	}
+	return handle{Addresses: addresses}.String(), drivers.Findings(err, powerErr)
+}
+
+// validate returns the machine's addresses, and all problems that show without contacting it.
+func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) ([]string, error) {
+	addresses, addressErr := parseAddresses(drivers.Text(c.Settings, keyMAC))
+	_, firmwareErr := firmwareOf(c)
+	_, err := d.Boot(ctx, c, s, drivers.BootRequest{MAC: "52:54:00:00:00:00", Firmware: "bios", FailureURL: "http://node/failure"})
+	if err == nil {
+		if name := drivers.Text(s.Distribution.Settings, model.FlavorConfig); slices.Contains(s.Distribution.Files, name) {
+			_, err = render(ctx, s, drivers.OfDistribution, name, nil)
+		}
+	}
+	return addresses, errors.Join(addressErr, firmwareErr, err)
+}
+
+func firmwareOf(c drivers.Call) (string, error) {
+	firmware := cmp.Or(drivers.Text(c.Settings, keyFirmware), "auto")
+	if !slices.Contains([]string{"auto", "bios", "uefi"}, firmware) {
+		return "", drivers.Invalid(keyFirmware, "give one of auto, bios, uefi")
+	}
+	return firmware, nil
+}
+
+// parseAddresses returns the sorted addresses of the setting mac_address.
+func parseAddresses(text string) ([]string, error) {
+	var all []string
+	for part := range strings.SplitSeq(text, ",") {
+		mac, ok := parseMAC(strings.TrimSpace(part))
+		if !ok || len(all) == maxAddresses {
+			return nil, drivers.Invalid(keyMAC, "set it on the host to the address of the card that boots from the network, like 52:54:00:12:34:56; "+
+				"separate up to %d by commas", maxAddresses)
+		}
+		all = append(all, mac)
+	}
+	slices.Sort(all)
+	return slices.Compact(all), nil
+}
+
+// parseMAC returns the address of an Ethernet card in lower case with colons.
+func parseMAC(text string) (string, bool) {
+	mac, err := net.ParseMAC(text)
+	return mac.String(), err == nil && len(mac) == 6 && mac[0]&1 == 0 && !bytes.Equal(mac, make([]byte, 6))
+}
+
+// Addresses implements drivers.Booter.
+func (*Driver) Addresses(text string) []string { return parseHandle(text).Addresses }
+
+// Boot implements drivers.Booter.
+func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drivers.BootRequest) ([]byte, error) {
+	if err := c.Reach.CheckNetworkBoot(); err != nil {
+		return nil, err
+	}
+	kernel, initrd, err := installerOf(s.Distribution)
+	if err != nil {
+		return nil, err
+	}
+	script, err := render(ctx, s, drivers.OfPlatform, scriptFile, map[string]any{
+		"_kernel": kernel, "_initrd": initrd, "_mac": r.MAC, "_firmware": r.Firmware, "_failure_url": r.FailureURL,
+	})
+	if script = bytes.TrimLeft(script, " \t\r\n"); err == nil && !bytes.HasPrefix(script, []byte("#!ipxe")) {
+		return nil, drivers.Invalid(scriptFile, "the result must begin with #!ipxe")
+	}
+	return script, err
+}
+
+func render(ctx context.Context, s drivers.Spec, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
+	text, err := s.Render(ctx, of, name, vars)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
+	}
+	return text, nil
+}
+
+// installerOf returns the URLs of a distribution's kernel and initrd. The machine downloads them itself for each installation, so
+// they match the packages of the mirror.
+func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
+	if d == nil {
+		return "", "", drivers.Invalid("", "the host has no distribution: give it one with an installer, such as the flavor debian")
+	}
+	if drivers.Text(d.Settings, model.FlavorImage) != "" {
+		return "", "", drivers.Invalid(model.FlavorImage, "PXE cannot start an image: use a distribution with an installer, such as the flavor debian")
+	}
+	locate := func(key string) (string, error) {
+		place := d.BelowMirror(key)
+		if place == "" && key == model.FlavorInitrd {
+			return "", nil
+		}
+		u, err := url.Parse(place)
+		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) || u.Host == "" || strings.Contains(place, " ") {
+			return "", drivers.Invalid(key, "give a URL with http, https or tftp, or a path below the setting %s", model.FlavorMirror)
+		}
+		return place, nil
+	}
+	kernel, kernelErr := locate(model.FlavorKernel)
+	initrd, initrdErr := locate(model.FlavorInitrd)
+	if strings.ContainsAny(drivers.Text(d.Settings, model.FlavorArgs), "\r\n") {
+		err = drivers.Invalid(model.FlavorArgs, "give one line")
+	}
+	return kernel, initrd, errors.Join(kernelErr, initrdErr, err)
+}
