@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"
+	"github.com/muster-hq/muster/agent/stream"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -62,6 +63,8 @@ type Options struct {
 	Proxy string
 	// NetDial opens connections to the bus, as in bus.Config.
 	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Streams has the handler of each purpose. Streams for other purposes are refused.
+	Streams map[wire.Purpose]stream.Handler
 	// Binary is what an upgrade replaces. If it is nil, upgrades fail.
 	Binary *upgrade.Binary
 	// Guard undoes a risky change if the agent cannot. It may be nil.
@@ -117,6 +120,7 @@ type Agent struct {
 
 	stateDir  string
 	proxy     string
+	streams   streams
 	netDial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	connected func(bool)
 	binary    *upgrade.Binary
@@ -136,6 +140,7 @@ func Open(o Options) (*Agent, error) {
 		wake:       make(chan struct{}, 1),
 	}
 	a.stateDir, a.proxy, a.netDial, a.connected, a.binary = o.State, o.Proxy, o.NetDial, o.Connected, o.Binary
+	a.streams.handlers, a.streams.answered = o.Streams, map[string]func() wire.Answer{}
 	a.causes, a.lastActive, a.untrusted = o.Causes, lastActive(o.State), o.Untrusted
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)

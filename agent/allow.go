@@ -41,6 +41,13 @@ func (c Access) check(message any) error {
 			return c.Allow.Check(allow.Files)
 		case wire.SubjectPreview:
 			return c.Allow.Check(allow.Changes)
+		case wire.SubjectStream:
+			if m.Stream != nil && m.Stream.Purpose == wire.PurposeLibvirt {
+				return nil // its handler refuses unless the configuration names a hypervisor
+			}
+			if m.Stream != nil && m.Stream.Purpose == wire.PurposeSSH {
+				return c.Allow.Check(allow.Sessions)
+			}
 		}
 	}
 	return fmt.Errorf("this agent does not know this kind of request (%T): it is older than the orchestrator", message)

@@ -44,7 +44,12 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	err = a.link.run(ctx, func(ctx context.Context) error { return conn.Run(ctx, a.serveConnection) })
+	err = a.link.run(ctx, func(ctx context.Context) error {
+		return conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
+			a.streams.setHubs(conn.Addresses())
+			return a.serveConnection(ctx, s)
+		})
+	})
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -48,7 +48,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enrol-token create --token-only to a file, and name it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
-			cfg.TLS = (&pin{digest: o.Token.CA}).config()
+			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
 		}
 		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnrol
 		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enrol-token create"

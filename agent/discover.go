@@ -97,7 +97,7 @@ func Discover(ctx context.Context, s *State, o EnrolOptions, d Discovery) error 
 	if d.Interval > 0 {
 		first = d.Interval
 	}
-	if _, err := bus.New(s.enrolConfig(o, &pin{})); err != nil {
+	if _, err := bus.New(s.enrolConfig(o, &bus.Pin{})); err != nil {
 		return err
 	}
 	last := ""
@@ -110,7 +110,7 @@ func Discover(ctx context.Context, s *State, o EnrolOptions, d Discovery) error 
 			o.Token, err = s.meet(ctx, o, d.Name)
 		}
 		if err == nil {
-			err = s.ask(ctx, o, &pin{digest: o.Token.CA})
+			err = s.ask(ctx, o, &bus.Pin{Digest: o.Token.CA})
 		}
 		if err == nil || isRefusal(err) {
 			return err
@@ -147,13 +147,13 @@ func (s *State) waitingStatus(name string, err error) string {
 // meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts them.
 func (s *State) meet(ctx context.Context, o EnrolOptions, name string) (wire.EnrolToken, error) {
 	var errs []error
-	for _, p := range []*pin{{}, {learn: true}} { // a broker with a certificate of the system's CAs, or else a hub
+	for _, p := range []*bus.Pin{{}, {Learn: true}} { // a broker with a certificate of the system's CAs, or else a hub
 		var other *otherKeyError
 		if err := s.ask(ctx, o, p); !errors.As(err, &other) {
 			errs = append(errs, err)
 			continue
 		}
-		o.Token.CA, o.Token.Key, o.Token.Generation = p.learned(), other.keys.Signing, other.keys.Generation
+		o.Token.CA, o.Token.Key, o.Token.Generation = p.Learned(), other.keys.Signing, other.keys.Generation
 		o.Log.Warn("trusting the first cluster that has responded", "trust", o.Token.Trust())
 		return o.Token, atomicfile.Write(filepath.Join(s.Dir, trustFile), []byte(name+"\n"+o.Token.Trust()+"\n"))
 	}
@@ -161,7 +161,7 @@ func (s *State) meet(ctx context.Context, o EnrolOptions, name string) (wire.Enr
 }
 
 // ask connects once and asks to join. It stores the identity if the machine was accepted.
-func (s *State) ask(ctx context.Context, o EnrolOptions, pinned *pin) error {
+func (s *State) ask(ctx context.Context, o EnrolOptions, pinned *bus.Pin) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	conn, err := bus.New(s.enrolConfig(o, pinned))
@@ -178,5 +178,5 @@ func (s *State) ask(ctx context.Context, o EnrolOptions, pinned *pin) error {
 		return err
 	}
 	id.Bus = o.URLs
-	return s.saveIdentity(*id, pinned.pem())
+	return s.saveIdentity(*id, pinned.PEM())
 }

@@ -51,7 +51,7 @@ type EnrolOptions struct {
 // Enrol makes the machine a member and stores its identity in s. It retries until it has a response or ctx ends.
 // A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
 func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
-	pinned := &pin{digest: o.Token.CA}
+	pinned := &bus.Pin{Digest: o.Token.CA}
 	conn, err := bus.New(s.enrolConfig(o, pinned))
 	if err != nil {
 		return fmt.Errorf("enrol: %w", err)
@@ -68,14 +68,14 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 		return errors.New("this agent was not deleted")
 	}
 	id.Bus = o.URLs
-	return s.saveIdentity(*id, pinned.pem())
+	return s.saveIdentity(*id, pinned.PEM())
 }
 
 // enrolConfig returns how a machine that is not enrolled connects.
-func (s *State) enrolConfig(o EnrolOptions, pinned *pin) bus.Config {
+func (s *State) enrolConfig(o EnrolOptions, pinned *bus.Pin) bus.Config {
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
-	if pinned.digest != "" || pinned.learn {
-		cfg.TLS = pinned.config()
+	if pinned.Digest != "" || pinned.Learn {
+		cfg.TLS = pinned.Config()
 	}
 	cfg.Login = tokenLogin(o.Token, time.Now)
 	return cfg

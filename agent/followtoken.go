@@ -35,10 +35,10 @@ func FollowToken(ctx context.Context, s *State, o EnrolOptions) error {
 }
 
 func followToken(ctx context.Context, s *State, o EnrolOptions) error {
-	pinned := &pin{digest: o.Token.CA}
+	pinned := &bus.Pin{Digest: o.Token.CA}
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Login: tokenLogin(o.Token, time.Now), Name: "muster-agent " + s.AgentID() + " (new token)"}
 	if o.Token.CA != "" {
-		cfg.TLS = pinned.config()
+		cfg.TLS = pinned.Config()
 	}
 	conn, err := bus.New(cfg)
 	if err != nil {
@@ -57,7 +57,7 @@ func followToken(ctx context.Context, s *State, o EnrolOptions) error {
 		return cmp.Or(err, ErrDeleted)
 	}
 	id.PinnedCA = false // unless there is a CA to save
-	if err := s.saveIdentity(*id, pinned.pem()); err != nil {
+	if err := s.saveIdentity(*id, pinned.PEM()); err != nil {
 		return err
 	}
 	return ErrNewCA

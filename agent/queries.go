@@ -178,6 +178,8 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 		return a.answerFile(ctx, q, limit)
 	case wire.SubjectPreview:
 		return a.answerPreview(ctx, q, limit)
+	case wire.SubjectStream:
+		return a.answerStream(ctx, q.Stream)
 	case wire.SubjectSensor:
 		return a.answerSensor(ctx, q, limit)
 	}

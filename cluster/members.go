@@ -348,9 +348,21 @@ func (n *Node) HubListener() net.Listener { return n.mux.Listener(transport.Hub)
 
 // DialHub connects to the hub of the member with that name, which may be this node.
 func (n *Node) DialHub(ctx context.Context, member string) (net.Conn, error) {
+	return n.dialMember(ctx, member, transport.Hub)
+}
+
+// StreamListener accepts the streams of agents that other nodes forward to this one.
+func (n *Node) StreamListener() net.Listener { return n.mux.Listener(transport.Stream) }
+
+// DialStream connects to the StreamListener of the member with that name.
+func (n *Node) DialStream(ctx context.Context, member string) (net.Conn, error) {
+	return n.dialMember(ctx, member, transport.Stream)
+}
+
+func (n *Node) dialMember(ctx context.Context, member string, k transport.Kind) (net.Conn, error) {
 	m, ok := state.Get[Member](n.Local(), member)
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "%s is not a member of this cluster", member)
 	}
-	return n.mux.Dial(ctx, m.ClusterAddr, transport.Hub)
+	return n.mux.Dial(ctx, m.ClusterAddr, k)
 }

@@ -29,6 +29,7 @@ const (
 	Raft    Kind = 'R'
 	Forward Kind = 'F'
 	Hub     Kind = 'H'
+	Stream  Kind = 'S'
 	Join    Kind = 'J'
 )
 
@@ -105,7 +106,7 @@ func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 		queues: map[Kind]*queue{}, open: map[*acceptedConn]struct{}{},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
-	for _, k := range []Kind{Raft, Forward, Hub, Join} {
+	for _, k := range []Kind{Raft, Forward, Hub, Stream, Join} {
 		m.queues[k] = &queue{conns: make(chan net.Conn), done: make(chan struct{}), addr: ln.Addr()}
 	}
 	m.wg.Add(1)

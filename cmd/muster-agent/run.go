@@ -249,6 +249,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
 		Access: f.access, Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
+		Streams: f.streams(),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

@@ -97,6 +97,15 @@ func New(cfg Config) (*Conn, error) {
 	return c, nil
 }
 
+// Addresses returns HOST:PORT of each URL, beginning with the one that was connected last.
+func (c *Conn) Addresses() []string {
+	all := make([]string, len(c.endpoints))
+	for i := range all {
+		all[i] = c.endpoints[(int(c.lastGood.Load())+i)%len(all)].addr
+	}
+	return all
+}
+
 func setDefault(d *time.Duration, value time.Duration) {
 	if *d == 0 {
 		*d = value

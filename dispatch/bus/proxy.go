@@ -22,6 +22,15 @@ const ProxyNone = "none"
 
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
+// DialTCP connects to addr on the route that the bus takes with that value of Config.Proxy.
+func DialTCP(ctx context.Context, proxy, addr string) (net.Conn, error) {
+	dial, err := proxyDialer(proxy, proxyEnvironment())
+	if err != nil {
+		return nil, err
+	}
+	return dial(ctx, "tcp", addr)
+}
+
 // proxyDialer returns the default of Config.NetDial.
 func proxyDialer(setting string, env httpproxy.Config) (dialFunc, error) {
 	direct := (&net.Dialer{KeepAlive: 15 * time.Second}).DialContext

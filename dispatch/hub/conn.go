@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
 )
 
 // closeWait is how long a peer may take to answer connection.close.
@@ -67,6 +68,9 @@ func newConn(h *Hub, nc net.Conn, config *tls.Config, trusted bool) *conn {
 // run handles the connection until it ends.
 func (c *conn) run(ctx context.Context) {
 	err := c.start(ctx)
+	if errors.Is(err, errHandedOver) {
+		return
+	}
 	if err == nil {
 		err = c.loop()
 	}
@@ -123,6 +127,12 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 		c.mu.Lock()
 		c.nc = t
 		c.mu.Unlock()
+		if t.ConnectionState().NegotiatedProtocol == wire.StreamProtocol {
+			return c.handOver(ctx)
+		}
+	}
+	if !c.trusted && c.hub.cfg.Auth == nil {
+		return errors.New("this port is for streams only")
 	}
 	head := make([]byte, len(protocolHeader))
 	if _, err := io.ReadFull(c.nc, head); err != nil {

@@ -33,7 +33,7 @@ type Fault func(exchange, key string) []time.Duration
 
 // Config configures a hub. Zero values mean the defaults.
 type Config struct {
-	Auth             Authenticator // required for Serve
+	Auth             Authenticator // required for Serve, unless it is for streams only
 	Log              *slog.Logger  // nil disables it
 	Heartbeat        time.Duration // 15 s; a peer that is silent for two intervals counts as dead
 	HandshakeTimeout time.Duration // from accept to connection.open; 10 s
@@ -43,6 +43,9 @@ type Config struct {
 	Organization func(bus.Identity) string
 	FrameMax     int // 128 KiB
 	Fault        Fault
+	// Stream gets the connections of Serve that ask for wire.StreamProtocol, after the TLS handshake. They count as not logged in
+	// until it returns. It owns the connection unless it returns an error. Nil: the hub accepts no streams.
+	Stream func(ctx context.Context, conn net.Conn) error
 }
 
 func (c *Config) defaults() {
@@ -133,8 +136,11 @@ var ErrClosed = errors.New("hub is closed")
 // Serve accepts connections of agents on ln, with TLS if config is not nil. It returns nil when ctx ends,
 // ErrClosed after Close, or an error of the listener, after closing ln and its connections.
 func (h *Hub) Serve(ctx context.Context, ln net.Listener, config *tls.Config) error {
-	if h.cfg.Auth == nil {
+	if h.cfg.Auth == nil && h.cfg.Stream == nil {
 		return errors.New("hub: Config.Auth is not set")
+	}
+	if config != nil && h.cfg.Stream != nil {
+		config = withStreams(config)
 	}
 	return h.serve(ctx, ln, func(nc net.Conn) *conn { return newConn(h, nc, config, false) })
 }

@@ -26,6 +26,7 @@ type Subject string
 const (
 	SubjectFile    Subject = "file"    // part of a file's content
 	SubjectSensor  Subject = "sensor"  // current value of a sensor
+	SubjectStream  Subject = "stream"  // dial a node; see StreamRequest
 	SubjectPreview Subject = "preview" // what steps would do; Answer.Part has a Prediction for each, from Compress
 )
 
@@ -37,6 +38,8 @@ type Question struct {
 	Offset     int64   `json:"offset,omitempty"`     // of the part of the file, in bytes
 	Limit      int     `json:"limit,omitempty"`      // maximum length of the part in bytes, up to MaxPart
 	Steps      []byte  `json:"steps,omitempty"`      // of a preview, from Compress
+
+	Stream *StreamRequest `json:"stream,omitempty"`
 }
 
 // MaxPart is the maximum part of a file in one response, and MaxValue the maximum JSON value of a sensor, in bytes.

@@ -39,6 +39,7 @@ type config struct {
 	Drain             time.Duration
 	PublicURL         string
 	PublicBusURL      string
+	PublicStreamURL   string
 	AgentPackages     string
 	UIDir             string
 	HTTPCert, HTTPKey string
@@ -121,6 +122,8 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, like https://muster.example.org/api, for one-time addresses of files and for install.sh (default: as the request says)")
 	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
 	s.check(c.checkPublicBus)
+	s.StringVar(&c.PublicStreamURL, "public-stream-url", "", publicStreamHelp)
+	s.check(func() error { _, err := c.streamAddresses(); return err })
 	s.StringVar(&c.UIDir, "ui-dir", "", uiDirHelp)
 	s.StringVar(&c.AgentPackages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	s.StringVar(&c.HTTPCert, "http-cert", "", "`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")

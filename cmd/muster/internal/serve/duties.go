@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/dispatch/provision/console"
 	"github.com/muster-hq/muster/dispatch/schedule"
+	"github.com/muster-hq/muster/dispatch/stream"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/drift"
@@ -42,6 +43,8 @@ type duties struct {
 	node   atomic.Pointer[cluster.Node]
 	relay  *agentRelay
 	fleet  fleet.Index // shared with the API
+
+	streams *stream.Switch // set before opened is closed
 
 	platformMemory *limits.Shares
 

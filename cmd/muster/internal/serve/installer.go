@@ -39,7 +39,7 @@ type installs struct {
 
 func (m *server) installs(n *cluster.Node) installs {
 	in := installs{cfg: m.cfg, api: m.httpLn.Addr().String(), https: m.pair != nil, members: n.Members}
-	if m.busLn != nil {
+	if m.cfg.Bus == "" {
 		in.hub = m.busLn.Addr().String()
 	}
 	return in

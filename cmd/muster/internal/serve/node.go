@@ -142,7 +142,7 @@ func (m *server) ready(n *cluster.Node) error {
 
 // listenBus opens the port for agents. It reopens the same port after a hub, which closes it when it stops, has ended.
 func (m *server) listenBus() (err error) {
-	if m.cfg.Bus != "" {
+	if m.cfg.Bus != "" && m.cfg.PublicStreamURL == "" {
 		return nil
 	}
 	at := m.cfg.BusListen
@@ -259,17 +259,14 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, err
 	}
+	run, stop := context.WithCancel(context.WithoutCancel(ctx))
+	duties.streams = m.cfg.newStreams(run, n)
 	duties.node.Store(n)
 	close(opened)
-	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c := &core{cluster: n, stop: stop}
 	policy := bus.NewPolicy(agentKeys{n}, bus.PolicyOptions{})
-	if m.cfg.Bus == "" {
-		c.hub = hub.New(hub.Config{Auth: policy, Organization: agentKeys{n}.organization, Log: m.log.With("part", "hub")})
-		hubs.Store(c.hub)
-		c.serve(run, m, "the hub for agents", func() error { return c.hub.Serve(run, m.busLn, n.BusTLS()) })
-		c.serve(run, m, "the hub for dispatch", func() error { return c.hub.ServeTrusted(run, n.HubListener()) })
-	}
+	m.serveAgents(run, c, policy, duties.streams)
+	hubs.Store(c.hub)
 	login, err := m.cfg.login()
 	allow, wrong := m.cfg.webhookNetworks()
 	if err = errors.Join(err, wrong); err != nil {

@@ -1,0 +1,112 @@
+// Package stream is the agent's end of a stream: a second outbound connection, for bytes that would delay orders on the bus. See
+// dispatch/stream/DESIGN.md.
+package stream
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/dispatch/wire/framed"
+)
+
+const (
+	dialTimeout = 10 * time.Second
+	nextAddress = 300 * time.Millisecond // after which the next address is tried beside one that does not respond
+)
+
+// Call is all that Dial needs. It can be passed to another process as JSON, but contains secrets: use a pipe, not an argument.
+type Call struct {
+	Request wire.StreamRequest `json:"request"`
+	Proxy   string             `json:"proxy,omitempty"` // as in bus.Config
+}
+
+// Handler serves the streams of one purpose. It returns once the stream is dialled, and ctx ends then. Its error is the response to
+// the request.
+type Handler func(ctx context.Context, call Call) error
+
+// Refusal is an error of a Handler with one of the codes of wire.Answer. Other errors have wire.RefusedFailed.
+type Refusal struct{ Code, Text string }
+
+// Error returns the text.
+func (r *Refusal) Error() string { return r.Text }
+
+// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only the dialling.
+func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	results, addresses := make(chan result), call.Request.Addresses
+	var failures []string
+	for started := 0; len(failures) < len(addresses); {
+		var next <-chan time.Time
+		if started < len(addresses) {
+			address := addresses[started]
+			started, next = started+1, time.After(nextAddress)
+			go func() {
+				conn, err := connect(ctx, call, address)
+				results <- result{conn, err}
+			}()
+		}
+		select {
+		case <-next:
+		case r := <-results:
+			if r.err == nil {
+				r.err = present(ctx, r.conn, call.Request.StreamHello)
+			}
+			if r.err != nil {
+				failures = append(failures, r.err.Error())
+				continue
+			}
+			go func() {
+				for range started - len(failures) - 1 {
+					if late := <-results; late.err == nil {
+						_ = late.conn.Close()
+					}
+				}
+			}()
+			return framed.New(r.conn), nil
+		}
+	}
+	return nil, fmt.Errorf("it reaches no node for a stream (%s): allow outgoing connections from the machine to these addresses", strings.Join(failures, "; "))
+}
+
+// connect opens a TLS connection to a node.
+func connect(ctx context.Context, call Call, address string) (net.Conn, error) {
+	raw, err := bus.DialTCP(ctx, call.Proxy, address)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", address, err)
+	}
+	config := (&bus.Pin{Digest: call.Request.CA}).Config()
+	config.NextProtos = []string{wire.StreamProtocol}
+	conn := tls.Client(raw, config)
+	if err = conn.HandshakeContext(ctx); err == nil && conn.ConnectionState().NegotiatedProtocol != wire.StreamProtocol {
+		err = errors.New("the server accepts no streams")
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, fmt.Errorf("%s: %w", address, err)
+	}
+	return conn, nil
+}
+
+// present sends the hello. It closes the connection if that fails.
+func present(ctx context.Context, conn net.Conn, hello wire.StreamHello) error {
+	deadline, _ := ctx.Deadline()
+	_ = conn.SetDeadline(deadline) // writing returns the error
+	if err := hello.Present(conn); err != nil {
+		_ = conn.Close()
+		return fmt.Errorf("%s: %w", conn.RemoteAddr(), err)
+	}
+	_ = conn.SetDeadline(time.Time{})
+	return nil
+}

@@ -1,0 +1,57 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"net/url"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/dispatch/hub"
+	"github.com/muster-hq/muster/dispatch/stream"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+const publicStreamHelp = "with --bus: addresses at which agents reach the nodes for sessions and hypervisors, like tls://muster.example.org:5673, " +
+	"separated by commas; the node then listens for them at --bus-listen (default: none; without --bus, agents use the addresses of their hubs)"
+
+// streamAddresses returns HOST:PORT of each --public-stream-url.
+func (c *config) streamAddresses() (addresses []string, err error) {
+	for _, text := range list(c.PublicStreamURL) {
+		u, err := url.Parse(text)
+		if err != nil || text != "tls://"+u.Host || u.Hostname() == "" || u.Port() == "" {
+			return nil, errors.New("--public-stream-url: give addresses like tls://muster.example.org:5673, separated by commas")
+		}
+		addresses = append(addresses, u.Host)
+	}
+	return addresses, nil
+}
+
+// newStreams returns the node's switch for streams, which end with ctx.
+func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch {
+	return stream.New(ctx, stream.Config{Node: n, Ask: agentAPI{n}.ask, Limits: limits.Default(), Endpoints: func() ([]string, string, error) {
+		addresses, err := c.streamAddresses()
+		if c.Bus != "" && len(addresses) == 0 {
+			err = model.Errorf(model.Conflict, "agents have no address of a node for streams, since this cluster uses an external broker: ask its operator to set --public-stream-url on the nodes")
+		}
+		return addresses, cluster.BusFingerprint(n.Local()), err
+	}})
+}
+
+// serveAgents serves the port for agents, and what other nodes forward from theirs. With an external broker, the port is for
+// streams only.
+func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticator, streams *stream.Switch) {
+	n := c.cluster
+	c.serve(ctx, m, "the forwarding of streams", func() error { return streams.ServePeers(ctx, n.StreamListener()) })
+	if m.busLn == nil {
+		return
+	}
+	if m.cfg.Bus != "" {
+		auth = nil
+	}
+	c.hub = hub.New(hub.Config{Auth: auth, Stream: streams.Accept, Organization: agentKeys{n}.organization, Log: m.log.With("part", "hub")})
+	c.serve(ctx, m, "the hub for agents", func() error { return c.hub.Serve(ctx, m.busLn, n.BusTLS()) })
+	if m.cfg.Bus == "" {
+		c.serve(ctx, m, "the hub for dispatch", func() error { return c.hub.ServeTrusted(ctx, n.HubListener()) })
+	}
+}

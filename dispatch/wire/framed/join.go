@@ -1,0 +1,63 @@
+package framed
+
+import (
+	"io"
+	"net"
+	"sync"
+	"time"
+)
+
+// Join copies between two connections until both directions have ended or one connection has, and then closes both. It passes on
+// the end of one direction to a connection that has CloseWrite, and a loss to one that is a Conn.
+func Join(a, b net.Conn) {
+	var wg sync.WaitGroup
+	wg.Go(func() { relay(a, b) })
+	wg.Go(func() { relay(b, a) })
+	wg.Wait()
+	_, _ = a.Close(), b.Close()
+}
+
+// relay copies one direction.
+func relay(to, from net.Conn) {
+	copied := make(chan struct{})
+	defer close(copied)
+	if c, ok := from.(*Conn); ok {
+		go closeAfter(to, c, copied)
+	}
+	_, err := io.Copy(to, from)
+	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
+		_ = half.CloseWrite() // the other direction notices a failure
+		return
+	}
+	if c, ok := to.(*Conn); ok {
+		select {
+		case <-c.closed:
+			return
+		case <-c.done:
+			return // closeAfter of the other direction closes from, once the last data is there
+		default:
+		}
+	}
+	stop(to, err)
+}
+
+// closeAfter closes to when from has ended, although the copy may be blocked by a peer that reads nothing.
+func closeAfter(to net.Conn, from *Conn, copied <-chan struct{}) {
+	<-from.done
+	if from.err == nil {
+		select {
+		case <-copied:
+		case <-time.After(linger):
+			stop(to, io.ErrShortWrite)
+		}
+	}
+	stop(to, from.err)
+}
+
+// stop closes a connection, or aborts it after an error.
+func stop(conn net.Conn, err error) {
+	if c, ok := conn.(*Conn); ok && err != nil {
+		c.Abort(err)
+	}
+	_ = conn.Close()
+}
