@@ -85,7 +85,7 @@ func newSite(t *testing.T, l limits.Limits) *site {
 
 func (s *site) agent(org, id string) *model.Agent {
 	a := &model.Agent{ID: id, OrgID: org, HostID: "host-" + id}
-	if err := s.db.Update(s.t.Context(), func(tx *state.Tx) error { return tx.Put(a) }); err != nil {
+	if err := s.db.Update(s.t.Context(), func(tx *state.Tx) error { return state.Put(tx, a) }); err != nil {
 		s.t.Fatal(err)
 	}
 	return a
@@ -230,7 +230,7 @@ func TestStreamEndsWhenItsAgentIsDeleted(t *testing.T) {
 	call.Request.Addresses = []string{s.nodes["n2"].agents}
 	conn, err := agentstream.Dial(t.Context(), call)
 	if err == nil {
-		err = s.db.Update(t.Context(), func(tx *state.Tx) error { return tx.Delete(a) })
+		err = s.db.Update(t.Context(), func(tx *state.Tx) error { state.Delete[model.Agent](tx, a.ID); return nil })
 	}
 	if err != nil {
 		t.Fatal(err)
