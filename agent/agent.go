@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/cause"
+	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
 	"github.com/muster-hq/muster/agent/ownership"
@@ -102,6 +103,7 @@ type Agent struct {
 	enforcer     *enforcer
 	problems     problems
 	queries      *queries
+	executions   *once.Runner
 	inventory    *inventory.Inventory // may be nil
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
@@ -185,7 +187,7 @@ func Open(o Options) (*Agent, error) {
 	for _, c := range o.Collections {
 		a.collections[c.Name()] = c
 	}
-	a.watches = newWatches(a)
+	a.watches, a.executions = newWatches(a), newExecutions(a)
 	return a, nil
 }
 
@@ -202,6 +204,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	})
 	wg.Go(func() { a.queries.run(ctx) })
+	wg.Go(func() { a.executions.Run(ctx) })
 	if a.inventory != nil {
 		wg.Go(func() { a.inventory.Run(ctx) })
 	}
@@ -295,6 +298,10 @@ func (a *Agent) deliver(envelope []byte) error {
 		return handle(a, envelope, kind, neverFails(a.handlePolicy))
 	case wire.KindCollect:
 		return handle(a, envelope, kind, neverFails(a.handleCollect))
+	case wire.KindExecution:
+		return handle(a, envelope, kind, neverFails(a.executions.Offer))
+	case wire.KindGrant:
+		return handle(a, envelope, kind, neverFails(a.executions.Grant))
 	case wire.KindSealingKey:
 		return handle(a, envelope, kind, neverFails(a.keys.confirm))
 	default:

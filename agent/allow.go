@@ -1,8 +1,12 @@
 package agent
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
+	"os/user"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -22,6 +26,13 @@ func (c Access) check(message any) error {
 		return nil
 	case wire.Order, wire.Query: // their steps and questions are checked, so that the server gets the refusal
 		return nil
+	case wire.Execution, wire.Grant: // the payload is checked, so that the server gets the refusal
+		return nil
+	case wire.Command:
+		if m.As == "" {
+			m.As = ownAccount()
+		}
+		return c.checkAs(allow.Commands, m.As)
 	case wire.Policy: // it also has the pause; its rules are checked
 		return nil
 	case wire.Rules:
@@ -51,6 +62,23 @@ func (c Access) check(message any) error {
 		}
 	}
 	return fmt.Errorf("this agent does not know this kind of request (%T): it is older than the orchestrator", message)
+}
+
+// checkExecution returns why the machine refuses the payload of an execution.
+func (c Access) checkExecution(e wire.Execution) error {
+	var cmd wire.Command
+	if e.Kind != wire.ExecuteCommand || json.Unmarshal(e.Payload, &cmd) != nil {
+		return c.check(e.Payload)
+	}
+	return c.check(cmd)
+}
+
+// ownAccount returns the name of the agent's account, or else its number.
+func ownAccount() string {
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(os.Geteuid())
 }
 
 // checkAs returns why the machine refuses a command or a session of an account.

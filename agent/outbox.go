@@ -176,6 +176,7 @@ func (a *Agent) Report(ctx context.Context, l publisher) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { cancel(a.sendHeartbeats(ctx, l)) })
 	wg.Go(func() { cancel(a.sendPending(ctx, l)) })
+	wg.Go(func() { cancel(a.sendExecutions(ctx, l)) })
 	if a.inventory != nil {
 		wg.Go(func() { cancel(a.sendDocuments(ctx, l)) })
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,7 +18,7 @@ import (
 
 func actionEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
-		"rollouts.start":     {need: auth.SeeName, secrets: noSecrets, body: objectBody, dryRunField: true, write: withBody(runAction)},
+		"rollouts.start":     {need: auth.SeeName, secrets: noSecrets, body: largeBody, dryRunField: true, write: withBody(runAction)},
 		"host.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"host.enforcement.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
@@ -26,6 +27,7 @@ func actionEndpoints() map[string]endpoint {
 			return unpagedList(rollout.Definitions()), nil
 		}),
 	}
+	maps.Copy(all, commandEndpoints())
 	for _, action := range rollout.Actions() {
 		for _, route := range action.Routes {
 			if !route.Edit {
@@ -38,8 +40,11 @@ func actionEndpoints() map[string]endpoint {
 
 // needOf returns what a caller must be allowed for a right.
 func needOf(right model.Right) auth.Action {
-	if right == model.RightOperate {
+	switch right {
+	case model.RightOperate:
 		return auth.Operate
+	case model.RightExecute:
+		return auth.ReadSecret
 	}
 	return auth.Manage
 }
@@ -139,6 +144,14 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 			`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss its hosts%s: send "yes": true if these %d hosts are meant`,
 			inParentheses(selected.Warnings), len(hosts))}
 	}
+	doc, err := c.startAction(tx, at, req, hosts)
+	c.selection.Warnings, c.selection.Confirm = selected.Warnings, bare
+	return doc, err
+}
+
+// startAction begins the rollout of an action that the caller may do on the hosts, and returns its document.
+func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
+	view := tx.Before()
 	waves, err := c.waves(view, at)
 	if err != nil {
 		return nil, err
@@ -150,8 +163,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err
 	}
-	c.selection.Warnings = selected.Warnings
-	c.selection.Confirm, c.summary = bare, "rollout "+c.rollout.ID+": "+c.rollout.Title
+	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title + auditedCommand(view, c.rollout, hosts)
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
 
@@ -191,8 +203,12 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 	}
 	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.grants.role(h.EnvID(), h.ID).May(needOf(def.Right)) })
 	if len(refused) > 0 {
+		what := "changing"
+		if def.Right == model.RightExecute {
+			what = "running commands, which needs the group users or admin, on"
+		}
 		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
-			"your groups do not allow changing %d of the %d hosts: leave them out of the selection", len(refused), len(hosts))}
+			"your groups do not allow %s %d of the %d hosts: leave them out of the selection", what, len(refused), len(hosts))}
 	}
 	for _, h := range hosts {
 		if err := at.mayAct(r, h, a); err != nil {

@@ -35,7 +35,9 @@ func TestArgumentsOfActionsAreTheFieldsOfHostAction(t *testing.T) {
 	t.Parallel()
 	var fields, arguments []string
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[model.HostAction]())[1:] {
-		fields = append(fields, strings.TrimSuffix(f.Tag.Get("json"), ",omitempty"))
+		if !f.Anonymous {
+			fields = append(fields, strings.TrimSuffix(f.Tag.Get("json"), ",omitempty"))
+		}
 	}
 	for _, action := range rollout.Definitions() {
 		for _, a := range action.Arguments {

@@ -45,7 +45,7 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 	top := at.grants.role("", "")
 	return rollout.Viewer{
-		State: r, OrgID: at.org.ID, MayRead: may(auth.Read), MayOperate: may(auth.Operate), See: c.sees(r, at),
+		State: r, OrgID: at.org.ID, MayRead: may(auth.Read), MayOperate: may(auth.Operate), MayExecute: may(auth.ReadSecret), See: c.sees(r, at),
 		Uniform: top == auth.Admin || top.May(auth.Read) && len(at.grants.groups) == 1,
 		MayEdit: func(e *model.Edit) bool {
 			if e.AppID != "" {
@@ -142,20 +142,35 @@ func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRo
 	return ro, err
 }
 
+// hostParameter returns the id of the host in the parameter host, or "" without one. Error: Invalid.
+func (c *call) hostParameter(r state.Reader, at scope) (string, error) {
+	name := c.query.Get("host")
+	if name == "" {
+		return "", nil
+	}
+	h, err := at.findHost(r, "host", name)
+	if err != nil {
+		return "", err
+	}
+	return h.ID, nil
+}
+
 func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) {
 	ro, err := c.controlled(tx, at, verb)
 	if err != nil {
 		return nil, err
 	}
-	hostID := ""
-	if name := c.query.Get("host"); name != "" {
-		h, err := at.findHost(tx.Before(), "host", name)
-		if err != nil {
-			return nil, err
-		}
-		hostID = h.ID
+	hostID, err := c.hostParameter(tx.Before(), at)
+	if err != nil {
+		return nil, err
 	}
-	if c.rollout, err = rollout.Control(tx, ro, verb, hostID); err != nil {
+	if verb == rollout.VerbCancel && c.flag("kill", false) {
+		c.summary = "cancelled rollout " + ro.ID + ", and killed its commands"
+		c.rollout, err = rollout.Kill(tx, ro)
+	} else {
+		c.rollout, err = rollout.Control(tx, ro, verb, hostID)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if tx.IsDryRun() {

@@ -90,6 +90,9 @@ type Config struct {
 	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is none.
 	InstallLine func(r *http.Request, token string) (line string, warnings []string)
 
+	// LiveOutput asks the leader for the output of running commands; nil: there is none.
+	LiveOutput LiveOutput
+
 	// Discovery reaches the machines that ask to join without a token; nil: discovery cannot be turned on.
 	Discovery Discovery
 

@@ -98,6 +98,8 @@ type Dispatcher struct {
 	binaries *Binaries
 	answers  *answerQueues
 	waiting  *waitingList
+	reports  *reportQueues
+	live     *liveOutput
 }
 
 // New returns a dispatcher for one term.
@@ -121,6 +123,8 @@ func New(cfg Config) *Dispatcher {
 		queries:        newPendingQueries(cfg.Limits.Queries),
 		answers:        newAnswerQueues(),
 		waiting:        newWaitingList(),
+		reports:        newReportQueues(),
+		live:           newLiveOutput(),
 		binaries:       NewBinaries(cfg.AgentPackages),
 	}
 }
@@ -154,6 +158,8 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("policies", d.runPolicies)
 	start("runs", d.runRuns)
 	start("answers", d.runAnswers)
+	start("offers", d.runOffers)
+	start("reports", d.runReports)
 	start("cleanup", d.runCleanup)
 	start("brokers", d.runBrokerHealth)
 	start("queue cleanup", d.runQueueCleanup)

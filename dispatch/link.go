@@ -328,6 +328,8 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		return d.onDocument(ctx, l, data)
 	case wire.KindAnswer:
 		return d.onAnswer(l, data)
+	case wire.KindClaim, wire.KindLines, wire.KindExecutionResult:
+		return d.onExecution(ctx, l, kind, data)
 	case wire.KindSyncState:
 		a, err := d.onSyncState(ctx, data)
 		if err == nil && d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -54,6 +55,8 @@ type Command struct {
 	Limit int
 	// Output receives standard output in place of the Result, unless it is nil.
 	Output *os.File
+	// Live also receives both outputs while the program runs, unless it is nil. The Result then has both in Stdout.
+	Live io.Writer
 	// OnLimit is called, unless it is nil, whenever the program prints beyond Limit.
 	OnLimit func()
 	// Grace is the time between SIGTERM and SIGKILL when ctx ends; 0 kills at once.
@@ -157,6 +160,9 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		cmd.ExtraFiles = []*os.File{script}
 	}
 	cmd.Stdout, cmd.Stderr = cmp.Or(c.Output, stdout.file), stderr.file
+	if c.Live != nil {
+		cmd.Stderr = cmd.Stdout
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if c.OutlivesAgent {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -40,8 +40,12 @@ func newOutput(c Command) (*output, error) {
 	if o.pipe, o.file, err = os.Pipe(); err != nil {
 		return nil, fmt.Errorf("make a pipe for the output: %w", err)
 	}
+	var to io.Writer = &o.headTail
+	if c.Live != nil {
+		to = io.MultiWriter(to, c.Live)
+	}
 	go func() {
-		_, err := io.Copy(&o.headTail, o.pipe)
+		_, err := io.Copy(to, o.pipe)
 		o.copied <- err
 	}()
 	return o, nil

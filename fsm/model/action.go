@@ -30,6 +30,7 @@ type HostAction struct {
 	To          string             `json:"to,omitempty"`      // who should answer a question
 	Message     string             `json:"message,omitempty"` // of a question
 	Remind      string             `json:"remind,omitempty"`  // time between its reminders
+	HostCommand
 }
 
 // Subjects of writes to a host that need no further name.
@@ -92,8 +93,11 @@ type ActionDefinition struct {
 // Right is what a caller must be allowed to do.
 type Right string
 
-// RightOperate is the right to change a host.
-const RightOperate Right = "operate"
+// The rights that actions need.
+const (
+	RightOperate Right = "operate" // to change a host
+	RightExecute Right = "execute" // to run any program there, which can read its secrets
+)
 
 // ActionArgument describes a field of HostAction that an action reads.
 type ActionArgument struct {

@@ -69,6 +69,9 @@ type RolloutRow struct {
 	WaveSize int          `json:"waveSize,omitempty"` // hosts in it
 	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
 	Attempt  int          `json:"attempt,omitempty"`  // counts the requests to retry
+
+	Expires time.Time `json:"expires,omitzero"` // of the hosts that cannot begin an execution
+	Killed  time.Time `json:"killed,omitzero"`  // executions up to this time are killed
 }
 
 // InWaves reports whether hosts wait for their turn.
@@ -147,6 +150,7 @@ type RolloutHostRow struct {
 	Ended   time.Time    `json:"ended,omitzero"`
 	Reason  string       `json:"reason,omitempty"` // of a result that no change explains
 	Undo    *HostAction  `json:"undo,omitempty"`   // reverts the rollout's action on this host
+	Awaits  string       `json:"awaits,omitempty"` // name of the execution for which its turn waits
 
 	// Only in the rollout of an action.
 	Idle     bool   `json:"idle,omitempty"`     // it had nothing to do when it was listed, so a share of hosts does not count it

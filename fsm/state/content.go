@@ -294,6 +294,9 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 	return content, true
 }
 
+// HasContent reports whether a domain has a content with this digest.
+func HasContent(r Reader, domain, digest string) bool { return findContent(r, domain, digest) != nil }
+
 // DecodedContent returns a content of a domain that is JSON. Readers share the result for as long as one of them keeps
 // the pointer: do not change it.
 func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -119,6 +120,16 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 	}
 	cmd.Argv, cmd.Script = []string{"sh", "-e", sys.ScriptPath}, script
 	return c.run(ctx, cmd, args)
+}
+
+// Stream runs a program like Act, and writes both its outputs to live. An exit status other than 0 is no error.
+func (c *Collection) Stream(ctx context.Context, argv []string, account, script string, live io.Writer) (sys.Result, error) {
+	cmd, err := c.command(ctx, Args{Argv: argv, User: account})
+	if err != nil {
+		return sys.Result{}, err
+	}
+	cmd.Script, cmd.Live = script, live
+	return c.sys.Run(ctx, cmd)
 }
 
 func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resource.Output, error) {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"net/url"
@@ -310,6 +311,11 @@ func (e *executables) Apply(context.Context, string, json.RawMessage) (resource.
 // Act implements resource.Actor. The program need not exist, since the check of a risky change may be one of a package.
 func (*executables) Act(_ context.Context, id string, _ resource.Action) (resource.Output, error) {
 	return resource.Output{Stdout: "simulated: " + id + " was not run\n"}, nil
+}
+
+// Stream implements once.Programs.
+func (*executables) Stream(context.Context, []string, string, string, io.Writer) (sys.Result, error) {
+	return sys.Result{Stdout: "simulated: the command was not run\n"}, nil
 }
 
 // Done implements resource.Actor.

@@ -66,7 +66,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{})
 	add(false, org, deferred, &model.RolloutRow{})
-	add(false, (*model.RolloutRow)(nil).Table(), &model.RolloutHostRow{})
+	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})
 	add(true, host, &model.HostStateRow{}, &model.MembershipRow{})

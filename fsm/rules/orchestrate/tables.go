@@ -70,6 +70,7 @@ func tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
 		internal(sealed, state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}),
 		internal(sealed, state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}),
+		internal(sealed, state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
 		internal(sealed, state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }}),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),

@@ -96,7 +96,7 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 		switch err := def.run(t); {
 		case def.absent != "" && model.CodeOf(err) == model.NotFound:
 			return skip(def.absent)
-		case err != nil:
+		case err != nil || def.executes():
 			return err
 		}
 		if err := orchestrate.CatchUp(tx, hostID); err != nil { // a large change was left to a deferred plan

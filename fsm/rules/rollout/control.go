@@ -3,6 +3,7 @@ package rollout
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -120,6 +121,9 @@ func ListOpen(r state.Reader) (open []*model.RolloutRow) {
 func (s status) verbs(r state.Reader) []string {
 	now, verbs := s.state(), []string{}
 	cancelling := s.Halt == model.RolloutCancelled
+	if s.restoredExecutions(r) { // any verb would make the rollout one of this epoch
+		return verbs
+	}
 	add := func(verb string, possible bool) {
 		if possible {
 			verbs = append(verbs, verb)
@@ -164,7 +168,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		return nil, err
 	}
 	ro := *s.RolloutRow
-	ro.Active, ro.Epoch = true, tx.Epoch()
+	ro.Active, ro.Epoch, ro.Expires = true, tx.Epoch(), time.Time{}
 	switch {
 	case verb == VerbPause:
 		ro.Halt, ro.Reason = model.RolloutPaused, ""

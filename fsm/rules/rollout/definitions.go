@@ -21,6 +21,9 @@ type Action struct {
 	skip   func(t *target) string // returns why a selected host needs nothing, or ""
 	absent string                 // why a selected host is skipped if run returns NotFound
 
+	// execution returns what the agent does in a host's turn, beside its changes. run only checks the host then.
+	execution func(a *model.HostAction) model.ExecutionSpec
+
 	machine    bool // selected hosts without an enrolled machine are skipped
 	noAgent    bool // it does not wait for the agent, nor for the end of a pause
 	driver     bool // it ends when the driver has done its work
@@ -39,7 +42,7 @@ type Route struct {
 
 // Actions returns all actions.
 func Actions() []Action {
-	all := slices.Concat(editActions(), agentActions(), driftActions(), hostActions(), machineActions())
+	all := slices.Concat(editActions(), agentActions(), commandActions(), driftActions(), hostActions(), machineActions())
 	for i := range all {
 		all[i].addVerb()
 	}

@@ -20,8 +20,9 @@ type Viewer struct {
 	OrgID string
 	// MayRead and MayOperate report the caller's rights at a host, an environment (without hostID) or the organization (without both).
 	MayRead, MayOperate func(envID, hostID string) bool
-	Uniform             bool                   // the rights are the same everywhere in the organization
-	MayEdit             func(*model.Edit) bool // whether the caller may write what an edit wrote
+	MayExecute          func(envID, hostID string) bool // the right to run commands, and to see their output
+	Uniform             bool                            // the rights are the same everywhere in the organization
+	MayEdit             func(*model.Edit) bool          // whether the caller may write what an edit wrote
 	See                 plan.See
 }
 
@@ -92,6 +93,9 @@ func (v Viewer) may(s status, verb string) bool {
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
 	}
 	s.rows = s.where(func(row *model.RolloutHostRow) bool { return !row.Linked })
+	if s.action.Right == model.RightExecute && (verb == VerbRetry || verb == VerbResume) {
+		return len(v.permitted(s, v.MayExecute)) == len(s.rows)
+	}
 	return len(v.permitted(s, v.MayOperate)) == len(s.rows)
 }
 
@@ -169,7 +173,8 @@ func (v Viewer) title(s status) string {
 // shownState is like stateOf, but a host is pending until its agent is sent a change.
 func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutState {
 	if row.State == model.RolloutRunning {
-		if changes := agents.ChangesOf(v.State, row); len(changes) > 0 && unsent(changes[0]) {
+		_, waits := unclaimed(v.State, row)
+		if changes := agents.ChangesOf(v.State, row); waits || len(changes) > 0 && unsent(changes[0]) {
 			return model.RolloutPending
 		}
 	}
@@ -241,7 +246,9 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		UUID: row.HostID, Environment: environmentName(v.State, envID), Host: name, State: v.shownState(s, row), Wave: row.Wave,
 		Started: model.FormatTime(row.Started), Ended: model.FormatTime(row.Ended), Changes: append([]int{}, row.Changes...),
 	}
-	switch {
+	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
+	case awaits && row.State == model.RolloutRunning:
+		doc.Reason = agents.ExecutionWaits(v.State, e)
 	case s.stateOf(row) == model.RolloutPending && s.Halt != "" && !s.retries(row):
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:

@@ -14,6 +14,9 @@ import (
 
 // release begins the turn of a host: it lets its held changes go, repeats its failed ones, or carries the action out.
 func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
+	if actionOf(ro).executes() {
+		return w.execute(tx, ro, decided)
+	}
 	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
 		return err
 	}
@@ -149,7 +152,9 @@ func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) er
 
 // withdraw cancels what a host has not begun.
 func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
-	switch {
+	switch e, waits := unclaimed(tx, row); {
+	case waits:
+		return agents.CancelExecution(tx, e)
 	case row.State == model.RolloutFailed:
 		row.Attempt = ro.Attempt
 		return state.Put(tx, row)
@@ -171,7 +176,7 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 // driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new machine
 // must also have got its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	if row.State != model.RolloutRunning || len(row.Changes) > 0 {
+	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" {
 		return false
 	}
 	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts

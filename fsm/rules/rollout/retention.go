@@ -27,6 +27,9 @@ func DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next 
 	if err != nil {
 		return 0, 0, err
 	}
+	if err := deleteOldOutput(ctx, store, view); err != nil {
+		return 0, 0, err
+	}
 	for _, org := range lookup.Organizations(view) {
 		if err := deleteOldUndos(ctx, store, view, org.ID); err != nil {
 			return deleted, 0, err
@@ -54,6 +57,12 @@ func DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next 
 func deleteSome(tx *state.Tx, key string) bool {
 	if ro, ok := state.Get[model.RolloutRow](tx, key); !ok || ro.Active {
 		return false
+	}
+	if executions := state.Keys[model.ExecutionRow](tx, model.ObjectsOf(key)); len(executions) > 0 {
+		for _, e := range executions[:min(len(executions), commitRows)] {
+			state.Delete[model.ExecutionRow](tx, e)
+		}
+		return true
 	}
 	rows := state.Keys[model.RolloutHostRow](tx, model.ObjectsOf(key))
 	for _, row := range rows[:min(len(rows), commitRows)] {

@@ -143,7 +143,11 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 		return maxIdle, nil
 	}
 	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
-	next.rows = next.rows[:min(len(next.rows), commitHosts)]
+	most := commitHosts
+	if actionOf(ro).executes() { // nothing is rendered
+		most = commitRows
+	}
+	next.rows = next.rows[:min(len(next.rows), most)]
 	err := u.Store.Update(ctx, commit)
 	for overLimit(err) && len(next.rows) > 1 {
 		next.rows = next.rows[:len(next.rows)/2]
@@ -250,5 +254,5 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 func (w World) idle(view *state.View, ro model.RolloutRow, hostID string) bool {
 	trial := state.DryRun(view, ro.Actor)
 	_, err := w.carryOut(trial, &ro, hostID)
-	return isSkip(err) || err == nil && !actionOf(&ro).noAgent && orchestrate.ChangedHosts(trial) == 0
+	return isSkip(err) || err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0
 }

@@ -38,6 +38,9 @@ func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts 
 	if err := validate(tx, orgID, ro.Action); err != nil {
 		return nil, model.Plan{}, err
 	}
+	if err := storeScript(tx, orgID, ro.Action); err != nil {
+		return nil, model.Plan{}, err
+	}
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
 	found, err := w.start(tx, ro, hosts, waves)
 	return ro, found, err
@@ -123,7 +126,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 	for _, h := range hosts {
 		name := environmentName(tx, h.EnvID()) + "/" + h.Name
 		out.Selected = append(out.Selected, name)
-		if tried == maxTried {
+		if tried >= maxTried && !actionOf(ro).executes() { // a command renders nothing
 			out.LeftOut++
 			continue
 		}
@@ -196,7 +199,7 @@ func describe(a *model.HostAction) (string, error) {
 	if err := def.checkNames(given); err != nil {
 		return "", err
 	}
-	pairs := []string{"{labels}", describeLabels(a.Labels)}
+	pairs := []string{"{labels}", describeLabels(a.Labels), "{program}", a.Program()}
 	for _, arg := range def.Arguments {
 		var value string
 		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
@@ -239,8 +242,17 @@ func describeLabels(labels map[string]*string) string {
 
 // validate checks what does not depend on a host. Error: Invalid.
 func validate(r state.Reader, orgID string, a *model.HostAction) error {
+	if a.Action == ActionCommand {
+		if err := a.HostCommand.Validate(); err != nil {
+			return err
+		}
+	}
+	inRow := *a
+	inRow.Script = ""
 	switch {
-	case len(model.ToJSON(a)) > maxActionBytes:
+	case len(model.ToJSON(inRow)) > maxActionBytes && a.Action == ActionCommand:
+		return model.Errorf(model.Invalid, "the arguments are larger than %d bytes: send a script", maxActionBytes)
+	case len(model.ToJSON(inRow)) > maxActionBytes:
 		return model.Errorf(model.Invalid, "the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Hosts != "" || s.Sealed != "" }):
 		return model.Errorf(model.Invalid, "settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")

@@ -28,7 +28,12 @@ func (w World) next(r state.Reader, s status) step {
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: endDriverWork}
 	}
+	if rows := s.where(func(row *model.RolloutHostRow) bool { return executionDone(r, row) }); len(rows) > 0 {
+		return step{rollout: &ro, rows: rows, each: w.afterExecution}
+	}
 	switch {
+	case s.restoredExecutions(r):
+		return s.nextAfterRestore(r)
 	case ro.Halt == model.RolloutCancelled:
 		return s.cancellation(r)
 	case !s.state().Open():
@@ -36,6 +41,8 @@ func (w World) next(r state.Reader, s status) step {
 		return step{rollout: &ro}
 	case ro.Halt == model.RolloutPaused:
 		return step{}
+	case s.action.executes():
+		return w.nextExecutions(r, s)
 	case ro.InWaves():
 		return w.nextWave(r, s)
 	}
@@ -52,7 +59,8 @@ func (s status) cancellation(r state.Reader) step {
 	}
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
-		return s.stateOf(row) == model.RolloutPending || row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent)
+		_, waits := unclaimed(r, row)
+		return waits || s.stateOf(row) == model.RolloutPending || row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent)
 	})
 	if len(rows) == 0 {
 		ro.Halt = ""
@@ -234,7 +242,12 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) {
 		return ""
 	}
-	if h.Pause != nil {
+	switch {
+	case s.action.executes() && h.Pause != nil: // it is skipped
+		return ""
+	case s.action.executes():
+		return agents.HostWaits(r, h.ID)
+	case h.Pause != nil:
 		return h.Pause.String()
 	}
 	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(h.ID))) {

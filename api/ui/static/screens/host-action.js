@@ -52,6 +52,13 @@ const actions = {
     text: "Applies every resource. No handler runs; services restart if their files change.",
     words: () => ["host", "reapply"],
   },
+  command: {
+    verb: "Run command",
+    text: "Runs a line of the shell once, as root.",
+    fields: () => [{ name: "line", label: "Command" }],
+    body: ({ line }) => ({ argv: ["sh", "-c", line] }),
+    words: () => ["run"],
+  },
   waive: {
     verb: "Waive",
     title: "Waive drift",

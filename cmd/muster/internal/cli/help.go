@@ -15,7 +15,7 @@ type helpGroup struct{ title, names string }
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {
-			{"Daily work", "host application setting apply rollout drift machine inventory"},
+			{"Daily work", "host application setting apply rollout run drift machine inventory"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment file parameter template platform distribution"},
 			{"Operate", "change log enrol-token job"},

@@ -55,6 +55,7 @@ func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {
 		}
 	}
 	walk(append(nounCommands(), machineCommand(), driftCommand()))
+	offered[rollout.ActionCommand] = hostCommand().build(nil, true).Flags().Lookup("query") != nil
 	for _, action := range rollout.Definitions() {
 		if !offered[action.Name] {
 			t.Errorf("no command does the action %s", action.Name)

@@ -52,6 +52,8 @@ func rolloutCommand() command {
 	retry.flags = func(f *pflag.FlagSet) {
 		f.String("host", "", "only the change of this host, as HOST or ENVIRONMENT/HOST")
 	}
+	cancel := control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back.")
+	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
 	revert := control("revert", "Restore the description before it, as a new rollout", "Hosts that it has not reached get nothing. --dry-run shows the plan.")
 	revert.use, revert.waits = "revert ID", waitsForAll
 	return command{use: "rollout", short: "Rollouts: who changed what, and how far it has reached the hosts", in: []string{"org"},
@@ -71,9 +73,8 @@ func rolloutCommand() command {
 				}},
 			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
 				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
-			pause, retry, revert, typeCommand("orchestration"),
+			rolloutOutputCommand(), pause, retry, revert, cancel, typeCommand("orchestration"),
 			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),
-			control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back."),
 			{use: "default", short: "Show or set the waves of all writes that change several hosts", run: defaultWaves, flags: limitFlags,
 				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves"},
 		}}

@@ -41,6 +41,7 @@ type agentQuestion struct {
 	Host     string           `json:"host"` // id of the host
 	Question wire.Question    `json:"question"`
 	Pending  *pendingQuestion `json:"pending,omitempty"` // instead of Host and Question
+	Live     *liveQuestion    `json:"live,omitempty"`    // likewise
 }
 
 // answer answers an agentQuestion. On a new leader it waits for the dispatcher.
@@ -55,6 +56,9 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 		d.mu.Unlock()
 		if p := q.Pending; work != nil && p != nil {
 			return p.page(work.Pending(p.OrgID, p.EnvID, p.Codes))
+		}
+		if l := q.Live; work != nil && l != nil {
+			return json.Marshal(work.Live(l.OrgID, l.Rollout, l.Cursor))
 		}
 		if work != nil {
 			a, err := work.Query(ctx, q.Host, q.Question)
@@ -88,6 +92,25 @@ func (a agentAPI) ask(ctx context.Context, hostID string, q wire.Question) (wire
 		return wire.Answer{}, fmt.Errorf("read the leader's response: %w", err)
 	}
 	return answer, nil
+}
+
+// liveQuestion asks the leader for the output of a rollout's running commands.
+type liveQuestion struct {
+	OrgID   string `json:"orgId"`
+	Rollout string `json:"rollout"`
+	Cursor  string `json:"cursor"`
+}
+
+// live implements api.LiveOutput.
+func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (out model.LiveOutput, err error) {
+	answer, err := a.n.QueryLeader(ctx, model.ToJSON(agentQuestion{Live: &liveQuestion{orgID, rolloutID, cursor}}))
+	if err != nil {
+		return out, err
+	}
+	if err := json.Unmarshal(answer, &out); err != nil {
+		return out, fmt.Errorf("read the leader's response: %w", err)
+	}
+	return out, nil
 }
 
 // ReadFile implements api.Agents.

@@ -280,6 +280,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	rest, err := api.New(api.Config{
 		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: m.cfg.enrolTokens().CreateEnrolToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
+		LiveOutput:  agentAPI{n}.live,
 		Discovery:   discoveryAPI{n, m.cfg.enrolTokens(), installs},
 		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet,
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n},

@@ -1,0 +1,39 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-hq/muster/agent/once"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// newExecutions returns the runner of executions. Commands run through the collection executables.
+func newExecutions(a *Agent) *once.Runner {
+	executors := map[string]once.Executor{}
+	if programs, ok := a.collections.Get("executables").(once.Programs); ok {
+		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
+	}
+	return once.New(once.Options{
+		Log: a.log, Dir: filepath.Join(a.stateDir, "executions"), Executors: executors, Check: a.access.checkExecution,
+		SinceBoot: func() time.Duration {
+			_, since := a.clock.boot()
+			return since
+		},
+	})
+}
+
+// sendExecutions sends the messages about executions until ctx ends or the connection fails.
+func (a *Agent) sendExecutions(ctx context.Context, l publisher) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case m := <-a.executions.Messages():
+			if err := a.send(ctx, l, m.Kind, m.Body); err != nil {
+				return err
+			}
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package once
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// linesEvery is the time for which output is collected before it is sent.
+const linesEvery = 250 * time.Millisecond
+
+// lines is a writer that passes whole lines on, at most wire.MaxLines bytes in linesEvery. It leaves out the rest, and says so.
+type lines struct {
+	send func(text string) bool
+
+	mu      sync.Mutex
+	pending []byte
+	omitted int  // bytes after pending
+	midLine bool // the beginning of the current line was left out
+	timer   *time.Timer
+	closed  bool
+}
+
+func newLines(send func(text string) bool) *lines { return &lines{send: send} }
+
+// Write never fails.
+func (l *lines) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := len(p)
+	if n == 0 {
+		return 0, nil
+	}
+	if l.timer == nil {
+		l.timer = time.AfterFunc(linesEvery, l.flush)
+	}
+	if l.omitted == 0 && l.midLine { // its beginning was counted in the last message
+		_, p, _ = bytes.Cut(p, []byte("\n"))
+		l.midLine = p == nil
+	}
+	if len(p) == 0 {
+		return n, nil
+	}
+	if room := wire.MaxLines - len(l.pending); l.omitted == 0 && len(p) <= room {
+		l.pending = append(l.pending, p...)
+		return n, nil
+	} else if l.omitted == 0 {
+		l.pending = append(l.pending, p[:room]...)
+		whole := bytes.LastIndexByte(l.pending, '\n') + 1
+		l.pending, l.omitted = l.pending[:whole], len(l.pending)-whole-room
+	}
+	l.omitted, l.midLine = l.omitted+len(p), p[len(p)-1] != '\n'
+	return n, nil
+}
+
+func (l *lines) flush() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	whole := bytes.LastIndexByte(l.pending, '\n') + 1
+	text := strings.ToValidUTF8(string(l.pending[:whole]), "\uFFFD")
+	if l.omitted > 0 {
+		text += fmt.Sprintf("[%d bytes left out]\n", l.omitted)
+	}
+	switch {
+	case l.closed:
+	case text == "" || l.send(text):
+		l.pending, l.omitted, l.timer = l.pending[:copy(l.pending, l.pending[whole:])], 0, nil
+	default:
+		l.timer.Reset(linesEvery)
+	}
+}
+
+// close ends the sending. The outcome has the last lines.
+func (l *lines) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+}

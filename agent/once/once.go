@@ -1,0 +1,232 @@
+// Package once runs work that must not be done twice, such as commands, beside the agent's orders. See DESIGN.md.
+package once
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Executor does one kind of work.
+type Executor interface {
+	// Execute returns when the work is done, or soon after ctx has ended. The Runner sets the ID of the result, and its Failure if
+	// the work has failed after ctx ended.
+	Execute(ctx context.Context, w Work) wire.ExecutionResult
+}
+
+// Work is what an Executor gets.
+type Work struct {
+	Payload json.RawMessage
+	Content []byte
+	Live    io.Writer // for output that users see while the work runs
+}
+
+// Message is a message for the orchestrator. If it is lost, the orchestrator causes it again, except for wire.Lines.
+type Message struct {
+	Kind wire.Kind
+	Body any
+}
+
+// Limits of a Runner.
+const (
+	atOnce     = 4
+	maxWaiting = 256
+	// grantAge is how long after its claim a grant is valid.
+	grantAge = 30 * time.Second
+	// Delays between the repetitions of a claim.
+	claimMin, claimMax = 3 * time.Second, 12 * time.Second
+)
+
+// errKilled is the cause of an execution that a user has ended.
+var errKilled = errors.New("killed by a user")
+
+// Options configures a Runner.
+type Options struct {
+	Log       *slog.Logger
+	Dir       string              // for outcomes; it is created when needed
+	Executors map[string]Executor // by kind
+	// Check returns why the machine refuses an execution, or nil.
+	Check func(wire.Execution) error
+	// SinceBoot returns the time since the boot, including the time in which the machine was suspended.
+	SinceBoot func() time.Duration
+}
+
+// Runner runs executions in the order of their offers. Its methods may be called concurrently.
+type Runner struct {
+	o        Options
+	outcomes outcomes
+	waiting  chan *task
+	messages chan Message
+
+	mu    sync.Mutex
+	tasks map[string]*task // by id, from the offer until the outcome is stored
+}
+
+type task struct {
+	wire.Execution
+	token  string
+	grants chan wire.Grant
+	killed context.Context
+	kill   context.CancelFunc
+}
+
+// New returns a Runner that begins nothing until Run.
+func New(o Options) *Runner {
+	return &Runner{
+		o: o, outcomes: outcomes{o.Dir}, waiting: make(chan *task, maxWaiting), messages: make(chan Message, 4*atOnce), tasks: map[string]*task{},
+	}
+}
+
+// Messages returns what is to be sent to the orchestrator.
+func (r *Runner) Messages() <-chan Message { return r.messages }
+
+// send queues a message, unless too many wait for a connection.
+func (r *Runner) send(kind wire.Kind, body any) bool {
+	select {
+	case r.messages <- Message{kind, body}:
+		return true
+	default:
+		return false
+	}
+}
+
+// Offer queues an execution, kills it, or sends its outcome again. It does not block.
+func (r *Runner) Offer(e wire.Execution) {
+	if !validID(e.ID) {
+		r.o.Log.Warn("dropped an execution with an invalid id")
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if t := r.tasks[e.ID]; t != nil {
+		if e.Kill {
+			t.kill()
+		}
+		return
+	}
+	if done, ok := r.outcomes.get(e.ID); ok {
+		r.send(wire.KindExecutionResult, done)
+		return
+	}
+	if err := r.refusal(e); err != nil {
+		r.o.Log.Warn("refused an execution", "id", e.ID, "error", err)
+		r.send(wire.KindExecutionResult, wire.ExecutionResult{ID: e.ID, Failure: "refused: " + err.Error()})
+		return
+	}
+	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
+	if t.killed, t.kill = context.WithCancel(context.Background()); e.Kill {
+		t.kill()
+	}
+	select {
+	case r.waiting <- t:
+		r.tasks[e.ID] = t
+	default: // it is offered again
+	}
+}
+
+func (r *Runner) refusal(e wire.Execution) error {
+	if err := r.o.Check(e); err != nil || r.o.Executors[e.Kind] != nil {
+		return err
+	}
+	return fmt.Errorf("this agent cannot execute %.40q", e.Kind)
+}
+
+// Grant passes the response to a claim on to its execution. It does not block.
+func (r *Runner) Grant(g wire.Grant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if t := r.tasks[g.ID]; t != nil && t.token == g.Token {
+		select {
+		case t.grants <- g:
+		default:
+		}
+	}
+}
+
+// Run works on executions until ctx ends, which interrupts those that run.
+func (r *Runner) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	slots, clean := make(chan struct{}, atOnce), time.NewTicker(time.Hour)
+	defer clean.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-clean.C:
+			r.outcomes.deleteOld()
+		case t := <-r.waiting:
+			slots <- struct{}{} // all end with ctx
+			wg.Go(func() {
+				defer func() { <-slots }()
+				r.work(ctx, t)
+			})
+		}
+	}
+}
+
+// work claims an execution, runs it and reports its outcome.
+func (r *Runner) work(ctx context.Context, t *task) {
+	defer func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		t.kill()
+		delete(r.tasks, t.ID)
+	}()
+	g, granted := r.claim(ctx, t)
+	if !granted {
+		return
+	}
+	r.o.Log.Info("beginning an execution", "id", t.ID, "kind", t.Kind)
+	out := r.execute(ctx, t, g.Content)
+	out.ID = t.ID
+	r.o.Log.Info("an execution has ended", "id", t.ID, "succeeded", out.Failure == "")
+	r.send(wire.KindExecutionResult, out)
+	if err := r.outcomes.put(out); err != nil {
+		r.o.Log.Warn("an outcome was not stored; if its message is lost, it counts as interrupted", "id", t.ID, "error", err)
+	}
+}
+
+// claim asks for the permission to begin until it gets a fresh response, or ctx ends.
+func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool) {
+	for wait := claimMin; ctx.Err() == nil; wait = min(2*wait, claimMax) {
+		r.send(wire.KindClaim, wire.Claim{ID: t.ID, Token: t.token, At: r.o.SinceBoot()})
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		case g = <-t.grants:
+			if r.o.SinceBoot()-g.At <= grantAge {
+				return g, !g.Denied
+			}
+		}
+	}
+	return g, false
+}
+
+func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.ExecutionResult {
+	if t.killed.Err() != nil {
+		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(agent))
+	defer cancel(nil)
+	defer context.AfterFunc(agent, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
+	defer context.AfterFunc(t.killed, func() { cancel(errKilled) })()
+	defer time.AfterFunc(t.Limit, func() { cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit)) }).Stop()
+	live := newLines(func(text string) bool {
+		return len(r.messages) < 2*atOnce && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text}) // leaves room for the other messages
+	})
+	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})
+	live.close()
+	if cause := context.Cause(ctx); cause != nil && out.Failure != "" && out.ExitStatus == nil {
+		out.Failure, out.Killed = cause.Error(), errors.Is(cause, errKilled)
+	}
+	return out
+}

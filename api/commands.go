@@ -1,0 +1,102 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// LiveOutput returns what the running commands of a rollout have printed after a cursor, with the ids of the hosts instead of their names.
+type LiveOutput func(ctx context.Context, orgID, rolloutID, cursor string) (model.LiveOutput, error)
+
+// commandEndpoints returns the endpoints for commands. Those for output check the right at each host.
+func commandEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"hosts.run":            {need: auth.ReadSecret, secrets: noSecrets, body: largeBody, write: withBody(runOnHost)},
+		"rollouts.output.show": reading(auth.SeeName, holdsSecrets, showRolloutOutput),
+		"rollouts.live.show":   {need: auth.SeeName, secrets: holdsSecrets, run: showLiveOutput},
+	}
+}
+
+func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, error) {
+	action := model.HostAction{Action: rollout.ActionCommand, HostCommand: cmd}
+	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, []*model.HostRow{at.host})
+}
+
+// maxAuditedCommand is how much of a command line the audit log records, in bytes.
+const maxAuditedCommand = 2 << 10
+
+// auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the hosts are masked.
+func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) string {
+	if ro.Action.Action != rollout.ActionCommand {
+		return ""
+	}
+	cmd := ro.Action.HostCommand
+	for _, h := range hosts {
+		if len(cmd.Argv) > 1 || len(cmd.Argv) == 1 && cmd.Argv[0] != cmd.Program() {
+			cmd.Argv = plan.MaskTexts(r, h.ID, cmd.Argv...)
+		}
+	}
+	text := " on " + strconv.Itoa(len(hosts)) + " host(s)"
+	if cmd.As != "" {
+		text += " as " + cmd.As
+	}
+	line := cmd.Line()
+	return text + ": " + model.PlainText(line[:min(len(line), maxAuditedCommand)])
+}
+
+func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
+	v := c.rollouts(r, at)
+	ro, err := v.Get(c.params["rollout"])
+	if err != nil {
+		return nil, err
+	}
+	var after uint64
+	if text := c.query.Get("after"); text != "" {
+		if after, err = strconv.ParseUint(text, 10, 64); err != nil {
+			return nil, model.Errorf(model.Invalid, "after is %.40q: give the index of the previous response", text)
+		}
+	}
+	hostID, err := c.hostParameter(r, at)
+	if err != nil {
+		return nil, err
+	}
+	out, err := v.Output(ro, hostID, after)
+	c.showsSecret = err == nil && ro.Actor != c.caller.name // the start of the rollout was recorded
+	return out, err
+}
+
+func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
+	v := c.rollouts(view, at)
+	ro, err := v.Get(c.params["rollout"])
+	if err != nil {
+		return nil, err
+	}
+	names, err := v.OutputHosts(ro)
+	if err != nil {
+		return nil, err
+	}
+	if c.srv.cfg.LiveOutput == nil {
+		return model.LiveOutput{Lines: []model.LiveLines{}}, nil
+	}
+	ctx, cancel := context.WithTimeout(c.req.Context(), agentTimeout)
+	defer cancel()
+	out, err := c.srv.cfg.LiveOutput(ctx, at.org.ID, ro.ID, c.query.Get("after"))
+	if err != nil {
+		return nil, err
+	}
+	out.Lines = slices.DeleteFunc(out.Lines, func(l model.LiveLines) bool { return names[l.Host] == "" })
+	for i := range out.Lines {
+		out.Lines[i].Host = names[out.Lines[i].Host]
+	}
+	if len(out.Lines) > 0 && ro.Actor != c.caller.name {
+		err = c.auditSecretRead(c.object(reply{}))
+	}
+	return out, err
+}

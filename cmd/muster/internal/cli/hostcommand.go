@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+)
+
+const hostCommandHelp = `Run a command or a script once on hosts, through their agents, and show what it prints.
+
+The words after -- are the program and its arguments. No shell runs, and the input is empty: for pipes and variables,
+write -- sh -c '...'. With --script, the words are the arguments of the script. Hosts with equal results are shown as
+one group. With one host or --stream, lines appear as they are printed.
+
+A command never runs twice by itself: if the agent dies meanwhile, it is interrupted, and only muster rollout retry
+repeats it. It does not wait behind changes, and a failure does not change the status of the host. Paused hosts are
+skipped. Offline hosts are named, and run it if they return before --expires.
+
+The first Ctrl-C cancels the hosts that have not begun. The second kills the running commands.
+The exit status is 3 if it failed, was cancelled or ran nowhere, and 4 if offline hosts may still run it.
+muster rollout output shows the output again, for 7 days. You need the group users or admin at each host.`
+
+func hostCommand() command {
+	return command{
+		use: "run [HOST...] -- PROGRAM [ARGUMENT...]", short: "Run a command or a script once on hosts", long: hostCommandHelp, in: []string{"org", "env"},
+		example: "  muster run -q env:prod -- df -h /\n  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
+			"  muster run -q app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
+		run: runHostCommand,
+		flags: func(f *pflag.FlagSet) {
+			selectorFlags(f)
+			waveFlags(f)
+			f.String("script", "", "run this `FILE`, which begins with #!; - is standard input")
+			f.String("as", "", "run it as this `ACCOUNT`, instead of root")
+			f.String("limit", "30m", "kill it with its process group after this `TIME`")
+			f.String("expires", "10m", "offline hosts may join for this `TIME` after the last wave, up to 7d")
+			f.Bool("stream", false, "show lines as they are printed, each with its host")
+			f.Bool("wait", false, "also wait for hosts that are offline")
+		},
+	}
+}
+
+func runHostCommand(s *session) error {
+	req := &model.ActionRequest{HostAction: model.HostAction{Action: rollout.ActionCommand}, Yes: true}
+	op := client.Op{Name: "rollouts.start", Body: req}
+	hosts, err := s.readHostCommand(&req.HostCommand)
+	if err == nil {
+		err = s.fill(&op, nil)
+	}
+	if err == nil {
+		err = s.selectCommandHosts(req, hosts)
+	}
+	if err != nil {
+		return err
+	}
+	interrupts := make(chan os.Signal, 2)
+	signal.Notify(interrupts, os.Interrupt)
+	defer signal.Stop(interrupts)
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx)) // a request that is cut off may still start the rollout
+	defer stop(nil)
+	var ro model.Rollout
+	if err := s.cl.Call(ctx, op, &ro); err != nil {
+		return err
+	}
+	s.namedRollout = true
+	f := s.newOutputFollower(op.Params["org"], ro.ID)
+	f.stream, f.waitsForOffline = s.on("stream") || ro.Hosts == 1, s.on("wait")
+	if ro.Hosts > 1 && s.tabular() {
+		s.note("rollout %s: %s on %d hosts", ro.ID, oneLine(ro.Description), ro.Hosts)
+	}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		stop(f.cancelOn(ctx, interrupts))
+	}()
+	defer func() { stop(nil); <-ended }()
+	return f.follow(ctx)
+}
+
+// readHostCommand reads a command from the flags and from the words after --. It returns the words before.
+func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
+	hosts, c.As, c.Limit, c.Expires = s.args, s.text("as"), s.text("limit"), s.text("expires")
+	if dash := s.cmd.ArgsLenAtDash(); dash >= 0 {
+		hosts, c.Argv = s.args[:dash], s.args[dash:]
+	}
+	switch file := s.text("script"); {
+	case file != "":
+		script, err := s.readInput(file)
+		if c.Script = string(script); err == nil && (len(script) == 0 || !utf8.Valid(script)) {
+			err = usagef("the script is empty or not UTF-8: give a text that begins with #!")
+		}
+		if err != nil {
+			return nil, err
+		}
+	case len(c.Argv) == 0 && len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
+		return nil, usagef("write -- before the program, as in muster run web1 -- uptime; for an inventory command, use muster inventory run %s",
+			model.ShellWord(hosts[len(hosts)-1]))
+	case len(c.Argv) == 0:
+		return nil, usagef("which command? write it after --, as in muster run -q env:prod -- df -h, or give --script FILE")
+	case len(c.Argv) == 1 && strings.ContainsAny(c.Argv[0], " |;") && !strings.HasPrefix(c.Argv[0], "/"):
+		return nil, usagef("no shell runs, so this would be the name of one program: leave out the quotes, or write -- sh -c %s", model.ShellWord(c.Argv[0]))
+	}
+	if !utf8.ValidString(strings.Join(c.Argv, " ")) {
+		return nil, usagef("an argument is not UTF-8: put the command into a script")
+	}
+	if err := c.Validate(); err != nil {
+		return nil, usageError(err)
+	}
+	return hosts, nil
+}
+
+// selectCommandHosts sets the hosts of a request from their names or from -q.
+func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (err error) {
+	if selects := s.cmd.Flags().Changed("query"); selects == (len(names) > 0) {
+		return usagef("which hosts? give either their names before --, or -q SELECTOR; -q '*' selects all")
+	} else if selects {
+		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
+		return err
+	}
+	for _, name := range names {
+		h, err := s.findHost(name)
+		if err != nil {
+			return err
+		}
+		req.Hosts = append(req.Hosts, h.Environment+"/"+h.Host)
+	}
+	return nil
+}
+
+// cancelOn cancels the rollout at the first interrupt, and kills its commands at the second. It returns why following must end: at the
+// third, or when the session was ended in another way.
+func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
+	left := errors.New("interrupted; commands that have begun may continue: see muster rollout output " + f.params["rollout"])
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-interrupts:
+	case <-f.s.ctx.Done():
+		select {
+		case <-interrupts: // the same signal has ended the session
+		case <-time.After(100 * time.Millisecond):
+			f.cancel(ctx, false, "cancelled the hosts that have not begun")
+			return left
+		}
+	}
+	f.cancel(ctx, false, "cancelled the hosts that have not begun; Ctrl-C again kills the running commands")
+	for _, last := range []bool{false, true} {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-interrupts:
+		}
+		if !last {
+			f.cancel(ctx, true, "killing the running commands; Ctrl-C again stops waiting")
+		}
+	}
+	return left
+}
+
+func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
+	op := f.op("rollouts.cancel")
+	if kill {
+		op.Query.Set("kill", "true")
+	}
+	var ro model.Rollout
+	err := f.s.cl.Call(ctx, op, &ro)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.clear()
+	if err == nil {
+		f.s.note("%s", done)
+	} else if ctx.Err() == nil {
+		f.s.note("not cancelled: %s", oneLine(err.Error()))
+	}
+}

@@ -1,0 +1,344 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Times of following output.
+const (
+	firstOutputPoll, lastOutputPoll = 20 * time.Millisecond, 250 * time.Millisecond
+	groupDelay                      = time.Second // for which a result waits for equal ones
+	outputOutage                    = time.Minute // for which requests may fail
+)
+
+// keptStreamed is how much of a host's streamed output is compared with its stored output, in bytes.
+const keptStreamed = 128 << 10
+
+func rolloutOutputCommand() command {
+	return command{use: "output [ID]", short: "Show what its commands have printed, with equal results in one group", run: showRolloutOutput,
+		long:    "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, and needs the group users or admin.",
+		example: "  muster rollout output\n  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
+		flags: func(f *pflag.FlagSet) {
+			f.String("host", "", "only this host, as HOST or ENVIRONMENT/HOST")
+			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
+		}}
+}
+
+func showRolloutOutput(s *session) error {
+	op, err := s.rolloutOp("rollouts.output.show", "")
+	if err != nil {
+		return err
+	}
+	f := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
+	if f.host = s.text("host"); s.on("follow") {
+		f.stream, f.waitsForOffline = true, true
+		return f.follow(s.ctx)
+	}
+	out, err := f.fetch(s.ctx, 0)
+	if err != nil {
+		return err
+	}
+	if !s.tabular() {
+		return f.printDocument(out)
+	}
+	if len(out.Groups) == 0 {
+		s.note("rollout %s has run no command there", op.Params["rollout"])
+	} else if out.Command != "" {
+		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
+	}
+	f.allNames = true
+	for _, g := range out.Groups {
+		err = cmp.Or(err, f.printGroup(g))
+	}
+	return err
+}
+
+// outputFollower prints the output of a rollout's commands.
+type outputFollower struct {
+	s                                 *session
+	params                            map[string]string
+	host                              string // "" is all
+	stream, waitsForOffline, allNames bool
+
+	mu       sync.Mutex // of the terminal
+	status   statusLine
+	cursor   string
+	streamed map[string]string // the end of what was printed of each host
+	shown    map[string]string // the first host with which a group was printed, by its id
+	ended    map[string]bool   // the hosts and steps whose result was printed
+}
+
+func (s *session) newOutputFollower(org, id string) *outputFollower {
+	return &outputFollower{
+		s: s, params: map[string]string{"org": org, "rollout": id}, status: newStatusLine(s.cmd.ErrOrStderr()),
+		streamed: map[string]string{}, shown: map[string]string{}, ended: map[string]bool{},
+	}
+}
+
+func (f *outputFollower) op(name string) client.Op {
+	return client.Op{Name: name, Params: f.params, Query: url.Values{}}
+}
+
+func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.RolloutOutput, err error) {
+	op := f.op("rollouts.output.show")
+	if after > 0 {
+		op.Query.Set("after", strconv.FormatUint(after, 10))
+	}
+	if f.host != "" {
+		op.Query.Set("host", f.host)
+	}
+	err = f.s.cl.Call(ctx, op, &out)
+	return out, err
+}
+
+// follow prints results until the rollout has ended or stopped, and returns its outcome as an error.
+func (f *outputFollower) follow(ctx context.Context) error {
+	var (
+		index   uint64
+		waiting []model.OutputGroup // results that are not printed yet
+		printAt time.Time
+	)
+	for pause, answered := firstOutputPoll, time.Now(); ; pause = min(pause*3/2, lastOutputPoll) {
+		out, err := f.fetch(ctx, index)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil && (exitStatus(err) != exitUnreachable || time.Since(answered) > outputOutage):
+			return fmt.Errorf("%w; rollout %s continues: see muster rollout output %[2]s", err, f.params["rollout"])
+		case err == nil:
+			if len(waiting) == 0 {
+				printAt = time.Now().Add(groupDelay)
+			}
+			var open []model.OutputGroup
+			index, answered = out.Index, time.Now()
+			waiting, open = mergeGroups(waiting, out.Groups)
+			done := f.isDone(out.State, open)
+			if done || f.stream || time.Now().After(printAt) {
+				waiting, err = nil, f.printResults(waiting)
+			}
+			if done || err != nil {
+				return cmp.Or(err, f.finish(ctx, open))
+			}
+			if err := f.showProgress(ctx, open); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+}
+
+// mergeGroups adds the groups that have ended to earlier ones, and returns the others, too.
+func mergeGroups(earlier, groups []model.OutputGroup) (ended, open []model.OutputGroup) {
+	for _, g := range groups {
+		switch i := slices.IndexFunc(earlier, func(e model.OutputGroup) bool { return e.ID == g.ID }); {
+		case g.State.Open():
+			open = append(open, g)
+		case i >= 0:
+			earlier[i].Hosts = slices.Compact(slices.Sorted(slices.Values(append(earlier[i].Hosts, g.Hosts...))))
+		default:
+			earlier = append(earlier, g)
+		}
+	}
+	return earlier, open
+}
+
+// isDone reports whether nothing more is to be waited for.
+func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGroup) bool {
+	if state != model.RolloutRunning {
+		return !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return g.State == model.RolloutRunning })
+	}
+	return !f.waitsForOffline && len(open) > 0 && !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
+}
+
+// showProgress prints the new lines of running commands, and on a terminal what is still open.
+func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
+	var live model.LiveOutput
+	if op := f.op("rollouts.live.show"); f.stream && f.s.tabular() {
+		op.Query.Set("after", f.cursor)
+		_ = f.s.cl.Call(ctx, op, &live) // the results have the lines, too
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.cursor = cmp.Or(live.Cursor, f.cursor)
+	f.status.clear()
+	for _, l := range live.Lines {
+		if !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return slices.Contains(g.Hosts, l.Host) }) {
+			continue
+		}
+		all := f.streamed[l.Host] + l.Text
+		f.streamed[l.Host] = all[max(0, len(all)-keptStreamed):]
+		if err := f.printLines(l.Host+": ", l.Text); err != nil {
+			return err
+		}
+	}
+	var parts []string
+	for _, g := range open {
+		parts = append(parts, someHosts(g.Hosts)+": "+g.Reason)
+	}
+	f.status.set(strings.Join(parts, "; "))
+	return nil
+}
+
+func (f *outputFollower) printLines(prefix, text string) error {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		b.WriteString(prefix + strings.TrimSuffix(line, "\n") + "\n")
+	}
+	_, err := io.WriteString(f.s.w, b.String())
+	return err
+}
+
+// printResults prints the results that are new.
+func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
+	if !f.s.tabular() {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.clear()
+	for _, g := range groups {
+		g.Hosts = slices.DeleteFunc(g.Hosts, func(host string) bool {
+			known := f.ended[host+" "+g.ID]
+			f.ended[host+" "+g.ID] = true
+			return known
+		})
+		switch {
+		case len(g.Hosts) == 0:
+		case f.stream:
+			err = cmp.Or(err, f.printRest(g))
+		default:
+			err = cmp.Or(err, f.printGroup(g))
+		}
+	}
+	return err
+}
+
+// printRest prints the lines of a result that were not streamed, and says why it failed.
+func (f *outputFollower) printRest(g model.OutputGroup) error {
+	for _, host := range g.Hosts {
+		rest, continues := notStreamed(f.streamed[host], g.Output)
+		if delete(f.streamed, host); !continues {
+			f.s.note("%s: lines were left out; this is its stored output", oneLine(host))
+		}
+		if err := f.printLines(host+": ", rest); err != nil {
+			return err
+		}
+	}
+	if g.State != model.RolloutSucceeded {
+		f.s.note("%s", f.heading(g))
+	}
+	return nil
+}
+
+// notStreamed returns the part of the stored output that follows the streamed one. If that is unknown, it returns all, and false.
+func notStreamed(streamed, stored string) (string, bool) {
+	if rest, ok := strings.CutPrefix(stored, streamed); ok {
+		return rest, true
+	}
+	const overlap = 1 << 10
+	if _, end, cut := strings.Cut(stored, " bytes left out]\n"); cut && !strings.Contains(streamed, " bytes left out]\n") {
+		if _, rest, ok := strings.Cut(end, streamed[max(0, len(streamed)-overlap):]); ok {
+			return rest, true
+		}
+	}
+	return stored, false
+}
+
+// heading names the hosts of a group and their result. Only hosts that have succeeded may be abbreviated.
+func (f *outputFollower) heading(g model.OutputGroup) string {
+	hosts := strings.Join(g.Hosts, ", ")
+	if g.State == model.RolloutSucceeded && !f.allNames && f.s.form != formWide {
+		hosts = someHosts(g.Hosts)
+	}
+	result := string(g.State)
+	if g.Step != "" && g.Step != "command" {
+		result = g.Step + " " + result
+	}
+	return oneLine(strings.TrimSuffix(hosts+": "+result+": "+g.Reason, ": "))
+}
+
+func (f *outputFollower) printGroup(g model.OutputGroup) error {
+	head := f.heading(g)
+	if first, again := f.shown[g.ID]; again && g.Output != "" {
+		head, g.Output = head+", with the output of "+oneLine(first), ""
+	} else {
+		f.shown[g.ID] = g.Hosts[0]
+	}
+	return cmp.Or(f.printLines("", head), f.printLines("    ", g.Output))
+}
+
+// printDocument prints the output for programs: the document, or a row for each host.
+func (f *outputFollower) printDocument(out model.RolloutOutput) error {
+	if f.s.whole() {
+		return f.s.printDocument(model.ToJSON(out))
+	}
+	type hostOutput struct {
+		model.OutputGroup
+		Host string `json:"host"`
+	}
+	var rows []hostOutput
+	for _, g := range out.Groups {
+		for _, host := range g.Hosts {
+			row := hostOutput{g, host}
+			row.Hosts = nil
+			rows = append(rows, row)
+		}
+	}
+	return printStructs(f.s, rows, columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
+}
+
+// finish names the hosts that have not run, and returns the outcome of the rollout as an error.
+func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) error {
+	var p model.RolloutProgress
+	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &p); err != nil {
+		return err
+	}
+	if !f.s.tabular() {
+		out, err := f.fetch(ctx, 0)
+		if err == nil {
+			err = f.printDocument(out)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.clear()
+	for _, g := range open {
+		f.s.note("%s", f.heading(g))
+	}
+	if p.Hosts > 1 || p.State != model.RolloutSucceeded {
+		f.s.note("%s", oneLine("rollout "+p.ID+": "+progressText(p.Rollout)))
+		f.s.noteNextSteps(p.Rollout)
+	}
+	switch {
+	case p.Counts.Failed > 0:
+		return failedError(p.Counts.Failed, "host")
+	case len(open) > 0 && (p.State == model.RolloutRunning || p.State == model.RolloutSucceeded):
+		return &statusError{status: exitWaitOver, err: fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", p.ID)}
+	case p.State != model.RolloutSucceeded:
+		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
+	case p.Counts.Succeeded == 0:
+		return &statusError{status: exitTasksFailed, err: errors.New("it ran on no host")}
+	}
+	return nil
+}

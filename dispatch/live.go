@@ -1,0 +1,88 @@
+package dispatch
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// Limits of live output, in bytes.
+const (
+	liveOfOrganization = 4 << 20
+	liveOfResponse     = 128 << 10 // as JSON it may be six times as large, and a message between nodes has at most 1 MiB
+	liveOverhead       = 128       // that a part counts for besides its text
+)
+
+// liveOutput keeps the newest output of each organization's running executions in memory.
+type liveOutput struct {
+	mu    sync.Mutex
+	last  uint64
+	parts map[string][]livePart // by organization, the oldest first
+	bytes map[string]int
+}
+
+type livePart struct {
+	number                uint64
+	rollout, hostID, text string
+}
+
+func (p livePart) size() int { return len(p.text) + liveOverhead }
+
+func newLiveOutput() *liveOutput {
+	return &liveOutput{parts: map[string][]livePart{}, bytes: map[string]int{}}
+}
+
+// add appends output, and deletes the oldest of the organization if it has too much.
+func (l *liveOutput) add(e *model.ExecutionRow, text string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.last++
+	part := livePart{l.last, e.Rollout, e.HostID, text}
+	parts, size := append(l.parts[e.OrgID], part), l.bytes[e.OrgID]+part.size()
+	for ; size > liveOfOrganization; parts = parts[1:] {
+		size, parts[0] = size-parts[0].size(), livePart{}
+	}
+	l.parts[e.OrgID], l.bytes[e.OrgID] = parts, size
+}
+
+// keep deletes the output of all rollouts but those with the given keys.
+func (l *liveOutput) keep(rollouts map[string]bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for orgID, parts := range l.parts {
+		l.parts[orgID] = slices.DeleteFunc(parts, func(p livePart) bool {
+			if !rollouts[p.rollout] {
+				l.bytes[orgID] -= p.size()
+			}
+			return !rollouts[p.rollout]
+		})
+	}
+	maps.DeleteFunc(l.parts, func(_ string, parts []livePart) bool { return len(parts) == 0 })
+	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
+}
+
+// Live returns the next output of a rollout's running executions after a cursor, with the ids of the hosts instead of their names.
+// With the cursor of another leader, or none, it begins with the oldest output that it has.
+func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
+	var term, after uint64
+	if _, err := fmt.Sscanf(cursor, "%d-%d", &term, &after); err != nil || term != d.cfg.Term {
+		after = 0
+	}
+	d.live.mu.Lock()
+	defer d.live.mu.Unlock()
+	out, size, key := model.LiveOutput{Lines: []model.LiveLines{}}, 0, model.RolloutKey(orgID, rolloutID)
+	for _, p := range d.live.parts[orgID] {
+		if p.rollout != key || p.number <= after {
+			continue
+		}
+		if size += p.size(); size > liveOfResponse {
+			break
+		}
+		out.Lines, after = append(out.Lines, model.LiveLines{Host: p.hostID, Text: p.text}), p.number
+	}
+	out.Cursor = fmt.Sprintf("%d-%d", d.cfg.Term, after)
+	return out
+}

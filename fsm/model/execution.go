@@ -1,0 +1,209 @@
+package model
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// HostCommand has the arguments of the action command.
+type HostCommand struct {
+	Argv []string `json:"argv,omitempty"` // the program and its arguments, or the arguments of the script
+	// Script is a program that begins with #!. A stored rollout has its digest instead.
+	Script  string `json:"script,omitempty"`
+	As      string `json:"as,omitempty"`      // the account that runs it, instead of the agent's
+	Limit   string `json:"limit,omitempty"`   // how long it may run, like 30m
+	Expires string `json:"expires,omitempty"` // how long offline hosts may join after the last wave, like 10m
+}
+
+// Limits of commands.
+const (
+	MaxScript      = 1 << 20 // bytes
+	maxCommandTime = 7 * 24 * time.Hour
+)
+
+// Validate returns Invalid if the command cannot run on any host.
+func (c *HostCommand) Validate() error {
+	switch {
+	case c.Script == "" && (len(c.Argv) == 0 || c.Argv[0] == ""):
+		return Errorf(Invalid, "argv is missing: give the program and its arguments, or a script")
+	case len(c.Script) > MaxScript:
+		return Errorf(Invalid, "the script has %d bytes: at most %d are possible", len(c.Script), MaxScript)
+	case c.Script != "" && !strings.HasPrefix(c.Script, "#!"):
+		return Errorf(Invalid, "the script does not name its interpreter: begin it with a line like #!/bin/sh")
+	case slices.ContainsFunc(c.Argv, func(arg string) bool { return strings.Contains(arg, "\x00") }):
+		return Errorf(Invalid, "argv contains a zero byte, which no program can get")
+	case c.As != "" && !regexp.MustCompile(`^\w[\w.@$-]{0,63}$`).MatchString(c.As):
+		return Errorf(Invalid, "as is %.80q: give the name of an account", c.As)
+	}
+	_, _, err := c.Times()
+	return err
+}
+
+// Times returns Limit and Expires, or their defaults. Error: Invalid.
+func (c *HostCommand) Times() (limit, expires time.Duration, err error) {
+	limit, err1 := commandTime("limit", cmp.Or(c.Limit, "30m"))
+	expires, err2 := commandTime("expires", cmp.Or(c.Expires, "10m"))
+	return limit, expires, cmp.Or(err1, err2)
+}
+
+func commandTime(field, text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		var n uint64
+		n, err = strconv.ParseUint(days, 10, 8)
+		d = time.Duration(n) * 24 * time.Hour
+	}
+	if err != nil || d < time.Second || d > maxCommandTime {
+		return 0, Errorf(Invalid, "%s is %.40q: give a time from 1s to 7d", field, text)
+	}
+	return d, nil
+}
+
+// Program names the command without its arguments, which may be secret.
+func (c *HostCommand) Program() string {
+	if c.Script != "" || len(c.Argv) == 0 {
+		return "a script"
+	}
+	name, _, _ := strings.Cut(c.Argv[0], " ")
+	name, _, _ = strings.Cut(path.Base(name), "=")
+	return strings.ToValidUTF8(name[:min(len(name), 80)], "")
+}
+
+// Line returns the command of a stored rollout as it would be typed into a shell.
+func (c *HostCommand) Line() string {
+	var words []string
+	if c.Script != "" {
+		words = append(words, "sha256:"+c.Script)
+	}
+	for _, arg := range c.Argv {
+		words = append(words, ShellWord(arg))
+	}
+	return strings.Join(words, " ")
+}
+
+// ExecuteCommand is the kind of execution whose payload is a CommandPayload.
+const ExecuteCommand = "command"
+
+// CommandPayload is a command as the agent reads it.
+type CommandPayload struct {
+	Argv   []string `json:"argv,omitempty"`
+	As     string   `json:"as,omitempty"`
+	Repeat bool     `json:"repeat,omitempty"` // run it again until it succeeds
+}
+
+// ExecutionSpec describes work that an agent does at most once, beside its changes, in a host's turn of a rollout.
+type ExecutionSpec struct {
+	Name    string          `json:"name"`              // unique in the turn
+	Kind    string          `json:"kind"`              // selects the agent's executor
+	Payload json.RawMessage `json:"-"`                 // for the executor
+	Content string          `json:"content,omitempty"` // digest of a content for the executor
+	Limit   time.Duration   `json:"limit"`             // how long it may run
+	Expires time.Duration   `json:"expires"`           // how long the agent has to begin it, and to report after Limit
+
+	BeginsTurn bool `json:"beginsTurn,omitempty"` // it does not begin while its rollout is paused or cancelled
+	EndsTurn   bool `json:"endsTurn,omitempty"`   // its result is that of the host
+}
+
+// ExecutionRow is the row of an execution.
+type ExecutionRow struct {
+	ExecutionSpec
+	ID            string    `json:"id"`      // random; a repetition has another
+	Rollout       string    `json:"rollout"` // key
+	OrgID         string    `json:"orgId"`
+	HostID        string    `json:"hostId"`
+	AgentID       string    `json:"agentId"`
+	Epoch         uint64    `json:"epoch"`
+	PayloadDigest string    `json:"payload"`
+	Created       time.Time `json:"created"`
+
+	Token   string    `json:"token,omitempty"` // of the claim that was granted
+	Started time.Time `json:"started,omitzero"`
+
+	Done       bool      `json:"done,omitempty"`
+	Ended      time.Time `json:"ended,omitzero"`
+	Failure    string    `json:"failure,omitempty"` // "" after a success; it contains no output
+	Cancelled  bool      `json:"cancelled,omitempty"`
+	ExitStatus *int      `json:"exitStatus,omitempty"`
+	Output     string    `json:"output,omitempty"`     // digest of the masked and escaped output
+	OutputSize int       `json:"outputSize,omitempty"` // in bytes; it stays when the output is deleted
+}
+
+// Deadline returns when an open execution is given up.
+func (e *ExecutionRow) Deadline() time.Time {
+	if e.Token == "" {
+		return e.Created.Add(e.Expires)
+	}
+	return e.Started.Add(e.Limit + e.Expires + time.Minute)
+}
+
+// Table names the table of executions.
+func (*ExecutionRow) Table() string { return "execution" }
+
+// Key returns ExecutionKey.
+func (e *ExecutionRow) Key() string { return ExecutionKey(e.Rollout, e.HostID, e.Name) }
+
+// Ranges returns the executions of the rollout, and the open ones or those with output.
+func (e *ExecutionRow) Ranges() []string {
+	switch {
+	case !e.Done:
+		return []string{ObjectsOf(e.Rollout), OpenExecutions, OpenExecution(e.AgentID, e.ID)}
+	case e.Output != "":
+		return []string{ObjectsOf(e.Rollout), ExecutionsWithOutput}
+	}
+	return []string{ObjectsOf(e.Rollout)}
+}
+
+// Parent returns the rollout.
+func (e *ExecutionRow) Parent() (table, key string) { return "rollout", e.Rollout }
+
+// ExecutionKey returns the key of an execution on a host, in the rollout with the given key.
+func ExecutionKey(rollout, hostID, name string) string {
+	return RolloutHostKey(rollout, hostID) + "/" + name
+}
+
+// Ranges of the executions of all organizations.
+const (
+	OpenExecutions       = "open"
+	ExecutionsWithOutput = "output"
+)
+
+// OpenExecution returns the unique range of an open execution. It contains the agent, so that no agent can name the execution of another.
+func OpenExecution(agentID, id string) string { return "open/" + agentID + "/" + id }
+
+// RolloutOutput is what the commands of a rollout have printed.
+type RolloutOutput struct {
+	State   RolloutState  `json:"state"`
+	Command string        `json:"command,omitempty"` // with its arguments
+	Index   uint64        `json:"index"`             // for the parameter after
+	Groups  []OutputGroup `json:"groups"`            // the largest first
+}
+
+// OutputGroup is a result that hosts have in common.
+type OutputGroup struct {
+	ID         string       `json:"id"`             // the same for equal results
+	Step       string       `json:"step,omitempty"` // what ran: command or check
+	State      RolloutState `json:"state"`
+	ExitStatus *int         `json:"exitStatus,omitempty"` // absent unless the program has ended by itself
+	Reason     string       `json:"reason,omitempty"`     // why it failed, waits or did not run
+	Offline    bool         `json:"offline,omitempty"`    // the hosts have not begun, and cannot at present
+	Output     string       `json:"output"`               // standard output and error, with secrets masked and control characters escaped
+	Hosts      []string     `json:"hosts"`                // as ENVIRONMENT/HOST
+}
+
+// LiveOutput is what running commands have printed recently.
+type LiveOutput struct {
+	Cursor string      `json:"cursor"` // for the parameter after
+	Lines  []LiveLines `json:"lines"`  // the oldest first
+}
+
+// LiveLines are whole lines of one host.
+type LiveLines struct {
+	Host string `json:"host"` // as ENVIRONMENT/HOST
+	Text string `json:"text"` // masked and escaped
+}

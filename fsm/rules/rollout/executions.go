@@ -1,0 +1,179 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
+)
+
+// ActionCommand is the name of the action that runs a command, and of its execution.
+const ActionCommand = "command"
+
+func commandActions() []Action {
+	def := operate(ActionCommand, "Run a command or a script once",
+		typed(model.ArgumentJSON, optional("argv", `the program and its arguments, like ["df", "-h"], or the arguments of the script`)),
+		optional("script", "a program that begins with #!"), optional("as", "the account that runs it"),
+		optional("limit", "how long it may run; 30m by default"), optional("expires", "how long offline hosts may join; 10m by default"))
+	def.Right = model.RightExecute
+	return []Action{{
+		ActionDefinition: def, Routes: []Route{{Name: "hosts.run", Edit: true}},
+		title: "Run {program}", run: (*target).mayRunCommand, skip: (*target).paused, execution: commandExecution, machine: true,
+	}}
+}
+
+func (t *target) paused() string {
+	if t.host.Pause != nil {
+		return t.host.Pause.String()
+	}
+	return ""
+}
+
+// mayRunCommand predicts the refusal of the agent for a dry run. Otherwise the agent decides, since the facts may be old.
+func (t *target) mayRunCommand() error {
+	if !t.tx.IsDryRun() {
+		return nil
+	}
+	if err := inventory.Allowed(t.tx, t.host.ID).Check(allow.Commands); err != nil {
+		return model.Errorf(model.Conflict, "%s", err)
+	}
+	return nil
+}
+
+func commandExecution(a *model.HostAction) model.ExecutionSpec {
+	limit, expires, _ := a.Times() // it was validated
+	return model.ExecutionSpec{
+		Name: ActionCommand, Kind: model.ExecuteCommand, Payload: model.ToJSON(model.CommandPayload{Argv: a.Argv, As: a.As}), Content: a.Script,
+		Limit: limit, Expires: expires, BeginsTurn: true, EndsTurn: true,
+	}
+}
+
+// storeScript replaces the script of an action by the digest of its content.
+func storeScript(tx *state.Tx, orgID string, a *model.HostAction) (err error) {
+	if a.Script != "" {
+		a.Script, err = state.PutContent(tx, orgID, []byte(a.Script))
+	}
+	return err
+}
+
+// executes reports whether the turn of each host is an execution instead of changes.
+func (a Action) executes() bool { return a.execution != nil }
+
+// execute begins the turn of a host with the execution of the action.
+func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	deleteExecution(tx, ro, row)
+	if moved(tx, row) {
+		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+	}
+	_, err := w.carryOut(tx, ro, row.HostID)
+	if isSkip(err) {
+		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
+	}
+	row.State, row.Wave, row.Reason, row.Started, row.Ended = model.RolloutRunning, ro.Wave, "", tx.Now(), time.Time{}
+	if err == nil {
+		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
+	}
+	if err != nil {
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+	}
+	return state.Put(tx, row)
+}
+
+// deleteExecution deletes the result of the action's earlier attempt on a host.
+func deleteExecution(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) {
+	state.Delete[model.ExecutionRow](tx, model.ExecutionKey(row.Rollout, row.HostID, ro.Action.Action))
+}
+
+// executionDone reports whether a running host awaits an execution that has ended.
+func executionDone(r state.Reader, row *model.RolloutHostRow) bool {
+	e, ok := agents.ExecutionOf(r, row, row.Awaits)
+	return ok && e.Done && row.State == model.RolloutRunning
+}
+
+// afterExecution continues the turn of a host whose execution has ended without ending the turn.
+func (w World) afterExecution(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
+	if !ok {
+		return nil
+	}
+	row.Awaits = ""
+	return agents.EndRolloutHost(tx, row, agents.ExecutionState(done), done.Failure)
+}
+
+// unclaimed returns the execution with which a host's turn is to begin, if the agent has not begun it.
+func unclaimed(r state.Reader, row *model.RolloutHostRow) (*model.ExecutionRow, bool) {
+	e, ok := agents.ExecutionOf(r, row, row.Awaits)
+	return e, ok && e.BeginsTurn && e.Token == "" && !e.Done
+}
+
+// restoredExecutions reports whether a rollout executes, and its hosts must still be ended after a restore.
+func (s status) restoredExecutions(r state.Reader) bool {
+	return s.action.executes() && s.Epoch < r.Epoch() && s.state().Open()
+}
+
+// nextAfterRestore ends the hosts that had not begun in the snapshot, since they may have run later. Only a retry runs them.
+func (s status) nextAfterRestore(r state.Reader) step {
+	ro := *s.RolloutRow
+	rows := s.in(model.RolloutPending)
+	if len(rows) == 0 {
+		ro.Epoch, ro.Halt, ro.Reason = r.Epoch(), "", ""
+	}
+	return step{rollout: &ro, rows: rows, each: giveUp(func(*model.RolloutHostRow) string { return agents.RestoredFailure })}
+}
+
+// giveUp returns a function that fails a host without running anything.
+func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.RolloutRow, *model.RolloutHostRow) error {
+	return func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+		deleteExecution(tx, ro, row)
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, why(row))
+	}
+}
+
+// nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have a limited time.
+func (w World) nextExecutions(r state.Reader, s status) step {
+	ro, pending := *s.RolloutRow, s.in(model.RolloutPending)
+	if len(pending) == 0 {
+		return step{}
+	}
+	if !ro.Expires.IsZero() && !r.Now().Before(ro.Expires) {
+		return step{rollout: &ro, rows: pending, each: giveUp(func(row *model.RolloutHostRow) string {
+			if why := s.waitsFor(r, row); why != "" {
+				return "not run: " + why
+			}
+			return "not run: it joined too late"
+		})}
+	}
+	ready := slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) != "" })
+	var next step
+	if ro.InWaves() {
+		next = w.nextWave(r, s)
+	} else if len(ready) > 0 {
+		next = step{rollout: &ro, rows: ready, each: w.release}
+	}
+	switch {
+	case next.rollout != nil || !next.at.IsZero():
+		return next
+	case ro.Expires.IsZero() && len(ready) == 0 && ro.Halt == "" && !(ro.InWaves() && s.has(model.RolloutRunning)):
+		ro.Expires = r.Now().Add(s.action.execution(ro.Action).Expires)
+		return step{rollout: &ro}
+	}
+	return step{at: ro.Expires}
+}
+
+// Kill cancels a rollout like Control, also if it is being cancelled already, and kills its running executions. Error: Conflict.
+func Kill(tx *state.Tx, old *model.RolloutRow) (*model.RolloutRow, error) {
+	ro := *old
+	if s := load(tx.Before(), old); s.Halt != model.RolloutCancelled || !s.state().Open() {
+		cancelled, err := Control(tx, old, VerbCancel, "")
+		if err != nil {
+			return nil, err
+		}
+		ro = *cancelled
+	}
+	ro.Killed = tx.Now()
+	return &ro, state.Put(tx, &ro)
+}
