@@ -19,6 +19,7 @@ func endpoints() map[string]endpoint {
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(), keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
 		discoveryEndpoints(),
+		sshEndpoints(),
 		rolloutEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
 		documentEndpoints(), runEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),

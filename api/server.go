@@ -104,6 +104,9 @@ type Config struct {
 	// Consoles reaches the consoles of machines; nil: they have none.
 	Consoles Consoles
 
+	// Sessions relays SSH to machines; nil: sessions are refused.
+	Sessions Sessions
+
 	// Fleet caches the summaries of hosts; nil: the server has its own.
 	Fleet *fleet.Index
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -64,6 +65,7 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 type streamWriter struct {
 	c     *call
 	name  string // file name for the download
+	kind  string // Content-Type; "" is kindRaw
 	begun bool
 }
 
@@ -72,7 +74,7 @@ func (w *streamWriter) Write(p []byte) (int, error) {
 	if !w.begun {
 		w.begun = true
 		h := w.c.writer.Header()
-		h.Set("Content-Type", kindRaw)
+		h.Set("Content-Type", cmp.Or(w.kind, kindRaw))
 		h.Set("Content-Disposition", `attachment; filename="`+w.name+`"`)
 		w.c.writer.WriteHeader(http.StatusOK)
 	}

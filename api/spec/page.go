@@ -3,8 +3,11 @@ package spec
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // Page returns at most limit items after a sort key, ordered by identifier. last is the sort key of the last item, and more
@@ -44,6 +47,9 @@ func identifiers() []string {
 func SortKey(item any) string {
 	if own, ok := item.(interface{ sortKey() string }); ok {
 		return own.sortKey()
+	}
+	if s, ok := item.(model.HostSession); ok { // newest first
+		return fmt.Sprintf("%020d %s", math.MaxInt64-s.Began.UnixMicro(), s.ID)
 	}
 	v := reflect.Indirect(reflect.ValueOf(item))
 	if v.Kind() != reflect.Struct {

@@ -64,7 +64,7 @@ func dependentsByTable() map[string][]dependents {
 	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
-	add(false, org, &model.MachineTimeline{}, &model.SiteRow{})
+	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{})
 	add(false, org, deferred, &model.RolloutRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})

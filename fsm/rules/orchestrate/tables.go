@@ -73,6 +73,7 @@ func tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
 		internal(sealed, state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }}),
+		internal(sealed, state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),

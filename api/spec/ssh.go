@@ -1,0 +1,36 @@
+package spec
+
+import "github.com/muster-hq/muster/fsm/model"
+
+// MediaCast is the media type of a recording: asciicast v2.
+const MediaCast = "application/x-asciicast"
+
+// SSHHostKey is the key with which the machine of a host identifies itself in sessions.
+type SSHHostKey struct {
+	Key         string `json:"key"`         // as in known_hosts: type and base64
+	Fingerprint string `json:"fingerprint"` // as ssh prints it
+}
+
+// hostSessions returns the routes of SSH through the agent.
+func hostSessions() []Section {
+	return []Section{
+		{Own, "Sessions on hosts", []Row{
+			{Name: "host.ssh.show", Method: GET, Path: "{H}/ssh", Status: 101,
+				Query: []Param{required("account", "Account on the machine.")},
+				Doc:   "opens a WebSocket that carries SSH to the machine of a host."},
+			{Name: "host.ssh.key.show", Method: GET, Path: "{H}/ssh/key", Status: 200, Response: jsonOf[SSHHostKey](),
+				Func: "GetSSHHostKey", Doc: "returns the key with which a machine identifies itself in sessions."},
+			{Name: "hostsessions.list", Method: GET, Path: "{O}/sessions/", Status: 200, Response: listOf[model.HostSession](),
+				Query: []Param{
+					param[string]("environment", "Only sessions on hosts of this environment."),
+					param[string]("host", "Only sessions on hosts with this name."),
+					param[bool]("open", "With true, only sessions that have not ended."),
+				},
+				Func: "ListHostSessions", Doc: "returns the caller's sessions and those on hosts that the caller administers, newest first."},
+			{Name: "hostsessions.recording.show", Method: GET, Path: "{O}/sessions/{id}/recording", Status: 200, Response: stream(MediaCast),
+				Func: "GetRecording", Doc: "writes the recording of a session as asciicast v2."},
+			{Name: "hostsessions.kill", Method: POST, Path: "{O}/sessions/{id}/_kill", Status: 204,
+				Func: "KillHostSession", Doc: "ends a session."},
+		}},
+	}
+}

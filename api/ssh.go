@@ -1,0 +1,286 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/coder/websocket"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
+)
+
+// SessionConn speaks SSH with a machine. Once Read has failed, Reason says why the session has ended, in at most 120 bytes.
+type SessionConn = interface {
+	net.Conn
+	Reason() string
+}
+
+// Sessions relays SSH to machines, and has the recordings.
+type Sessions interface {
+	// Open stores row in one transaction with the writes of audit, and then connects to the machine; ctx covers only that. The session ends
+	// when allowed returns an error. Errors: Conflict, Forbidden, Invalid, Unavailable.
+	Open(ctx context.Context, row model.HostSessionRow, audit func(*state.Tx) error, allowed func(state.Reader) error) (SessionConn, error)
+	// WriteRecording writes a recording as asciicast v2. Error: Conflict, before anything is written.
+	WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error
+}
+
+func sshEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"host.ssh.show":               {need: auth.ReadSecret, secrets: marksSecrets, webSocket: true, run: relaySSH},
+		"host.ssh.key.show":           reading(auth.Read, noSecrets, showHostKey),
+		"hostsessions.list":           reading(auth.SeeName, noSecrets, listHostSessions),
+		"hostsessions.recording.show": {need: auth.SeeName, secrets: marksSecrets, run: showRecording},
+		"hostsessions.kill":           {need: auth.SeeName, secrets: noSecrets, overQuota: true, write: killHostSession},
+	}
+}
+
+// hostKey returns the SSH host key of a host's machine, which is the key with which its agent enrolled. Error: Conflict.
+func hostKey(r state.Reader, hostID string) (ssh.PublicKey, error) {
+	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
+	if !ok {
+		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
+	}
+	return ssh.NewPublicKey(ed25519.PublicKey(agent.PublicKey))
+}
+
+func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
+	key, err := hostKey(r, at.host.ID)
+	if err != nil {
+		return nil, err
+	}
+	return spec.SSHHostKey{Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))), Fingerprint: ssh.FingerprintSHA256(key)}, nil
+}
+
+var accountName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,254}$`)
+
+// checkSession returns why the caller gets no session on the host in the path. It has no effect.
+func (c *call) checkSession(view *state.View, at scope, account string) error {
+	if err := c.checkOrigin(); err != nil {
+		return err
+	}
+	if err := c.mayUseHost(view, at.org.ID, at.host.ID); err != nil {
+		return err
+	}
+	if !accountName.MatchString(account) {
+		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q", account)
+	}
+	if _, err := hostKey(view, at.host.ID); err != nil {
+		return err
+	}
+	if err := inventory.Allowed(view, at.host.ID).Check(allow.Sessions); err != nil {
+		return model.Errorf(model.Forbidden, "%s", err)
+	}
+	if c.srv.cfg.Sessions == nil {
+		return model.Errorf(model.Conflict, "this server relays no sessions")
+	}
+	return nil
+}
+
+// mayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name ends no session.
+func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
+	if err := c.caller.checkStillValid(r); err != nil {
+		return err
+	}
+	at, err := c.scopeOfHost(r, orgID, hostID)
+	if err != nil {
+		return err
+	}
+	if !at.role.May(auth.ReadSecret) {
+		return forbidden()
+	}
+	return c.checkSeesMachine(r, at)
+}
+
+// scopeOfHost returns the scope of a host, without checking rights. Error: NotFound.
+func (c *call) scopeOfHost(r state.Reader, orgID, hostID string) (at scope, err error) {
+	if at.org, err = lookup.OrganizationByID(r, orgID); err != nil {
+		return at, err
+	}
+	if at.host, err = lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
+		return at, err
+	}
+	if at.env, err = lookup.EnvironmentByID(r, orgID, at.host.EnvID()); err != nil {
+		return at, err
+	}
+	at.grants = c.caller.grantsOf(r, orgID)
+	at.role, at.owner = at.grants.role(at.env.ID, hostID), lookup.OwnerOf(at.host)
+	return at, nil
+}
+
+// hostSession is an open session.
+type hostSession struct {
+	SessionConn
+	ID      string
+	HostKey ssh.PublicKey
+}
+
+// openHostSession opens a session on the host in the path. It is audited and recorded, and ends with the caller's right. Close it.
+func (c *call) openHostSession(view *state.View, at scope, account string, client model.ClientKind) (*hostSession, error) {
+	if err := c.checkSession(view, at, account); err != nil {
+		return nil, err
+	}
+	key, err := hostKey(view, at.host.ID)
+	if err != nil {
+		return nil, err
+	}
+	row := model.HostSessionRow{
+		HostSession: model.HostSession{
+			ID: strings.ToLower(model.NewID()[:16]), Environment: at.env.Name, Host: at.host.Name, Account: account, User: c.caller.name, Address: addressText(c), Client: client,
+		},
+		OrgID: at.org.ID, EnvID: at.env.ID, HostID: at.host.ID, CallerID: c.caller.party(),
+	}
+	c.at, c.showsSecret = at, true
+	rec := c.record(at, strings.Join(c.segs, "/"))
+	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
+	audit := func(tx *state.Tx) error {
+		tx.SetActor(c.caller.name)
+		return cmp.Or(orchestrate.CheckQuota(tx), notify.AuditRead(tx, row.OrgID, rec))
+	}
+	c.endComputation()
+	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error { return c.mayUseHost(r, row.OrgID, row.HostID) })
+	if err != nil {
+		return nil, err
+	}
+	return &hostSession{conn, row.ID, key}, nil
+}
+
+// relaySSH copies between a WebSocket and a session until one of them ends. The reason is in the close frame.
+func relaySSH(c *call, view *state.View, at scope) (any, error) {
+	account := c.query.Get("account")
+	if err := c.checkSession(view, at, account); err != nil {
+		return nil, err
+	}
+	if !wantsWebSocket(c.req) {
+		c.header.Set("Upgrade", "websocket")
+		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket: use muster ssh")}
+	}
+	s, err := c.openHostSession(view, at, account, model.ClientSSH)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	socket, err := c.acceptWebSocket()
+	if err != nil {
+		return reply{sent: true}, nil //nolint:nilerr // it has answered
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(c.conn)
+	defer cancel()
+	client := websocket.NetConn(ctx, socket, websocket.MessageBinary)
+	wg.Go(func() { keepOpen(ctx, socket) })
+	wg.Go(func() {
+		_, _ = io.CopyBuffer(s, client, make([]byte, sshBuffer)) // an error ends the session like a close
+		_ = s.Close()                                            // it cannot fail
+		select {                                                 // a client that does not read must not keep the request
+		case <-time.After(streamIdle):
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	_, _ = io.CopyBuffer(client, s, make([]byte, sshBuffer))
+	_ = socket.Close(websocket.StatusNormalClosure, s.Reason()) // the client may be gone
+	return reply{sent: true}, nil
+}
+
+// sshBuffer holds the largest packet that OpenSSH sends.
+const sshBuffer = 64 << 10
+
+// administers reports whether the caller is an administrator of a session's host: where it was then, and where it is now.
+func administers(r state.Reader, at scope, row *model.HostSessionRow) bool {
+	if host, ok := state.Get[model.HostRow](r, row.HostID); ok && !at.grants.role(host.EnvID(), host.ID).May(auth.Manage) {
+		return false
+	}
+	return at.grants.role(row.EnvID, row.HostID).May(auth.Manage)
+}
+
+func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
+	env, host, open := c.query.Get("environment"), c.query.Get("host"), c.flag("open", false)
+	var docs []model.HostSession
+	for _, row := range state.List[model.HostSessionRow](r, model.ObjectsOf(at.org.ID)) {
+		if env != "" && env != row.Environment || host != "" && host != row.Host || open && !row.Ended.IsZero() {
+			continue
+		}
+		doc := row.HostSession
+		if doc.MayPlay = administers(r, at, row); doc.MayPlay || row.CallerID == c.caller.party() {
+			docs = append(docs, doc)
+		}
+	}
+	slices.SortFunc(docs, func(a, b model.HostSession) int { return cmp.Or(b.Began.Compare(a.Began), cmp.Compare(a.ID, b.ID)) })
+	return list(docs), nil
+}
+
+// visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers. Error: NotFound.
+func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, error) {
+	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
+	if !ok || row.OrgID != at.org.ID || row.CallerID != c.caller.party() && !administers(r, at, row) {
+		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
+	}
+	return row, nil
+}
+
+func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
+	seen, err := c.visibleSession(tx, at)
+	if err != nil {
+		return nil, err
+	}
+	if !seen.Ended.IsZero() {
+		return nil, model.Errorf(model.Conflict, "the session has already ended: %s", seen.Reason)
+	}
+	row := *seen
+	row.End(tx.Now(), "killed by "+c.caller.name)
+	return nil, state.Put(tx, &row)
+}
+
+// showRecording streams a recording. The audit log records that first.
+func showRecording(c *call, view *state.View, at scope) (any, error) {
+	row, err := c.visibleSession(view, at)
+	if err != nil {
+		return nil, err
+	}
+	if !administers(view, at, row) {
+		return nil, model.Errorf(model.Forbidden, "recordings need the group admin at their host: ask an administrator of the organization")
+	}
+	c.at, c.showsSecret = at, true
+	if ofHost, gone := c.scopeOfHost(view, row.OrgID, row.HostID); gone == nil {
+		c.at, err = ofHost, c.checkSeesMachine(view, ofHost)
+	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
+		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may not see: ask an administrator of the organization")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if c.srv.cfg.Sessions == nil {
+		return nil, model.Errorf(model.Conflict, "this server has no recordings")
+	}
+	if err := c.holdContent(); err != nil {
+		return nil, err
+	}
+	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
+		return nil, err
+	}
+	w := &streamWriter{c: c, name: row.ID + ".cast", kind: spec.MediaCast}
+	if err = c.srv.cfg.Sessions.WriteRecording(c.conn, w, row); err != nil && w.begun {
+		panic(http.ErrAbortHandler) // so that the client notices
+	}
+	return reply{sent: true}, err
+}

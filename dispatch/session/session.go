@@ -1,0 +1,231 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	checkEvery = 500 * time.Millisecond // rights, the row and the agent
+	// A node without a leader would miss that a right was withdrawn. It holds input back once its state is older than holdAfter, so that an
+	// election ends no session, and ends sessions after giveUpAfter.
+	holdAfter   = 4 * time.Second
+	giveUpAfter = time.Minute
+	drainFor    = 2 * time.Second // how long the last output of the machine may take to arrive
+	maxReason   = 120             // bytes; a WebSocket has no room for more
+)
+
+// The reasons for the end of a session.
+var (
+	errClientLeft  = errors.New("closed")
+	errMachineLost = errors.New("the connection to the machine was lost")
+	errHostDeleted = errors.New("the host was deleted, or has another machine")
+	errNotAllowed  = errors.New("the user lost the right or the login")
+	errTooLong     = fmt.Errorf("it lasted %.0f hours, which is the limit", maxDuration.Hours())
+	errNoLeader    = errors.New("the node lost the cluster's leader, and cannot check rights")
+	errNodeStopped = errors.New("the node stopped")
+	errNotRecorded = errors.New("the recording cannot be written")
+)
+
+// session is an open session. The embedded connection is the client's end of a pipe.
+type session struct {
+	net.Conn
+	client net.Conn // the other end
+	relay  *Relay
+	row    model.HostSessionRow
+	agent  *model.Agent
+
+	allowed func(state.Reader) error
+	ctx     context.Context // its cause is the reason
+	end     context.CancelCauseFunc
+	done    chan struct{} // closed once the end is stored
+
+	machine *wire.SessionConn
+	file    *file
+	records *records
+	caster  caster
+	synced  time.Time // when the file was last flushed
+}
+
+func newSession(r *Relay, row model.HostSessionRow, allowed func(state.Reader) error) (s *session, err error) {
+	s = &session{relay: r, row: row, allowed: allowed, done: make(chan struct{})}
+	if s.records, err = newRecords(row.Secret); err != nil {
+		return nil, err
+	}
+	s.Conn, s.client = net.Pipe()
+	s.ctx, s.end = context.WithCancelCause(context.Background())
+	return s, nil
+}
+
+// Reason returns why the session has ended, in at most 120 printable bytes; "" while it is open.
+func (s *session) Reason() string {
+	if s.ctx.Err() == nil {
+		return ""
+	}
+	text := printable(context.Cause(s.ctx).Error())
+	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
+}
+
+// Close ends the session, and waits until that is stored.
+func (s *session) Close() error {
+	s.end(errClientLeft)
+	<-s.done
+	return nil
+}
+
+// run relays until the session ends, and then stores its end.
+func (s *session) run(stream net.Conn) {
+	defer s.relay.remove(s)
+	s.caster.began = time.Now()
+	s.machine = wire.NewSessionConn(stream, s.record)
+	var wg sync.WaitGroup
+	drained := make(chan struct{})
+	wg.Go(func() {
+		defer close(drained)
+		s.copyOutput()
+	})
+	wg.Go(s.copyInput)
+	s.watch()
+	_ = s.client.Close()                                                    // a pipe cannot fail
+	wg.Go(func() { _ = s.machine.Send(wire.FrameEnd, []byte(s.Reason())) }) // closing the stream ends the session, too
+	select {
+	case <-drained:
+	case <-time.After(drainFor):
+	}
+	_ = stream.Close() // nothing more is to be sent
+	wg.Wait()
+	if err := s.file.Close(); err != nil {
+		s.relay.cfg.Log.Error("a recording may be incomplete", "session", s.row.ID, "error", err)
+	}
+	s.relay.markClosed(context.Background(), s.row.ID, s.Reason())
+}
+
+// copyOutput passes SSH from the machine to the client. It continues after the client has left, so that a client cannot keep output from
+// the recording by not reading it.
+func (s *session) copyOutput() {
+	buf := make([]byte, 64<<10)
+	for {
+		n, err := s.machine.Read(buf)
+		if n > 0 {
+			if _, err := s.client.Write(buf[:n]); err != nil {
+				s.end(errClientLeft)
+			}
+		}
+		if err != nil {
+			s.end(errMachineLost)
+			return
+		}
+	}
+}
+
+// copyInput passes SSH from the client to the machine, as long as this node knows the current rights.
+func (s *session) copyInput() {
+	buf := make([]byte, 64<<10)
+	for {
+		n, err := s.client.Read(buf)
+		if err != nil {
+			s.end(errClientLeft)
+			return
+		}
+		for s.ctx.Err() == nil && s.stateOlderThan(holdAfter) {
+			select {
+			case <-time.After(checkEvery):
+			case <-s.ctx.Done():
+			}
+		}
+		if s.ctx.Err() != nil {
+			return
+		}
+		if _, err := s.machine.Write(buf[:n]); err != nil {
+			return // copyOutput gets the reason
+		}
+	}
+}
+
+func (s *session) stateOlderThan(d time.Duration) bool {
+	age, known := s.relay.cfg.Store.Age()
+	return !known || age > d
+}
+
+// record handles a frame of the machine. An error ends the session.
+func (s *session) record(kind wire.FrameKind, payload []byte) error {
+	if kind == wire.FrameEnd {
+		if len(payload) == 0 {
+			s.end(errClientLeft)
+		} else {
+			s.end(fmt.Errorf("the machine ended it: %.200s", payload))
+		}
+		return io.EOF
+	}
+	lines, err := s.caster.lines(kind, payload)
+	if err != nil {
+		return err
+	}
+	_, err = s.file.Write(s.records.seal(lines))
+	if err == nil && kind == wire.FrameEvent && time.Since(s.synced) > time.Second {
+		err, s.synced = s.file.disk.Sync(), time.Now()
+	}
+	switch {
+	case model.CodeOf(err) == model.Conflict:
+		s.end(err)
+	case err != nil:
+		s.relay.cfg.Log.Error("a recording cannot be written, so its session ends", "session", s.row.ID, "error", err)
+		s.end(errNotRecorded)
+	case kind == wire.FrameEvent && s.ctx.Err() == nil:
+		return s.machine.Send(wire.FrameRecorded, nil)
+	}
+	return err
+}
+
+// watch returns when the session has ended, and ends it when it may not continue.
+func (s *session) watch() {
+	tick := time.NewTicker(checkEvery)
+	defer tick.Stop()
+	for s.ctx.Err() == nil {
+		if err := s.check(); err != nil {
+			s.end(err)
+		}
+		select {
+		case <-tick.C:
+		case <-s.ctx.Done():
+		}
+	}
+}
+
+// check returns why the session may not continue.
+func (s *session) check() (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			var unreadable bool
+			if err, unreadable = state.Unreadable(p); !unreadable {
+				panic(p)
+			}
+		}
+	}()
+	view := s.relay.cfg.Store.Local().WithTime(time.Now()) // logins expire without a write
+	row, exists := state.Get[model.HostSessionRow](view, s.row.ID)
+	agent, enrolled := state.Find[model.Agent](view, model.AgentOfHost(s.row.HostID))
+	switch {
+	case !exists || !enrolled || agent.ID != s.agent.ID:
+		return errHostDeleted
+	case !row.Ended.IsZero():
+		return errors.New(row.Reason)
+	case s.allowed(view) != nil:
+		return errNotAllowed
+	case time.Since(s.caster.began) > maxDuration:
+		return errTooLong
+	case s.stateOlderThan(giveUpAfter):
+		return errNoLeader
+	}
+	return nil
+}

@@ -1,0 +1,158 @@
+package session
+
+import (
+	"context"
+	"io/fs"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	upkeepEvery = 2 * time.Second
+	retryEvery  = time.Minute // copies that failed
+	expireEvery = time.Hour
+	// orphanAge is how long a file without a row is kept. Restoring a newer snapshot may bring the row back.
+	orphanAge = 24 * time.Hour
+)
+
+// Run serves recordings to other nodes on ln, copies theirs, and deletes old ones. When ctx ends, it ends all sessions.
+func (r *Relay) Run(ctx context.Context, ln net.Listener) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer r.stop()
+	wg.Go(func() { r.serve(ctx, ln) })
+	wg.Go(func() { r.repeat(ctx, r.closeAbandoned) })
+	failed := map[string]time.Time{}
+	wg.Go(func() { r.repeat(ctx, func(ctx context.Context) { r.copyMissing(ctx, failed) }) })
+	var expired time.Time
+	r.repeat(ctx, func(ctx context.Context) {
+		if time.Since(expired) > expireEvery && r.expire(ctx, time.Now()) {
+			expired = time.Now()
+		}
+	})
+}
+
+// repeat calls work until ctx ends. A row that cannot be decrypted fails only one call.
+func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
+	once := func() {
+		defer func() {
+			if p := recover(); p != nil {
+				err, unreadable := state.Unreadable(p)
+				if !unreadable {
+					panic(p)
+				}
+				r.cfg.Log.Warn("a session cannot be read", "error", err)
+			}
+		}()
+		work(ctx)
+	}
+	for {
+		select {
+		case <-time.After(upkeepEvery):
+			once()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// closeAbandoned ends the rows of sessions that a node had when it stopped, so that they do not count as open.
+func (r *Relay) closeAbandoned(ctx context.Context) {
+	for _, row := range state.List[model.HostSessionRow](r.cfg.Store.Local(), model.UnclosedHostSessions) {
+		switch {
+		case row.Node == r.cfg.Node && !r.isOpen(row.ID):
+			r.markClosed(ctx, row.ID, errNodeStopped.Error())
+		case row.Ended.IsZero() && r.cfg.Store.IsLeader() && !r.cfg.Members()[row.Node]:
+			r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
+				row.End(tx.Now(), "the cluster lost the node that relayed it")
+				return state.Put(tx, row)
+			})
+		}
+	}
+}
+
+// copyMissing copies the recordings of the live node before this one, in the order of their names. failed has the times of failed attempts.
+func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
+	members := r.cfg.Members()
+	maps.DeleteFunc(members, func(_ string, alive bool) bool { return !alive })
+	alive := slices.Sorted(maps.Keys(members))
+	at := slices.Index(alive, r.cfg.Node)
+	if at < 0 || len(alive) < 2 {
+		return
+	}
+	source := alive[(at+len(alive)-1)%len(alive)]
+	maps.DeleteFunc(failed, func(_ string, when time.Time) bool { return time.Since(when) > retryEvery })
+	for _, row := range state.List[model.HostSessionRow](r.cfg.Store.Local(), model.UncopiedHostSessions) {
+		if row.Node != source || !failed[row.ID].IsZero() || ctx.Err() != nil {
+			continue
+		}
+		if err := r.copy(ctx, row); err != nil {
+			r.cfg.Log.Warn("a recording was not copied", "session", row.ID, "from", source, "error", err)
+			failed[row.ID] = time.Now()
+			continue
+		}
+		r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
+			row.Copy = r.cfg.Node
+			return state.Put(tx, row)
+		})
+	}
+}
+
+// expire deletes the files without a row. The leader also deletes old rows, and has recordings copied again that a removed node had. It
+// returns false if the state is not available.
+func (r *Relay) expire(ctx context.Context, now time.Time) bool {
+	reading, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	view, err := r.cfg.Store.View(reading)
+	if err != nil {
+		return false
+	}
+	if r.cfg.Store.IsLeader() {
+		r.expireRows(ctx, view, now)
+	}
+	err = r.files.each(func(orgID string, file fs.FileInfo) {
+		if _, ok := state.Get[model.HostSessionRow](view, file.Name()); ok || now.Sub(file.ModTime()) < orphanAge {
+			return
+		}
+		if err := r.files.delete(orgID, file.Name()); err != nil {
+			r.cfg.Log.Warn("an old recording was not deleted", "error", err)
+		}
+	})
+	if err != nil {
+		r.cfg.Log.Warn("old recordings were not deleted", "error", err)
+	}
+	return true
+}
+
+func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time) {
+	members := r.cfg.Members()
+	removed := func(node string) bool {
+		_, ok := members[node]
+		return !ok
+	}
+	for _, row := range state.List[model.HostSessionRow](view, model.AllHostSessions) {
+		switch {
+		case ctx.Err() != nil:
+			return
+		case !row.Ended.IsZero() && now.Sub(row.Ended) > keepFor:
+			r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
+				state.Delete[model.HostSessionRow](tx, row.ID)
+				return nil
+			})
+		case row.Copy != "" && removed(row.Copy) != removed(row.Node):
+			r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
+				if removed(row.Node) {
+					row.Node = row.Copy
+				}
+				row.Copy = ""
+				return state.Put(tx, row)
+			})
+		}
+	}
+}

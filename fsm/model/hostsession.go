@@ -1,0 +1,82 @@
+package model
+
+import "time"
+
+// ClientKind is the program at the user's end of a session on a host.
+type ClientKind string
+
+// The clients.
+const (
+	ClientSSH     ClientKind = "ssh"
+	ClientBrowser ClientKind = "browser"
+)
+
+// HostSession is an SSH connection to the machine of a host, open or ended.
+type HostSession struct {
+	ID          string     `json:"id"`
+	Environment string     `json:"environment"` // name when the session began
+	Host        string     `json:"host"`        // name when the session began
+	Account     string     `json:"account"`     // on the machine
+	User        string     `json:"user"`        // who opened it: a user, or "key NAME"
+	Address     string     `json:"address"`     // of the client
+	Client      ClientKind `json:"client"`
+	Began       time.Time  `json:"began"`
+	Ended       time.Time  `json:"ended,omitzero"`   // absent while it is open
+	Reason      string     `json:"reason,omitempty"` // why it ended
+	Size        int64      `json:"size"`             // of the stored recording in bytes, once it has ended
+	Node        string     `json:"node"`             // that relays it and has the recording
+	Copy        string     `json:"copy,omitempty"`   // the second node with the recording
+	MayPlay     bool       `json:"mayPlay"`          // the caller may read the recording
+}
+
+// HostSessionRow is the row of a session. It outlives its host, so that deleting a host deletes no recording.
+type HostSessionRow struct {
+	HostSession
+	OrgID    string `json:"orgId"`
+	EnvID    string `json:"envId"`
+	HostID   string `json:"hostId"`
+	CallerID string `json:"callerId"`         // id of the user or key
+	Secret   []byte `json:"secret"`           // AES key of the recording
+	Closed   bool   `json:"closed,omitempty"` // the node writes no more, so Size is final
+}
+
+// Ranges of sessions.
+const (
+	AllHostSessions      = "all"
+	UnclosedHostSessions = "unclosed"
+	UncopiedHostSessions = "uncopied"
+)
+
+// OpenSessionsOfHost returns the range of the open sessions of a host.
+func OpenSessionsOfHost(hostID string) string { return "open/" + hostID }
+
+// Table names the table of sessions on hosts.
+func (*HostSessionRow) Table() string { return "hostsession" }
+
+// Key returns the session's id.
+func (s *HostSessionRow) Key() string { return s.ID }
+
+// Ranges returns the sessions of the organization, all sessions, and the ranges for its state.
+func (s *HostSessionRow) Ranges() []string {
+	all := []string{ObjectsOf(s.OrgID), AllHostSessions}
+	if s.Ended.IsZero() {
+		all = append(all, OpenSessionsOfHost(s.HostID))
+	}
+	if !s.Closed {
+		return append(all, UnclosedHostSessions)
+	}
+	if s.Copy == "" {
+		all = append(all, UncopiedHostSessions)
+	}
+	return all
+}
+
+// Parent returns the organization.
+func (s *HostSessionRow) Parent() (table, key string) { return "organization", s.OrgID }
+
+// End marks the session as ended, unless it has ended before.
+func (s *HostSessionRow) End(now time.Time, reason string) {
+	if s.Ended.IsZero() {
+		s.Ended, s.Reason = now, reason
+	}
+}
